@@ -6,7 +6,9 @@ use quorate_machine::{KeyHash, MessageOptions};
 use quorate_topology::PublishRules;
 use quorate_types::ROUTING_KEY_LIST_BYTES_MAX;
 use quorate_types::message::{BCC, CC, append_further_routing_keys};
-use quorate_types::message::{DELAY_HEADER, ID_HEADER, KEY_HEADER, parse_delay_ms};
+use quorate_types::message::{
+    DELAY_HEADER, ID_HEADER, ID_TTL_HEADER, KEY_HEADER, parse_delay_ms, parse_id_ttl_ms,
+};
 use std::borrow::Cow;
 
 /// The longest `expiration` that RabbitMQ accepts: ten years.
@@ -55,6 +57,7 @@ impl IncomingMessage<'_> {
         let properties = &self.properties;
         let mut key = rules.has_routing_key_as_key.then_some(Cow::Borrowed(self.routing_key));
         let mut id = properties.message_id.filter(|_| rules.has_message_id_as_id).map(Cow::Borrowed);
+        let mut id_ttl_ms = 0;
         let mut has_further_keys = false;
 
         for header in properties.headers.unwrap_or_default().entries() {
@@ -67,6 +70,8 @@ impl IncomingMessage<'_> {
                 key = header.value.to_text().or(key);
             } else if is(ID_HEADER) {
                 id = header.value.to_text().or(id);
+            } else if is(ID_TTL_HEADER) {
+                id_ttl_ms = header.value.to_text().map_or(0, |text| parse_id_ttl_ms(&text));
             } else if is(DELAY_HEADER) && rules.has_delays {
                 check_delay(header.value)?;
             }
@@ -77,6 +82,7 @@ impl IncomingMessage<'_> {
             key: KeyHash::of(&key),
             tombstone: !key.is_empty() && self.body_bytes == 0,
             message_id: KeyHash::of(&id.unwrap_or_default()),
+            id_ttl_ms,
             ttl_ms: properties.expiration.map(parse_expiration).transpose()?.unwrap_or(0),
             priority: properties.priority.unwrap_or(0),
             ..MessageOptions::default()

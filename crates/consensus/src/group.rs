@@ -23,11 +23,13 @@ use openraft::impls::OneshotResponder;
 use openraft::network::{NetTransferLeader, RPCOption};
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use openraft::{ChangeMembers, Instant as _, ReadPolicy};
+use quorate_machine::entry::BlockRead;
 use quorate_machine::{History, Machine, Reply};
 use quorate_storage::StorageError;
 use quorate_types::{GroupId, LogId, Millis, NodeId, Voter, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -274,6 +276,21 @@ impl Group {
     pub async fn entry(&self, index: u64) -> Result<Option<Bytes>, StorageError> {
         let bytes = self.inner.replica.storage.entry(index).await?;
         Ok(bytes.and_then(codec::extract_batch))
+    }
+
+    /// Number of bytes that [`Group::entry`] would read. `None` if the log no longer has the entry.
+    pub fn entry_len(&self, index: u64) -> Option<usize> {
+        self.inner.replica.storage.entry_len(index)
+    }
+
+    /// Reads and verifies a part of an entry's payloads. Returns `None` if that fails for any reason. [`Group::entry`] then finds
+    /// out why, and repairs any damage.
+    pub async fn payloads(&self, index: u64, wanted: Range<usize>) -> Option<Bytes> {
+        let block_bytes = self.read(|machine| machine.shard()?.payload_bytes_of(index))?;
+        let read = BlockRead::new(self.entry_len(index)?, block_bytes as usize, wanted)?;
+
+        let parts = self.inner.replica.storage.unverified_parts(index, &read.ranges).await?;
+        read.verify(parts.first()?, parts.last()?).map(Bytes::copy_from_slice)
     }
 
     /// Like [`Group::entry`], but returns `None` instead of reading from disk.

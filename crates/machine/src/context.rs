@@ -5,11 +5,14 @@
 //! of operations that cannot be split, such as routing a publish. Grants, evictions and marks have separate
 //! budgets.
 
+use crate::message::cause::{Cause, Removals};
 use crate::message::finished::FinishedRun;
 use crate::op::applied::{Deliver, Effect, LeaseRun};
+use crate::op::request::Request;
 use crate::rows::RowKey;
 use crate::rows::dirty::DirtyRows;
 use bytes::Bytes;
+use quorate_types::QueueName;
 use quorate_types::{ConsumerId, Limits, LogId, Millis, NodeId, QueueId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,6 +48,16 @@ pub(crate) struct Context {
     pub(crate) replies: Vec<u8>,
     /// Messages that left queues permanently. Consecutive messages with the same outcome are joined.
     pub(crate) finished: Vec<FinishedRun>,
+    /// The copies that have ended in this entry.
+    pub(crate) removals: Removals,
+    /// The last cause that the gate has not allowed.
+    pub(crate) forbidden_cause: Option<Cause>,
+    pub(crate) request: Request,
+    pub(crate) receipt: Receipt,
+    /// Topics that may now route a message differently, each with the queue whose binding is the reason.
+    pub(crate) rerouted_topics: BTreeSet<(TopicId, Option<QueueId>)>,
+    /// Queues and streams that a routing key can now name.
+    pub(crate) new_queues: Vec<QueueName>,
     /// Queues that changed. At the end of the entry their ready messages are leased to consumers.
     pub(crate) changed_queues: BTreeSet<QueueId>,
     /// Queues that only earlier operations of this entry have changed, if the shard has a backlog limit.
@@ -79,6 +92,24 @@ pub(crate) struct Context {
     deliveries: BTreeMap<ConsumerId, (NodeId, Vec<LeaseRun>)>,
 }
 
+/// The answer of the destinations of the current move. All its messages have the same destinations.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Receipt {
+    /// The topic to which the messages were sent, and their first offset there.
+    pub(crate) topic: TopicId,
+    pub(crate) offset: u64,
+    /// At least one queue or topic has taken this many of the first messages.
+    pub(crate) taken: u64,
+    /// Whether an MQTT subscription has matched the messages, but does not want them now.
+    pub(crate) was_skipped: bool,
+}
+
+impl Receipt {
+    pub(crate) fn record_taken(&mut self, count: u64) {
+        self.taken = self.taken.max(count);
+    }
+}
+
 /// The difference in the number of a log entry's blocks, and in the number of their messages.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct BlockChange {
@@ -88,13 +119,13 @@ pub(crate) struct BlockChange {
 
 impl Context {
     pub(crate) fn new(id: LogId, now: Millis, limits: Limits, dirty: DirtyRows) -> Self {
-        let budget = Budget(limits.transitions_max.max(TRANSITIONS_MIN));
+        let budget = Budget::new(limits.transitions_max.max(TRANSITIONS_MIN));
         let evictions = u64::from(limits.steps_max) / STEPS_PER_LEASE;
         Self {
             budget,
 
-            eviction_budget: Budget(u32::try_from(evictions).unwrap_or(u32::MAX).max(1)),
-            grant_budget: Budget(
+            eviction_budget: Budget::new(u32::try_from(evictions).unwrap_or(u32::MAX).max(1)),
+            grant_budget: Budget::new(
                 limits.credit_max.saturating_mul(FULL_CONSUMERS_PER_ENTRY).clamp(1, GRANTS_MAX),
             ),
             mark_budget: budget,
@@ -140,7 +171,7 @@ impl Context {
 
     /// The number of transitions that this entry may still make.
     pub(crate) fn budget(&self) -> u32 {
-        self.budget.0
+        self.budget.left
     }
 
     /// Uses one transition. Returns `false` if the budget is exhausted.
@@ -149,7 +180,7 @@ impl Context {
     }
 
     pub(crate) fn spend_many(&mut self, transitions: u32) {
-        self.budget.0 = self.budget.0.saturating_sub(transitions);
+        self.budget.left = self.budget.left.saturating_sub(transitions);
     }
 
     /// Starts counting steps for a new operation. Returns `false` if earlier operations have used up the entry's steps.
@@ -168,6 +199,15 @@ impl Context {
 
     pub(crate) fn count_steps(&mut self, steps: u64) {
         self.steps = self.steps.saturating_add(steps);
+    }
+
+    /// The steps so far, and the used parts of all budgets. A unit of a budget costs about as much as a lease.
+    pub(crate) fn counted_work(&self) -> u64 {
+        let budgets = [self.budget, self.eviction_budget, self.grant_budget, self.mark_budget];
+
+        self.steps.saturating_add(
+            budgets.iter().map(|budget| u64::from(budget.max - budget.left) * STEPS_PER_LEASE).sum(),
+        )
     }
 
     /// Runs `work` with the steps that the current operation may still take, and counts the steps that `work`
@@ -209,17 +249,24 @@ impl Context {
 
 /// The units of one kind of work that an entry may still do.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Budget(u32);
+pub(crate) struct Budget {
+    left: u32,
+    max: u32,
+}
 
 impl Budget {
+    fn new(max: u32) -> Self {
+        Self { left: max, max }
+    }
+
     /// Uses one unit. Returns `false` if the budget is exhausted.
     pub(crate) fn spend(&mut self) -> bool {
-        let is_available = self.0 > 0;
-        self.0 = self.0.saturating_sub(1);
+        let is_available = self.left > 0;
+        self.left = self.left.saturating_sub(1);
         is_available
     }
 
     pub(crate) fn is_exhausted(self) -> bool {
-        self.0 == 0
+        self.left == 0
     }
 }

@@ -50,6 +50,7 @@ pub use config::link::{Link, LinkChange, LinkId, LinkKey, LinkKind, LinkPause, L
 pub use config::vhost::{VhostConfig, VhostProperties, VhostSetting};
 pub use machine::{Footprint, Growth, Machine};
 pub use message::added_headers::{AddedHeaders, Counter, first_and_last_death};
+pub use message::cause::{Cause, Removals};
 pub use message::counters::MessageCounters;
 pub use message::finished::{FinishedRun, Outcome};
 pub use message::history::History;
@@ -86,8 +87,8 @@ pub use shard::{
     BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, EventCounts,
     MarkView, Pause, PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters, PendingRun,
     QueueActivity, QueueBytes, QueueHealth, QueueLength, QueueProgress, QueuePurpose, QueueState, QueueStats,
-    QueueSummary, QueueView, Scan, Shard, ShardStats, SparseSearch, TopicBindingView, TopicStats, TopicView,
-    TraceRoute, Unmeasured, Violation, entries_in_row,
+    QueueSummary, QueueView, Scan, Shard, ShardStats, SparseSearch, Stall, TopicBindingView, TopicStats,
+    TopicView, TraceRoute, Unmeasured, Violation, entries_in_row,
 };
 pub use system::definitions::{AppliedDefinitions, Fingerprint};
 pub use system::quota::{Quota, QuotaTarget};

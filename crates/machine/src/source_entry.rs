@@ -1,8 +1,6 @@
 //! Finds the parts of a log entry's payloads that are still needed, in order to back them up or to move them.
-//!
-//! A part consists of complete fragments (see [`crate::block`]), so it can be copied without a change.
 
-use crate::block::{self, BlockError};
+use crate::block::BlockError;
 use crate::op::{MovedBlock, MovedFragments};
 use crate::shard::Block;
 use bytes::Bytes;
@@ -24,7 +22,7 @@ pub(crate) struct LocatedBlock {
     pub(crate) block: Block,
 }
 
-/// Blocks whose fragments overlap, and which are therefore copied together.
+/// Blocks whose messages overlap, and which are therefore copied together.
 pub(crate) struct Part {
     /// The bytes of the entry's payloads that the blocks cover.
     pub(crate) range: Range<usize>,
@@ -74,7 +72,8 @@ impl SourceEntry {
         let mut spans = Vec::with_capacity(self.blocks.len());
         for located in self.blocks {
             let block = &located.block;
-            spans.push((block::span(payloads, block.fragment, block.slot(), block.count)?, located));
+            payloads.get(block.byte_range()).ok_or(BlockError { missing: block.count })?;
+            spans.push((block.byte_range(), located));
         }
         spans.sort_by_key(|(span, located)| (span.start, located.topic, located.first));
 

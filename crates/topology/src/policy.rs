@@ -102,7 +102,12 @@ impl PolicyKind {
     /// Why a policy of this kind cannot have a key. `None` if it can.
     pub fn problem_with_key(self, key: &str) -> Option<&'static str> {
         match policy_setting(key) {
-            Some(setting) if setting.policy == Some(Combine::Lower) || key == OVERFLOW.key => None,
+            Some(setting)
+                if setting.policy == Some(Combine::Lower)
+                    || [OVERFLOW, table::CONSUMER_TIMEOUT].contains(&setting) =>
+            {
+                None
+            }
             Some(_) => (self == Self::Operator).then_some("an operator policy cannot have this key"),
             None if ignored_key(key).is_some() => None,
             None if key.starts_with("ha-") => Some("every queue is replicated, so it needs no mirroring"),

@@ -383,8 +383,8 @@ settings! {
         key: "retention-bytes",
         summary: "Retain settled messages up to this size",
         kind: Size(1),
-        details: "A settled message is deleted when it exceeds either retention limit. Without any limit, it is \
-            not retained.",
+        details: "A settled message is deleted once the newer ones reach this size, or at retention-age. Without any \
+            limit, it is not retained.",
         types: &[Topic],
     }
     COMPACT, compact(bool) {

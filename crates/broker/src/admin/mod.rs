@@ -17,6 +17,7 @@ pub(crate) mod outdated_links;
 pub(crate) mod quotas;
 pub(crate) mod rabbitmq_reporter;
 pub(crate) mod reader;
+mod stalls;
 pub(crate) mod stopped_links;
 pub(crate) mod token_renewal;
 pub(crate) mod topology;

@@ -4,7 +4,7 @@
 
 use quorate_machine::{KeyHash, MessageOptions};
 use quorate_types::Millis;
-use quorate_types::message::{ID_HEADER, Properties};
+use quorate_types::message::{ID_HEADER, ID_TTL_HEADER, Properties, parse_id_ttl_ms};
 use quorate_wire::MessageView;
 
 /// Returns the options for publishing a message: the routing options, the message ID, and whether the message
@@ -30,9 +30,12 @@ pub(crate) fn routing_options(view: &MessageView<'_>) -> MessageOptions {
 /// Returns the options of a message that a topic has delayed. It reaches its queues only now, so they still need its ID.
 pub(crate) fn options_after_delay(view: &MessageView<'_>) -> MessageOptions {
     let options = publish_options(view);
-    let header = Properties::decode(view.amqp_properties)
-        .ok()
-        .and_then(|properties| properties.headers?.get(ID_HEADER)?.to_text());
+    let headers = Properties::decode(view.amqp_properties).ok().and_then(|properties| properties.headers);
+    let [id, id_ttl] = [ID_HEADER, ID_TTL_HEADER].map(|name| headers?.get(name)?.to_text());
 
-    MessageOptions { message_id: header.map_or(options.message_id, |id| KeyHash::of(&id)), ..options }
+    MessageOptions {
+        message_id: id.map_or(options.message_id, |id| KeyHash::of(&id)),
+        id_ttl_ms: id_ttl.map_or(0, |text| parse_id_ttl_ms(&text)),
+        ..options
+    }
 }

@@ -174,10 +174,13 @@ mod tests {
         fn locate(&self, _: TopicId, offset: u64, count: u64) -> MessageLocations {
             let (from, to) = (offset.max(10), (offset + count).min(15));
             let of = |n: u64| u32::try_from(n).unwrap();
+            let bodies =
+                |end| self.block.iter().flat_map(move |block| block::bodies(block, 0, of(end - 10)).unwrap());
+            let bytes_before = |end| of(block::fragment(&Vec::from_iter(bodies(end))).len() as u64);
             let slice = |()| BlockSlice {
                 index: 1,
-                fragment: 0,
-                slot: of(from - 10),
+                start: bytes_before(from),
+                bytes: bytes_before(to) - bytes_before(from),
                 offset: from,
                 count: of(to - from),
                 timestamp: Millis::new(0),

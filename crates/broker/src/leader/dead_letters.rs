@@ -9,6 +9,7 @@ use crate::data::amqp_properties::routing_key_list;
 use crate::data::delivery::{MessageReader, MessageRun, dead_letter_content};
 use crate::data::message_options::options_after_delay;
 use crate::data::message_options::routing_options;
+use quorate_machine::Machine;
 use quorate_machine::{DeadLetterRun, Death, Op, PendingRun, Provenance, ShardOp};
 use quorate_machine::{MeasuredRun, PendingDeadLetters, Unmeasured};
 use quorate_types::message::payload_bytes;
@@ -35,7 +36,14 @@ const SHORT_STEP_PAUSE: Duration = Duration::from_millis(100);
 pub(super) async fn run(term: &LeaderTerm) {
     let mut is_pending = term.group.reads_pending();
     let reader = MessageReader::new(Arc::clone(&term.messages)).in_stored_form();
-    let mut mover = Mover { reader, last_queue: None, last_measured: None, messages_left: 0, bytes_left: 0 };
+    let mut mover = Mover {
+        reader,
+        last_queue: None,
+        last_measured: None,
+        restricted_since: None,
+        messages_left: 0,
+        bytes_left: 0,
+    };
 
     while is_pending.wait_for(|is_pending| *is_pending).await.is_ok() && !term.has_ended() {
         let has_proposed = term.run_step(mover.step(term)).await;
@@ -55,6 +63,8 @@ struct Mover {
     /// The next step continues after this queue.
     last_queue: Option<QueueId>,
     last_measured: Option<QueueId>,
+    /// The log time since which the group has had no memory for moves to several queues.
+    restricted_since: Option<Millis>,
     /// How much the current step may still read.
     messages_left: u64,
     bytes_left: usize,
@@ -63,6 +73,8 @@ struct Mover {
 impl Mover {
     async fn step(&mut self, term: &LeaderTerm) -> StepResult {
         let may_multiply = term.gateway.pressure().may_multiply_messages(term.group.id());
+        self.restricted_since =
+            (!may_multiply).then(|| self.restricted_since.unwrap_or_else(|| term.group.read(Machine::now)));
         self.messages_left =
             if term.is_short_of_memory() { SHORT_STEP_MESSAGES_MAX } else { STEP_MESSAGES_MAX };
         self.bytes_left = STEP_BYTES_MAX;
@@ -79,17 +91,14 @@ impl Mover {
             let pending =
                 term.group.read(|m| m.shard()?.pending_dead_letters(self.last_queue, self.messages_left));
             let Some(pending) = pending.filter(|pending| Some(pending.queue) != first_queue) else {
+                // Queues can compete for the room in one destination, so each step begins with another.
+                self.last_queue = first_queue.or(self.last_queue);
                 break;
             };
             first_queue.get_or_insert(pending.queue);
             self.last_queue = Some(pending.queue);
 
-            // In a loop of such moves, one message can fill any memory.
-            if !may_multiply
-                && term
-                    .group
-                    .read(|m| m.shard().is_some_and(|shard| shard.may_multiply_dead_letters(pending.queue)))
-            {
+            if self.must_wait_for_memory(&pending) {
                 continue;
             }
 
@@ -116,6 +125,14 @@ impl Mover {
                 .map(|op| Proposal { op: Op::Shard(op), fragment: Rope::new() })
                 .collect()),
         }
+    }
+
+    /// In a loop of moves to several queues, one message can fill any memory. Messages that block consumers still leave, if they
+    /// are older than the shortage, because the consumers can end it.
+    fn must_wait_for_memory(&self, pending: &PendingDeadLetters) -> bool {
+        let Some(since) = self.restricted_since else { return false };
+
+        pending.may_multiply && pending.blocks_consumers_since.is_none_or(|stored_at| stored_at > since)
     }
 
     async fn read_moves(&mut self, pending: &PendingDeadLetters) -> Result<ShardOp, Refusal> {

@@ -163,7 +163,7 @@ pub fn check_forwarded(envelope: &Envelope, fragment: &bytes::Bytes) -> Result<(
         }
         let count = u32::try_from(publish.count())
             .map_err(|_| Refusal::invalid("the publish has too many messages"))?;
-        block::bodies(&publish_fragment, 0, 0, count).map_err(Refusal::invalid)?;
+        block::bodies(&publish_fragment, 0, count).map_err(Refusal::invalid)?;
     }
     Ok(())
 }

@@ -156,7 +156,7 @@ fn report_offsets(batch: &Batch, replies: &[Reply]) {
 
         for (publish, receipt) in envelope.op.publishes().zip(receipts) {
             if let Some(receipt) = receipt.filter(|_| publish.allow_partial) {
-                let messages = block::bodies(&batch.block, fragment, 0, receipt.count).unwrap_or_default();
+                let messages = block::bodies(&batch.block, fragment, receipt.count).unwrap_or_default();
                 for (offset, message) in (receipt.first_offset..).zip(messages) {
                     simulation::record(|| Fact::Stored { offset, message });
                 }
@@ -186,7 +186,10 @@ fn report_leases(group: GroupId, effects: &[Effect]) {
 /// Reports to the simulator the messages that were removed because a backlog was full.
 fn report_evictions(group: GroupId, finished: &[FinishedRun]) {
     for FinishedRun { queue, topic, offset, count, outcome, .. } in finished.iter().copied() {
-        let (Outcome::Dropped { reason } | Outcome::DeadLettered { reason, .. }) = outcome else { continue };
+        let (Outcome::Dropped { reason: Some(reason) } | Outcome::DeadLettered { reason, .. }) = outcome
+        else {
+            continue;
+        };
         if reason == DeathReason::BacklogFull {
             simulation::record(|| Fact::Evicted { group, queue, topic, offset, count });
         }

@@ -76,13 +76,21 @@ fn over_share(status: &v1::StatusResponse, viewer: &Viewer) -> Vec<Advice> {
 
 /// The text of a problem. All viewers share the status, so it can name queues that this viewer may not see.
 fn text_for<'a>(viewer: &Viewer, problem: &'a v1::Problem, status: &v1::StatusResponse) -> &'a str {
-    let is_visible =
-        |group: &v1::Group| group.dead_letters_full.iter().all(|name| viewer.sees(&group.vhost, name));
+    let hides_a_name = status.groups.iter().any(|group| {
+        let stalled = group.stalls.iter().flat_map(|stall| [&stall.queue, &stall.destination]);
+        stalled
+            .chain(&group.dead_letters_full)
+            .any(|name| problem.text.contains(name) && !viewer.sees(&group.vhost, name))
+    });
 
-    if problem.code == "DEAD_LETTERS_FULL" && !status.groups.iter().all(is_visible) {
-        "the dead letters of a queue are at their limit, so it drops the oldest or refuses publishes"
-    } else {
-        &problem.text
+    match problem.code.as_str() {
+        "DEAD_LETTERS_FULL" if hides_a_name => {
+            "the dead letters of a queue are at their limit, so it drops the oldest or refuses publishes"
+        }
+        "DEAD_LETTERS_WAITING" | "MESSAGES_WITHHELD" if hides_a_name => {
+            "the dead letters of a queue cannot leave it"
+        }
+        _ => &problem.text,
     }
 }
 

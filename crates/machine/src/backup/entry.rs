@@ -1,7 +1,7 @@
 //! Extracts the payloads that a backup needs from a log entry, with one row for each block.
 
 use super::rows::hashed_form;
-use crate::block::{BlockError, fragment};
+use crate::block::BlockError;
 use crate::codec::encode_row;
 use crate::op::restore::EncodedRow;
 use crate::rows::RowKey;
@@ -28,14 +28,12 @@ impl SourceEntry {
         Ok(self.into_parts(payloads)?.into_iter().map(|part| extract_part(part, payloads)).collect())
     }
 
-    /// Like [`SourceEntry::extract`], for an entry whose payloads are lost. Each message is replaced by `placeholder`.
+    /// Like [`SourceEntry::extract`], for an entry whose payloads are lost. The backup marks them as lost too.
     #[must_use]
-    pub fn extract_lost(self, placeholder: &[u8]) -> Vec<ExtractedEntry> {
+    pub fn extract_lost(self) -> Vec<ExtractedEntry> {
         let extract_block = |mut located: LocatedBlock| {
-            let messages = located.block.slot() as usize + located.block.count as usize;
-            let payloads = fragment(&vec![placeholder; messages]);
-
-            located.block.fragment = 0;
+            let payloads = Bytes::from(vec![0; located.block.bytes as usize]);
+            located.block.start = 0;
             extract_part(Part { range: 0..payloads.len(), blocks: vec![located] }, &payloads)
         };
 
@@ -52,8 +50,7 @@ fn extract_part(part: Part, payloads: &Bytes) -> ExtractedEntry {
     let begin = u32::try_from(part.range.start).unwrap_or(u32::MAX);
     let row = |located: LocatedBlock| {
         let key = row_key(&located);
-        let block =
-            Block { index: 0, fragment: located.block.fragment.saturating_sub(begin), ..located.block };
+        let block = Block { index: 0, start: located.block.start.saturating_sub(begin), ..located.block };
 
         EncodedRow { key, value: encode_row(&block).into() }
     };

@@ -270,10 +270,11 @@ impl Shard {
         let key = RowKey::Block(topic, first);
         let block: Block = rows::decode(key, &row.value).map_err(|error| load_failed(key, &error))?;
 
-        // The size of a block need not be that of its payloads: it may be a share of another topic's block, or its messages
-        // may have been lost in a recovery.
-        let payload_end_min = block.fragment as usize + crate::block::fragment_bytes(block.count as usize, 0);
-        refuse_if!(payload_end_min > entry.fragment_bytes as usize, conflicting_row(key));
+        let is_too_small = (block.bytes as usize) < crate::block::fragment_bytes(block.count as usize, 0);
+        refuse_if!(
+            is_too_small || block.byte_range().end > entry.fragment_bytes as usize,
+            conflicting_row(key)
+        );
 
         let topic = self.topics.get_mut(&topic).ok_or_else(|| conflicting_row(key))?;
         let next_start = topic.blocks.ending_after(first).next().map_or(topic.next_offset, |(next, _)| next);
@@ -284,8 +285,8 @@ impl Shard {
         );
 
         let hashed_row = hashed_form(&block);
-        let fragment = payload_start.saturating_add(block.fragment);
-        topic.insert_block(first, Block { index: ctx.id.index, fragment, ..block }, ctx);
+        let fragment = payload_start.saturating_add(block.start);
+        topic.insert_block(first, Block { index: ctx.id.index, start: fragment, ..block }, ctx);
 
         Ok(hashed_row)
     }

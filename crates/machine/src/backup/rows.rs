@@ -161,5 +161,5 @@ fn hash_row(hash: &mut ContentHash, key: RowKey, value: Bytes) -> EncodedRow {
 
 /// The form of a block's row that is hashed: without its location in the log.
 pub(super) fn hashed_form(block: &Block) -> Vec<u8> {
-    encode_row(&Block { index: 0, fragment: 0, ..block.clone() })
+    encode_row(&Block { index: 0, start: 0, ..block.clone() })
 }

@@ -63,6 +63,7 @@ impl Shard {
             self.last_binding += 1;
             topic.bind(id, selector.clone(), Binding { number: self.last_binding, from });
             ctx.touch(RowKey::Binding(topic_id, id, self.last_binding));
+            ctx.rerouted_topics.insert((topic_id, Some(id)));
         }
         queue.topics.insert(topic_id);
         queue.binding_count += count;
@@ -178,6 +179,7 @@ impl Shard {
                 topic.removed_bindings.insert((id, number), RemovedBinding { selector, offsets });
             }
             ctx.touch(RowKey::Binding(topic_id, id, number));
+            ctx.rerouted_topics.insert((topic_id, Some(id)));
         }
 
         self.update_backfill((topic_id, id), ctx);
@@ -215,6 +217,7 @@ impl Shard {
             self.last_binding += 1;
             source.bind_topic(target, selector.clone(), self.last_binding);
             ctx.touch(RowKey::TopicBinding(id, target, self.last_binding));
+            ctx.rerouted_topics.insert((id, None));
         }
 
         self.update_sources(id, target);
@@ -237,6 +240,7 @@ impl Shard {
             selector: Box::new(selector.clone()),
         })?;
         ctx.touch(RowKey::TopicBinding(id, target, number));
+        ctx.rerouted_topics.insert((id, None));
 
         self.update_sources(id, target);
         self.delete_topic_if_unused(id, ctx);
@@ -250,6 +254,7 @@ impl Shard {
         let removed = source.unbind_topic_all(to);
         for number in removed.values() {
             ctx.touch(RowKey::TopicBinding(from, to, *number));
+            ctx.rerouted_topics.insert((from, None));
         }
         ctx.count_steps(removed.len() as u64 * STEPS_PER_BINDING);
 

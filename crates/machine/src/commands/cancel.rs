@@ -5,10 +5,11 @@
 
 use crate::context::Context;
 use crate::expected::Expected;
-use crate::message::finished::Outcome;
+use crate::message::cause::Cause;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::rows::RowKey;
+use crate::shard::Removed;
 use crate::shard::{Shard, Topic};
 use quorate_types::{QueueId, TopicId, TopicName, simulation};
 use std::collections::BTreeSet;
@@ -73,6 +74,6 @@ impl Shard {
         let skipped = offset - delayed.run.offset;
         let Some(run) = queue.take_from_run(position, (skipped, 1), ctx) else { return };
         ctx.touch_queue(id);
-        self.finish_messages(id, &run, Outcome::Purged, ctx);
+        self.remove(id, Removed::Unleased(position + skipped, run), Cause::Cancelled, ctx);
     }
 }

@@ -5,8 +5,9 @@
 //! dead-letter topic. It then waits in another queue. To *redrive* a dead letter is to return it to its origin.
 
 use crate::context::Context;
+use crate::context::Receipt;
 use crate::expected::Expected;
-use crate::message::finished::Outcome;
+use crate::message::cause::Cause;
 use crate::message::options::Label;
 use crate::message::provenance::{Death, DeathReason};
 use crate::op::applied::{Answer, Reply};
@@ -14,6 +15,7 @@ use crate::op::{DeadLetterAction, DeadLetterRange, DeadLetterSource};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{DeadRun, ReadyRun, Shard};
 use crate::shard::{MoveState, Room};
+use crate::shard::{Queue, Removed};
 use quorate_types::{QueueId, QueueName, simulation};
 
 impl Shard {
@@ -61,6 +63,7 @@ impl Shard {
                     let remaining = self.remaining_dead_letters(id, number, *last);
                     return Ok(Answer::DeadLetters { messages, remaining });
                 }
+                let dead_run = dead_run.part(0, self.count_with_one_size(id, &dead_run.run));
                 from = number + dead_run.run.count;
                 if self.move_again(id, number, &dead_run, ctx) {
                     messages += dead_run.run.count;
@@ -107,16 +110,33 @@ impl Shard {
 
     /// Sends the dead letters of a delay queue to its dead-letter topic again. Returns `false` for any other queue.
     fn move_again(&mut self, id: QueueId, number: u64, dead_run: &DeadRun, ctx: &mut Context) -> bool {
-        let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.would_strand(dead_run.reason)) else {
+        let Some(queue) = self.queues.get(&id).filter(|queue| queue.would_strand(dead_run.reason)) else {
             return false;
         };
 
-        if dead_run.state == MoveState::Kept {
-            queue.set_move_state(number, dead_run.run.count, MoveState::Pending, ctx);
+        let destination = queue.destination();
+
+        if !dead_run.state.awaits_move()
+            && let Some(taken) = self.take_dead_letters(id, number, dead_run.run.count, ctx)
+        {
+            self.put_dead_letters(
+                id,
+                number,
+                DeadRun { state: MoveState::Pending, destination, ..taken },
+                ctx,
+            );
         }
-        queue.dead_letters.start_retry();
-        ctx.touch_queue(id);
         true
+    }
+
+    /// How many of the first messages count with the same size in a queue. One that was never measured counts with its stored size.
+    fn count_with_one_size(&self, id: QueueId, run: &ReadyRun) -> u64 {
+        let needs_sizes =
+            run.label.payload_bytes.is_none() && self.queues.get(&id).is_some_and(Queue::tracks_bytes);
+        let topic = self.topics.get(&run.topic).filter(|_| needs_sizes);
+        let part = topic.and_then(|topic| topic.split_by_block(run.offset, run.count).next());
+
+        part.map_or(run.count, |part| if part.block.ends.is_empty() { part.count } else { 1 })
     }
 
     /// The first messages of a run that fit into a queue, as they are after a redrive. A redrive never evicts a message.
@@ -126,7 +146,7 @@ impl Shard {
         let run = run.redriven(reason, topic, ctx.now);
 
         let payload_bytes =
-            run.label.payload_bytes.or_else(|| Some(topic?.block_at(run.offset)?.1.average_bytes()));
+            run.label.payload_bytes.or_else(|| topic?.bytes_in_range(run.offset, 1).try_into().ok());
         let label = queue.relevant_label(Label { payload_bytes, ..run.label });
         ReadyRun { count: Room::of(queue).take(run.count, payload_bytes), label, ..run }
     }
@@ -158,7 +178,7 @@ impl Shard {
                     if !self.is_failure(&death, self.queues.get(&id)) {
                         continue;
                     }
-                    self.purge_unleased(id, position, run, ctx);
+                    self.remove_unleased(id, position, run, Cause::Discarded, ctx);
                     messages += run.count;
                     continue;
                 }
@@ -170,12 +190,15 @@ impl Shard {
 
                 let block = self.topics.get(&run.topic).and_then(|topic| topic.block_at(run.offset));
                 let label = block.map_or(run.label, |(_, block)| block.label_before_death(run.label));
+                let run = run.part(0, self.count_with_one_size(origin, &ReadyRun { label, ..run }));
+                from = position + run.count;
+
                 let redriven = self.fitting_part(origin, ReadyRun { label, ..run }, reason, ctx);
                 let count = redriven.count;
                 if count > 0 {
                     simulation::reached("dead letter returned to the queue that gave it up");
                     self.enqueue_in_origin(origin, redriven, ctx);
-                    self.purge_unleased(id, position, ReadyRun { count, ..run }, ctx);
+                    self.remove_unleased(id, position, ReadyRun { count, ..run }, Cause::Moved, ctx);
                     messages += count;
                 }
                 if count < run.count {
@@ -212,17 +235,25 @@ impl Shard {
         }
 
         target.enqueue(run, ctx.now, ctx);
+        ctx.receipt = Receipt { taken: run.count, ..Receipt::default() };
         // The messages may now be queued after messages with higher offsets of the same topic.
         target.last_rewind_position = target.next_position;
     }
 
-    /// Removes messages that [`Self::next_unleased_run`] returned, and counts them as purged.
-    fn purge_unleased(&mut self, id: QueueId, position: u64, run: ReadyRun, ctx: &mut Context) {
+    /// Removes messages that [`Self::next_unleased_run`] returned.
+    fn remove_unleased(
+        &mut self,
+        id: QueueId,
+        position: u64,
+        run: ReadyRun,
+        cause: Cause,
+        ctx: &mut Context,
+    ) {
         if let Some(queue) = self.queues.get_mut(&id) {
             queue.take_unleased((position, run.count), ctx);
             ctx.touch_queue(id);
         }
-        self.finish_messages(id, &run, Outcome::Purged, ctx);
+        self.remove(id, Removed::Unleased(position, run), cause, ctx);
     }
 
     /// Deletes dead letters of a queue. If the log entry's work budget runs out, the reply says which remain.
@@ -231,7 +262,7 @@ impl Shard {
         for DeadLetterRange { first, last } in ranges {
             while let Some((number, dead_run)) = self.dead_letters_in(id, (*first, *last)) {
                 let count = dead_run.run.count;
-                let discarded = self.drop_dead_letters(id, (number, count), |_| Outcome::Purged, ctx);
+                let discarded = self.drop_dead_letters(id, (number, count), Cause::Discarded, ctx);
                 messages += discarded;
                 if discarded < count {
                     let remaining = self.remaining_dead_letters(id, number + discarded, *last);

@@ -161,6 +161,7 @@ impl Shard {
 
         if is_new {
             self.add_topic(&own_topic, &declare.declaration, ctx)?;
+            ctx.new_queues.push(name.clone());
         }
         for (topic, selectors) in &declare.bindings {
             self.bind_topic(topic, &own_topic, selectors, ctx)?;

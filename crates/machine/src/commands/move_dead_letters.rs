@@ -1,83 +1,57 @@
-//! Moves pending dead letters to their queue's dead-letter topic, by the routing keys and headers that the leader has read.
+//! Moves dead letters and due messages to their destinations, by the routing keys and headers that the leader has read.
 //!
-//! The topic gets blocks that refer to the original payloads. Payloads are not copied.
+//! The receiving topic gets blocks that refer to the original payloads. Payloads are not copied.
 
-use std::collections::BTreeSet;
-
-use crate::context::Context;
+use crate::context::{Context, Receipt};
 use crate::expected::Expected;
-use crate::message::finished::Outcome;
+use crate::message::cause::Cause;
 use crate::message::provenance::Death;
 use crate::op::DeadLetterRun;
 use crate::op::applied::{Answer, Reply};
 use crate::op::publishes::{RunView, Runs};
-use crate::shard::{Admission, Messages, MoveState, Queue, Room, RoutingPlan, Target, Topic};
-use crate::shard::{Block, Content, DeadRun, Shard};
+use crate::shard::{
+    Admission, Block, Content, DeadRun, Destination, Guarantee, Messages, MoveState, NewIds, Queue, Room,
+    RoutingPlan, Shard,
+};
 use quorate_topology::QueueType;
 use quorate_types::{QueueId, TopicId, simulation};
 
-/// Pending dead letters that are in one block, and have the same routing key and options.
-struct Part {
-    queue: QueueId,
+/// Dead letters that are in one block, and that are all routed alike.
+struct Part<'a> {
+    source: QueueId,
     number: u64,
-    dead_run: DeadRun,
+    dead: DeadRun,
+    destination: Destination,
+    read: &'a DeadLetterRun,
 }
 
-impl Part {
-    fn end(&self) -> u64 {
-        self.number + self.dead_run.run.count
-    }
-
-    /// The topics and queues that an earlier attempt has reached.
-    fn received_by(&self) -> &[Target] {
-        match &self.dead_run.state {
-            MoveState::Waiting(targets) => targets,
-            MoveState::Kept | MoveState::Pending => &[],
-        }
-    }
-}
-
-/// The answer of the destinations of a part.
-struct Capacity {
-    /// Number of messages that fit into all destinations except the full ones.
-    count: u64,
-    full: Vec<Target>,
-}
-
-/// Why dead letters cannot be routed now.
-enum Obstacle {
-    /// Routing needs more steps than the operation has left.
-    OutOfSteps,
-    /// A binding needs their headers. It is newer than the leader's proposal.
-    MissingContent,
+/// The first messages of a part, as their destination would store and route them.
+struct Plan {
+    topic: TopicId,
+    block: Block,
+    routing: RoutingPlan,
+    steps: u64,
 }
 
 impl Shard {
-    /// Moves dead letters in the order of their numbers, within the entry's budget. Skips dead letters that are no longer
-    /// pending. The leader proposes the rest again.
+    /// Moves dead letters within the entry's budget. Skips those whose turn has not come. The leader proposes the rest again.
     pub(crate) fn move_dead_letters(
         &mut self,
         id: QueueId,
         runs: &[DeadLetterRun],
         ctx: &mut Context,
     ) -> Reply {
-        let mut has_all_steps = true;
+        self.retry_rerouted(ctx);
 
-        'runs: for run in runs {
-            while let Some(part) = self.first_pending_part(id, run) {
-                if !ctx.spend() {
-                    break 'runs;
-                }
+        'runs: for read in runs {
+            let mut number = read.first;
 
-                match self.move_part(&part, run, ctx) {
-                    Ok(()) => has_all_steps = false,
-                    // No later operation would have more steps.
-                    Err(Obstacle::OutOfSteps) if has_all_steps => {
-                        self.hold_part(&part, MoveState::Kept, ctx);
-                        break 'runs;
-                    }
-                    Err(Obstacle::OutOfSteps | Obstacle::MissingContent) => break 'runs,
-                }
+            while let Some(part) = self.next_part(id, number, read) {
+                number = part.number;
+                let moved = ctx.spend().then(|| self.move_part(part, ctx)).flatten();
+
+                let Some(count) = moved.filter(|_| ctx.steps_left() > 0) else { break 'runs };
+                number += count;
             }
         }
 
@@ -85,265 +59,226 @@ impl Shard {
         if self.queues.get(&id).is_some_and(|queue| queue.deleting) {
             self.start_purge(id, ctx);
         }
-
         Ok(Answer::Done)
     }
 
-    /// The oldest pending dead letters of a queue, if they belong to `run`.
-    fn first_pending_part(&self, id: QueueId, run: &DeadLetterRun) -> Option<Part> {
-        let (number, dead_run) = self.queues.get(&id)?.dead_letters.pending_runs().next()?;
-        let numbers = run.first..run.first.saturating_add(run.count);
-        if !numbers.contains(&number) {
+    /// The topic to which a dead letter moves, if both exist.
+    pub(crate) fn destination_of(&self, id: QueueId, number: u64) -> Option<TopicId> {
+        let (_, dead) = self.queues.get(&id)?.dead_letters.containing(number)?;
+
+        self.topic_names.get(dead.destination.as_ref()?.address.topic.as_str())
+    }
+
+    /// The first dead letters of `read` from the number `from` on, if it is their turn.
+    fn next_part<'a>(&self, source: QueueId, from: u64, read: &'a DeadLetterRun) -> Option<Part<'a>> {
+        let dead_letters = &self.queues.get(&source)?.dead_letters;
+        let (number, dead) =
+            dead_letters.next_in(from, read.first.saturating_add(read.count.checked_sub(1)?))?;
+
+        let can_continue = match dead.state {
+            MoveState::Pending => true,
+            MoveState::Blocked(awaited) => !self.queues.get(&awaited).is_some_and(Queue::is_full),
+            MoveState::Unrouted | MoveState::Kept | MoveState::Withheld => false,
+        };
+        let oldest = dead_letters.in_state(dead.state).next().filter(|_| can_continue);
+        dead_letters.untried_runs().next().or(oldest).filter(|(next, _)| *next == number)?;
+
+        // Of two messages with one ID, only the first may pass a topic.
+        let count = if read.options.message_id.is_some() { 1 } else { dead.run.count };
+        let in_block = self.topics.get(&dead.run.topic)?.split_by_block(dead.run.offset, count).next()?;
+        Some(Part {
+            source,
+            number,
+            dead: dead.part(0, in_block.count),
+            destination: dead.destination?,
+            read,
+        })
+    }
+
+    /// Moves the first messages of a part, or lets them wait, and returns their number. `None` if the leader must read them
+    /// again, because a new binding or limit needs more than its proposal has.
+    fn move_part(&mut self, part: Part<'_>, ctx: &mut Context) -> Option<u64> {
+        let guarantee = part.destination.guarantee;
+        let Some(first) = self.plan(&part, 1, guarantee == Guarantee::Due, ctx) else {
+            return self.handle_unrouted(part, ctx);
+        };
+        if first.routing.depends_on_content && part.read.content.is_none() {
             return None;
         }
 
-        // Of two messages with one ID, only the first may pass a topic.
-        let count =
-            if run.options.message_id.is_some() { 1 } else { dead_run.run.count.min(numbers.end - number) };
-        let in_block =
-            self.topics.get(&dead_run.run.topic)?.split_by_block(dead_run.run.offset, count).next()?;
+        // A single message has no limit on its work, as in a publish.
+        let mut count = part.dead.run.count.min(ctx.steps_left() / first.steps).max(1);
 
-        Some(Part { queue: id, number, dead_run: dead_run.part(0, in_block.count) })
-    }
-
-    /// Tries to move the first dead letters of a part, so that they are no longer pending.
-    fn move_part(&mut self, part: &Part, read: &DeadLetterRun, ctx: &mut Context) -> Result<(), Obstacle> {
-        let Some(queue) = self.queues.get(&part.queue).expected() else { return Ok(()) };
-        let was_delayed = queue.config.queue_type == QueueType::Delay;
-        // A message that has begun to wait continues to, even if the settings have changed since.
-        let was_waiting = part.dead_run.state != MoveState::Pending;
-        let must_arrive =
-            (was_waiting || queue.retains_dead_letters() || queue.config.dead_letter_at_least_once)
-                && !queue.deleting;
-        let unrouted_state = state_without_destination(queue, part);
-        let reason = part.dead_run.reason;
-
-        let Some((topic, block)) = self.dead_letter_block(part, ctx) else {
-            match unrouted_state {
-                Some(state) => self.hold_part(part, state, ctx),
-                None => self.finish_part(part, Outcome::dropped(reason), ctx),
+        if guarantee.waits_for_room() {
+            if !self.has_route(&part, &first, ctx) {
+                return self.handle_unrouted(part, ctx);
             }
-            return Ok(());
-        };
 
-        let replaced_routing_key = block.death().and_then(|death| death.next_address.routing_key.clone());
-        let routing_key = replaced_routing_key
-            .as_ref()
-            .map_or(read.routing_key.as_str(), |routing_key| routing_key.as_str());
-        let options = if block.is_dead_letter() { read.options.of_dead_letter() } else { read.options };
-        let runs = [RunView { routing_key, count: block.count, options }];
-        let runs = Runs::Listed(&runs);
-
-        let mut routing = self.route_part(part, topic, runs, read, ctx)?;
-
-        if let Some(state) =
-            unrouted_state.filter(|_| self.retained_messages(&routing, runs, Some(&block)).is_empty())
-        {
-            // As in RabbitMQ, a message that could only continue a cycle does not begin to wait for another destination.
-            let has_only_cycles = !routing.routed().is_empty();
-            let state = if has_only_cycles && part.dead_run.state == MoveState::Pending {
-                MoveState::Kept
-            } else {
-                state
-            };
-
-            simulation::reached("dead-letter topic stores nothing");
-            self.hold_part(part, state, ctx);
-            return Ok(());
+            // The queues before the awaited one had room at the last attempt.
+            let awaited = first.routing.queues().position(|id| part.dead.state == MoveState::Blocked(id));
+            for (index, id) in first.routing.queues().enumerate() {
+                if !self.is_cycle(Some(&first.block), id) {
+                    count = self.room_for(&part, id, count, Some(index) < awaited, ctx)?;
+                }
+                if count == 0 {
+                    simulation::reached("dead letter waits for room");
+                    return self.hold(part, MoveState::Blocked(id), ctx);
+                }
+            }
         }
 
-        let received_by = part.received_by();
-        routing.leave_out(&self.with_later_queues(&routing, received_by));
-        let Capacity { count, full } = if must_arrive {
-            self.capacity(part, &routing, &block, read, ctx)
+        let Plan { topic, block, routing, .. } =
+            if count == 1 { first } else { self.plan(&part, count, guarantee == Guarantee::Due, ctx)? };
+        ctx.receipt = Receipt { topic, offset: self.topics.get(&topic)?.next_offset, ..Receipt::default() };
+        if simulation::bug_enabled("a dead letter is lost") {
+            ctx.receipt.record_taken(count);
         } else {
-            Capacity { count: block.count.into(), full: Vec::new() }
-        };
-        if count < block.count.into() {
-            return self.move_part(&Part { dead_run: part.dead_run.part(0, count), ..*part }, read, ctx);
-        }
-        if !full.is_empty() {
-            routing.leave_out(&self.with_passed_topics(&routing, &full, received_by));
-        }
-
-        let offset = self.topics.get(&topic).map_or(0, |topic| topic.next_offset);
-        if !simulation::bug_enabled("a dead letter is lost") {
             simulation::reached("dead letter stored");
-            self.append_and_forward(runs, block, &routing, Admission::Move, ctx);
+            let runs = [run_of(&block, part.read)];
+            self.append_and_forward(
+                Runs::Listed(&runs),
+                block.clone(),
+                &routing,
+                Admission::Move(guarantee),
+                ctx,
+            );
         }
 
-        if full.is_empty() {
-            let outcome =
-                if was_delayed { Outcome::Acked } else { Outcome::DeadLettered { reason, topic, offset } };
-            self.finish_part(part, outcome, ctx);
-        } else {
-            self.wait_for_room(part, &routing, full, ctx);
-        }
-        Ok(())
+        self.finish(&part, count, ctx)
     }
 
-    fn route_part(
-        &self,
-        part: &Part,
-        topic: TopicId,
-        runs: Runs<'_>,
-        read: &DeadLetterRun,
-        ctx: &mut Context,
-    ) -> Result<RoutingPlan, Obstacle> {
-        let was_delayed =
-            self.queue_config(part.queue).is_some_and(|config| config.queue_type == QueueType::Delay);
+    /// Whether a queue or a topic would store the messages. A delay counts only if they have a route after it.
+    fn has_route(&self, part: &Part<'_>, plan: &Plan, ctx: &mut Context) -> bool {
+        let mut configs = plan.routing.queues().filter_map(|id| self.queue_config(id));
+        let is_delayed = configs.any(|config| config.queue_type == QueueType::Delay);
+
+        let stored = match is_delayed.then(|| self.plan(part, 1, true, ctx)).flatten() {
+            Some(later) => self.retained_messages(&later.routing, Runs::Listed(&[]), None),
+            None => self.retained_messages(&plan.routing, Runs::Listed(&[]), Some(&plan.block)),
+        };
+        !stored.is_empty()
+    }
+
+    /// Routes the first `count` messages of a part. `None` if their topic does not exist.
+    fn plan(&self, part: &Part<'_>, count: u64, skips_delays: bool, ctx: &mut Context) -> Option<Plan> {
+        let Part { dead, destination, read, .. } = part;
+        let topic = self.topic_names.get(destination.address.topic.as_str())?;
+        let stored_in = self.topics.get(&dead.run.topic).expected()?;
+        let is_due = destination.guarantee == Guarantee::Due;
+
+        let mut block =
+            stored_in.split_by_block(dead.run.offset, count).next()?.reference(&stored_in.name, ctx.now)?;
+        if is_due {
+            block.add_delay();
+        } else {
+            let death = self.death_of(self.queues.get(&part.source)?, dead, &destination.address)?;
+            block.add_death(Death { at: ctx.now, ..death }, dead.run.label);
+        }
+
+        let runs = [run_of(&block, read)];
         let content = Content::Shared {
             message: read.content.as_deref().unwrap_or_default(),
             payload_bytes: read.payload_bytes,
         };
+        let mut new_ids = is_due.then(NewIds::new);
+        let messages = Messages::new(Runs::Listed(&runs), content)
+            .after_delay(skips_delays)
+            .deduplicated(new_ids.as_mut(), ctx.now);
 
-        // A retry must not count as a duplicate of the first attempt.
-        let mut new_ids = (was_delayed && part.dead_run.state == MoveState::Pending).then(BTreeSet::new);
-        let messages =
-            Messages::new(runs, content).after_delay(was_delayed).deduplicated(new_ids.as_mut(), ctx.now);
+        let mut steps_left = u64::MAX;
+        let routing = self.route_within(topic, messages, &mut steps_left).expected()?;
+        let steps = u64::MAX - steps_left;
+        ctx.count_steps(steps);
 
-        let routing = ctx
-            .with_steps_left(|left| self.route_within(topic, messages, left))
-            .ok_or(Obstacle::OutOfSteps)?;
-        if routing.depends_on_content && read.content.is_none() {
-            return Err(Obstacle::MissingContent);
-        }
-        Ok(routing)
+        Some(Plan { topic, block, routing, steps })
     }
 
-    /// Adds the queues that were bound to a retaining topic after it had stored the messages. It must not store them again.
-    fn with_later_queues(&self, routing: &RoutingPlan, received_by: &[Target]) -> Vec<Target> {
-        let has_one_topic = |id: &QueueId| self.queues.get(id).is_some_and(|queue| queue.topics.len() == 1);
-        let later = routing
-            .topics
-            .iter()
-            .filter(|reached| {
-                self.retains(reached.topic)
-                    && received_by.binary_search(&Target::Topic(reached.topic)).is_ok()
-            })
-            .flat_map(|reached| &reached.routes)
-            .map(|route| route.queue)
-            .filter(has_one_topic);
-
-        BTreeSet::from_iter(later.map(Target::Queue).chain(received_by.iter().copied())).into_iter().collect()
-    }
-
-    fn retains(&self, topic: TopicId) -> bool {
-        self.topics.get(&topic).is_some_and(Topic::has_retention)
-    }
-
-    fn wait_for_room(&mut self, part: &Part, routing: &RoutingPlan, full: Vec<Target>, ctx: &mut Context) {
-        let received_by = BTreeSet::from_iter(part.received_by().iter().copied().chain(routing.targets()));
-        self.hold_part(part, MoveState::Waiting(received_by.into_iter().collect()), ctx);
-
-        if let Some(queue) = self.queues.get_mut(&part.queue) {
-            queue.dead_letters.record_full(full);
-        }
-    }
-
-    /// Asks the destinations that can refuse messages how many of a block they take.
-    fn capacity(
+    /// How many of `count` messages may enter a queue. Unless that is full, one message may exceed its limit in bytes.
+    ///
+    /// If the queue `had_room` while the messages waited for another, one may exceed its limit. Newer messages could otherwise keep
+    /// the two queues full by turns, forever.
+    fn room_for(
         &mut self,
-        part: &Part,
-        routing: &RoutingPlan,
-        block: &Block,
-        read: &DeadLetterRun,
+        part: &Part<'_>,
+        id: QueueId,
+        count: u64,
+        had_room: bool,
         ctx: &mut Context,
-    ) -> Capacity {
-        let mut capacity = Capacity { count: block.count.into(), full: Vec::new() };
-
-        for route in routing.topics.iter().flat_map(|reached| &reached.routes) {
-            let id = route.queue;
-            if self.queues.get(&part.queue).is_some_and(|source| source.dead_letters.waits_for(id)) {
-                capacity.full.push(Target::Queue(id));
-                continue;
-            }
-
-            let limit =
-                self.queues.get(&id).map(|destination| destination.config.backlog).unwrap_or_default();
-            if !limit.rejects_publishes() || self.is_cycle(Some(block), id) {
-                continue;
-            }
-
-            self.make_room(id, ctx);
-            match self
-                .queues
-                .get(&id)
-                .map_or(0, |destination| Room::of(destination).take(capacity.count, read.payload_bytes))
-            {
-                0 => capacity.full.push(Target::Queue(id)),
-                count => capacity.count = count,
-            }
+    ) -> Option<u64> {
+        let oldest_blocked =
+            self.queues.get(&part.source)?.dead_letters.in_state(MoveState::Blocked(id)).next();
+        if oldest_blocked.is_some_and(|(number, _)| number < part.number) {
+            return Some(0);
         }
-        capacity
-    }
-
-    /// The targets that an attempt leaves out: the `full` queues, and the topics that need not store the messages now.
-    fn with_passed_topics(
-        &self,
-        routing: &RoutingPlan,
-        full: &[Target],
-        received_by: &[Target],
-    ) -> Vec<Target> {
-        let mut targets = BTreeSet::from_iter(full.iter().chain(received_by).copied());
-
-        for reached in &routing.topics {
-            let queues = reached.routes.iter().map(|route| Target::Queue(route.queue));
-
-            if !self.retains(reached.topic) {
-                targets.insert(Target::Topic(reached.topic));
-            } else if queues.clone().any(|queue| targets.contains(&queue)) {
-                // A replay would deliver each stored copy, so the topic waits until all of its queues have room.
-                targets.extend(queues.chain([Target::Topic(reached.topic)]));
-            }
-        }
-        targets.into_iter().collect()
-    }
-
-    /// The dead-letter topic, and the block to append to it. `None` if there is no such topic.
-    fn dead_letter_block(&self, part: &Part, ctx: &Context) -> Option<(TopicId, Block)> {
-        let run = part.dead_run.run;
-        let queue = self.queues.get(&part.queue).expected()?;
-        let source = self.topics.get(&run.topic).expected()?;
-        let target = self.dead_letter_topic(queue.id)?;
-        let death = Death { at: ctx.now, ..self.death_of(queue, &part.dead_run)? };
-
-        let mut block =
-            source.split_by_block(run.offset, run.count).next()?.reference(&source.name, ctx.now)?;
-        if queue.config.queue_type != QueueType::Delay {
-            block.add_death(death, run.label);
+        if !self.queue_config(id)?.backlog.rejects_publishes() {
+            return Some(count);
         }
 
-        Some((target, block))
+        self.make_room(id, ctx);
+        let queue = self
+            .queues
+            .get(&id)
+            .filter(|queue| !queue.tracks_bytes() || part.read.payload_bytes.is_some())?;
+        let is_closed = queue.is_full() && !(had_room && queue.is_barely_full());
+        Some(if is_closed { 0 } else { Room::of(queue).take(count, part.read.payload_bytes).max(1) })
     }
 
-    fn hold_part(&mut self, part: &Part, state: MoveState, ctx: &mut Context) {
-        let Some(queue) = self.queues.get_mut(&part.queue).expected() else { return };
+    fn handle_unrouted(&mut self, mut part: Part<'_>, ctx: &mut Context) -> Option<u64> {
+        simulation::reached("dead-letter topic stores nothing");
 
-        queue.dead_letters.record_attempt(part.end(), false, ctx.now);
-        queue.set_move_state(part.number, part.dead_run.run.count, state, ctx);
+        match part.destination.guarantee {
+            Guarantee::AtMostOnce | Guarantee::Due => {
+                ctx.receipt = Receipt::default();
+                self.finish(&part, part.dead.run.count, ctx)
+            }
+            Guarantee::KeptIfUnrouted => self.hold(part, MoveState::Kept, ctx),
+            Guarantee::AtLeastOnce => match self.queues.get(&part.source)?.destination() {
+                Some(corrected) if corrected.address != part.destination.address => {
+                    part.destination.address = corrected.address;
+                    self.move_part(part, ctx)
+                }
+                _ => self.hold(part, MoveState::Unrouted, ctx),
+            },
+        }
     }
 
-    fn finish_part(&mut self, part: &Part, outcome: Outcome, ctx: &mut Context) {
-        let Some(queue) = self.queues.get_mut(&part.queue).expected() else { return };
-        queue.dead_letters.record_attempt(part.end(), true, ctx.now);
-        queue.take_dead_letters(part.number, part.dead_run.run.count, ctx);
+    /// Leaves all messages of a part in their queue.
+    fn hold(&mut self, part: Part<'_>, state: MoveState, ctx: &mut Context) -> Option<u64> {
+        let Part { source, number, dead, destination, .. } = part;
+        let count = dead.run.count;
 
-        self.release_messages((part.queue, (&part.dead_run.run).into()), outcome, u32::MAX, ctx);
+        let dead_letters = &mut self.queues.get_mut(&source)?.dead_letters;
+        dead_letters.record_attempt(number + count);
+        dead_letters.watch(&destination.address);
+
+        self.take_dead_letters(source, number, count, ctx).expected()?;
+        self.put_dead_letters(
+            source,
+            number,
+            DeadRun { state, destination: state.awaits_move().then_some(destination), ..dead },
+            ctx,
+        );
+        Some(count)
+    }
+
+    /// Removes the first `count` messages of a part from their queue. The receipt decides their causes.
+    fn finish(&mut self, part: &Part<'_>, count: u64, ctx: &mut Context) -> Option<u64> {
+        let taken = ctx.receipt.taken.min(count);
+        self.queues.get_mut(&part.source)?.dead_letters.record_attempt(part.number + count);
+
+        self.remove_dead_letters(part.source, part.number, taken, Cause::Moved, ctx);
+        self.remove_dead_letters(part.source, part.number + taken, count - taken, Cause::NotTaken, ctx);
+        Some(count)
     }
 }
 
-/// The next state of dead letters that match no binding. `None` if they are dropped.
-fn state_without_destination(queue: &Queue, part: &Part) -> Option<MoveState> {
-    let config = &queue.config;
+/// The routing key and the options with which the messages of a block are routed.
+fn run_of<'a>(block: &'a Block, read: &'a DeadLetterRun) -> RunView<'a> {
+    let replaced = block.death().and_then(|death| death.next_address.routing_key.as_ref());
 
-    if queue.deleting || config.queue_type == QueueType::Delay {
-        None
-    } else if config.dead_letter_at_least_once && config.dead_letter_topic.is_some() {
-        Some(MoveState::Waiting(part.received_by().into()))
-    } else {
-        // A message that was waiting is kept even if the policy that promised its arrival has been deleted.
-        let was_waiting = part.dead_run.state != MoveState::Pending;
-        (queue.retains_dead_letters() || was_waiting).then_some(MoveState::Kept)
+    RunView {
+        routing_key: replaced.map_or(read.routing_key.as_str(), |routing_key| routing_key.as_str()),
+        count: block.count,
+        options: if block.is_dead_letter() { read.options.of_dead_letter() } else { read.options },
     }
 }

@@ -51,7 +51,7 @@ impl Shard {
         self.check_publish_shard(publish)?;
         self.check_accepts_publishes(publish.topic)?;
 
-        if let Some(original) = self.original_result(publish.topic, checked, ctx)? {
+        if let Some(original) = self.drop_if_duplicate(publish.topic, checked, ctx)? {
             return Ok(original);
         }
         self.check_message_id_limit(publish.topic, checked, 0, ctx)?;
@@ -133,6 +133,7 @@ impl Shard {
         {
             let record = MessageIdRecord {
                 routed: appended.routed,
+                ttl_ms: publish.runs.into_iter().next().map_or(0, |run| run.options.id_ttl_ms),
                 ..MessageIdRecord::new(message_id, appended.first_offset, ctx)
             };
             self.remember_message_id(Target::Topic(id), record, ctx);
@@ -162,6 +163,23 @@ impl Shard {
         Ok(record
             .filter(|_| !simulation::bug_enabled("a duplicate message ID is not detected"))
             .map(MessageIdRecord::duplicate_reply))
+    }
+
+    /// Like [`Self::original_result`], and passes a duplicate to the gate.
+    pub(super) fn drop_if_duplicate(
+        &self,
+        topic: &str,
+        checked: ValidatedPublish,
+        ctx: &mut Context,
+    ) -> Result<Option<Appended>, OpError> {
+        let original = self.original_result(topic, checked, ctx)?;
+
+        if original.is_some()
+            && let Some(topic) = self.find_topic(topic)
+        {
+            topic.drop_duplicates(1, ctx);
+        }
+        Ok(original)
     }
 
     /// Checks that the topic has room for one more message id, in addition to `pending` other new ids.

@@ -10,14 +10,21 @@ use crate::op::DeleteConditions;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Limit, OpError, refuse_if};
 use crate::shard::messages_for_bytes;
-use crate::shard::{BlockPart, ObjectId, Queue, Shard};
+use crate::shard::{ObjectId, Queue, Shard};
 use quorate_topology::{BacklogLimit, Declaration, QueueConfig, QueueType, Settings};
 use quorate_types::{Limits, QueueId, QueueName, TopicName};
 use std::time::Duration;
 
-/// Steps for each block of a backlog that is measured against a new limit. Dropping a block costs about as much as
-/// ending a lease.
-const STEPS_PER_BLOCK: u64 = crate::context::STEPS_PER_LEASE;
+/// Steps for each part of a backlog that is measured against a new limit. Its block must be found in a packed page.
+const STEPS_PER_BLOCK: u64 = 40;
+
+/// Consecutive messages of one size.
+struct CountedPart {
+    count: u64,
+    /// The size with which each counts towards a limit.
+    counted_size: u64,
+    stored_size: u64,
+}
 
 impl Shard {
     /// Checks that the shard is open, and within its limits after it has added this queue.
@@ -53,6 +60,7 @@ impl Shard {
 
         self.lifetimes.update(&queue);
         self.config_counts.add(id, &queue.config);
+        ctx.new_queues.extend((!queue.config.queue_type.is_internal()).then(|| name.clone()));
         self.queues.insert(id, queue);
         self.queue_names.insert(name.clone(), id);
         self.declarations.set(ObjectId::Queue(id), declaration.clone(), ctx);
@@ -146,7 +154,8 @@ impl Shard {
             return Err(OpError::WrongOwner(name.clone()));
         }
         // The leader still tries once to move the pending dead letters of a deleted queue.
-        let leaving = if queue.must_move_dead_letters() { 0 } else { queue.dead_letters.pending_count() };
+        let may_be_lost = queue.dead_letters.owed == 0 && !queue.retains_dead_letters();
+        let leaving = if may_be_lost { queue.dead_letters.pending.messages } else { 0 };
         let dead_letters = queue.counters.dead - leaving;
         if conditions.if_empty && messages + dead_letters > 0 {
             let messages = messages + dead_letters;
@@ -172,13 +181,8 @@ impl Shard {
         ctx.count_steps(u64::from(queue.binding_count));
 
         let mut deletion = self.beyond_backlog_limit(queue, &config.backlog, ctx);
-        let may_end_wait = !config.dead_letter_at_least_once
-            && (queue.config.dead_letter_at_least_once
-                || config.dead_letter_topic != queue.config.dead_letter_topic
-                || config.dead_letter_routing_key != queue.config.dead_letter_routing_key);
-        if may_end_wait || config.dead_letters != queue.config.dead_letters {
-            ctx.count_steps(queue.dead_letters.run_count() as u64);
-            queue.dead_letters.count_beyond(&config.dead_letters, may_end_wait, ctx.now, &mut deletion);
+        if config.dead_letters != queue.config.dead_letters {
+            self.preview_dead_letter_limits(queue, &config.dead_letters, &mut deletion, ctx);
         }
 
         // A shorter expiry removes no message at once, but later deletes a queue that has no consumer.
@@ -205,8 +209,8 @@ impl Shard {
         let upper_bound = messages.saturating_sub(staying);
 
         let mut bytes = 0;
-        for (part, size) in self.counted_parts(queue, *limit).take_while(|_| limit.tracks_bytes()) {
-            bytes += part.count * size;
+        for part in self.counted_parts(queue, *limit).take_while(|_| limit.tracks_bytes()) {
+            bytes += part.count * part.counted_size;
 
             ctx.count_steps(STEPS_PER_BLOCK);
             if ctx.steps_left() == 0 {
@@ -214,7 +218,7 @@ impl Shard {
             }
         }
 
-        for (part, size) in self.counted_parts(queue, *limit) {
+        for CountedPart { count, counted_size: size, stored_size } in self.counted_parts(queue, *limit) {
             let Some((excess_messages, excess_bytes)) = limit.exceeded_by(messages, bytes) else { break };
 
             ctx.count_steps(STEPS_PER_BLOCK);
@@ -222,20 +226,16 @@ impl Shard {
                 return Deletion { messages: upper_bound, ..deletion };
             }
 
-            let count = part.count.min(excess_messages.max(messages_for_bytes(size, excess_bytes)));
-            deletion.add(count, part.block.byte_share(part.skipped, count));
+            let count = count.min(excess_messages.max(messages_for_bytes(size, excess_bytes)));
+            deletion.add(count, count * stored_size);
             messages -= count;
             bytes = bytes.saturating_sub(count * size);
         }
         deletion
     }
 
-    /// Splits the messages that count towards a limit by block. Each part comes with the size of one of its messages.
-    fn counted_parts(
-        &self,
-        queue: &Queue,
-        limit: BacklogLimit,
-    ) -> impl Iterator<Item = (BlockPart<'_>, u64)> {
+    /// Splits the messages that count towards a limit by block and by size.
+    fn counted_parts(&self, queue: &Queue, limit: BacklogLimit) -> impl Iterator<Item = CountedPart> {
         let counted =
             queue.runs_from(0).filter(move |(_, queued)| !(limit.excludes_leased && queued.is_leased()));
         let runs = counted
@@ -243,9 +243,14 @@ impl Shard {
             .filter_map(|run| Some((self.topics.get(&run.topic)?, run)));
 
         runs.flat_map(|(topic, run)| {
-            topic.split_by_block(run.offset, run.count).map(move |part| {
-                let size = run.label.payload_bytes.unwrap_or(part.block.average_bytes());
-                (part, size.into())
+            let parts = topic
+                .split_by_block(run.offset, run.count)
+                .flat_map(|part| part.block.equal_sizes(part.skipped, part.count));
+
+            parts.map(move |(count, stored_size)| CountedPart {
+                count,
+                counted_size: run.label.payload_bytes.map_or(stored_size, u64::from),
+                stored_size,
             })
         })
     }
@@ -266,13 +271,17 @@ impl Shard {
             queue.unmeasured_from = config.backlog.tracks_bytes().then_some(0);
         }
         queue.message_ids.reconfigure(queue.config.message_id_window, config.message_id_window, ctx.now);
-        queue.dead_letters.start_retry();
 
         self.config_counts.remove(id, &queue.config);
         self.config_counts.add(id, &config);
 
         let has_new_expiry = config.lifetime.expires_after != queue.config.lifetime.expires_after;
+        let old_destination = queue.destination();
         queue.config = config;
+        if queue.destination() != old_destination {
+            queue.dead_letters.start_retry();
+        }
+
         ctx.touch_queue(id);
         if has_new_expiry {
             self.renew(id, ctx);

@@ -5,6 +5,7 @@
 //! block) of the current entry.
 
 use crate::context::Context;
+use crate::op::RetainedRun;
 use crate::op::applied::{Answer, Reply};
 use crate::op::{CompactedBlock, Rewrite};
 use crate::shard::Shard;
@@ -13,13 +14,11 @@ use quorate_types::simulation;
 impl Shard {
     /// Applies each rewrite independently. `fragment` is the byte position of the first copy in the entry
     /// block; the other copies follow it.
+    ///
+    /// The leader limits the blocks to compact, and all are applied. Unused copies would make the new entry sparse too, and the
+    /// leader would copy it forever.
     pub(crate) fn rewrite(&mut self, rewrites: &[Rewrite], mut fragment: u32, ctx: &mut Context) -> Reply {
         for rewrite in rewrites {
-            // The leader finds the remaining blocks again in its next search.
-            if ctx.budget() == 0 {
-                break;
-            }
-
             match rewrite {
                 Rewrite::Compact(block) => self.compact(block, fragment, ctx),
                 Rewrite::Move(moved) => self.move_blocks(moved, fragment, ctx),
@@ -39,6 +38,15 @@ impl Shard {
         let CompactedBlock { topic, first, index, runs, unsettled } = block;
         ctx.spend();
         ctx.count_steps(unsettled.len() as u64);
+
+        // Retention or a backfill needs all messages, so they only move.
+        if let Some(topic) = self.topics.get_mut(topic)
+            && let Some(stored) = topic.blocks.get(*first).filter(|stored| stored.index == *index)
+            && topic.must_retain_all(*first, &stored, ctx.now)
+            && *runs == [RetainedRun { offset: *first, count: stored.count, fragment_bytes: stored.bytes }]
+        {
+            return topic.point_to_copy(*first, fragment, ctx);
+        }
 
         let id = (*topic, *first);
 

@@ -8,12 +8,14 @@
 use crate::context::Context;
 use crate::context::STEPS_PER_LEASE;
 use crate::expected::Expected;
-use crate::message::finished::Outcome;
+use crate::message::cause::Cause;
 use crate::message::provenance::{DeathCause, DeathReason};
 use crate::op::applied::{Answer, Reply, SettleResult};
+use crate::op::request::Request;
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{ConsumerIdentity, ShardOp};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
+use crate::shard::Removed;
 use crate::shard::{Consumer, Lease, LeaseEndReason, LeasePart, Queue, QueuedRun, Shard};
 use quorate_topology::Backoff;
 use quorate_types::{ConsumerId, Millis, QueueId, simulation};
@@ -21,9 +23,9 @@ use std::ops::Bound::{Excluded, Included};
 use std::time::Duration;
 
 /// The most leases that the ranges of one request may cover in total, counting overlaps, so that a request cannot stall
-/// the state machine. That is enough for 10,000 messages in any ranges: each lease can be counted once more where a
+/// the state machine. That is enough for the highest credit in any ranges: each lease can be counted once more where a
 /// range ends inside it. A consumer that holds more messages settles them in several requests.
-const LEASES_COVERED_MAX: u64 = 20_000;
+const LEASES_COVERED_MAX: u64 = 80_000;
 
 impl Shard {
     /// Whether no client waits for an operation, so that it can be delayed briefly. That is true of the acks of a consumer that has
@@ -77,9 +79,12 @@ impl Shard {
     ) -> SettleResult {
         let requested = (settlement.last - settlement.first).saturating_add(1);
         let mut settled = 0;
+
+        ctx.request = Request::Settle(settlement.verdict);
         for position in self.candidate_leases(consumer_id, settlement.first, settlement.last) {
             settled += self.settle_lease(queue_id, position, settlement, ctx);
         }
+        ctx.request = Request::None;
 
         if matches!(settlement.verdict, Verdict::Ack | Verdict::Reject)
             && self.consumers.get(&consumer_id).is_some_and(Consumer::is_passive)
@@ -159,14 +164,18 @@ impl Shard {
             return 0;
         };
         let lease = part.lease;
+        let removed = Removed::Leased(part.position, lease);
         let location = (queue_id, part.position);
 
         let failure = settlement.failure.as_ref();
         match settlement.verdict {
-            Verdict::Ack => self.finish_messages(queue_id, &lease, Outcome::Acked, ctx),
+            Verdict::Ack => self.remove(queue_id, removed, Cause::Acked, ctx),
+            Verdict::Skip if queue.config.queue_type.is_mqtt() => {
+                self.remove(queue_id, removed, Cause::Skipped, ctx)
+            }
             // The messages stay in their stream, and the consumer reads on.
             Verdict::Nack | Verdict::Return if self.is_stream_reader(queue_id) => {
-                self.finish_messages(queue_id, &lease, Outcome::Acked, ctx)
+                self.remove(queue_id, removed, Cause::Skipped, ctx)
             }
             Verdict::Nack if simulation::bug_enabled("treat a nack as an ack") => {
                 if let Some(queue) = self.queues.get_mut(&queue_id) {
@@ -189,9 +198,9 @@ impl Shard {
                 simulation::reached("message released");
                 self.requeue(location, &lease, 0, LeaseEndReason::Detached, ctx);
             }
-            Verdict::Reject => {
+            Verdict::Reject | Verdict::Skip => {
                 let cause = DeathCause { reason: DeathReason::Rejected, failure: failure.cloned() };
-                self.dead_letter_or_drop(queue_id, &lease, cause, ctx);
+                self.dead_letter_or_drop(queue_id, removed, cause, ctx);
             }
             // The consumer keeps the messages, so it gets no credit back.
             Verdict::Extend => return self.extend_lease(queue_id, &part, ctx),

@@ -78,6 +78,7 @@ impl Shard {
         self.topic_names.insert(name.clone(), id);
         self.alternate_users.add(topic.config.alternate_topic.as_ref(), id);
         self.topics.insert(id, topic);
+        ctx.rerouted_topics.insert((id, None));
         ctx.touch_topic(id);
         id
     }
@@ -129,6 +130,7 @@ impl Shard {
             }
         }
         topic.config = config;
+        ctx.rerouted_topics.extend(self.alternate_users.of(&topic.name).chain([id]).map(|id| (id, None)));
         ctx.touch_topic(id);
 
         self.expire_message_ids(Target::Topic(id), ctx);
@@ -150,9 +152,36 @@ impl Shard {
 
     /// Applies [`TopicConfig::delete_when_unused`] to a topic that has just lost a binding.
     pub(crate) fn delete_topic_if_unused(&mut self, id: TopicId, ctx: &mut Context) {
-        if self.topics.get(&id).is_some_and(Topic::is_due_for_deletion) {
+        if self.is_due_for_deletion(id, ctx) {
             self.delete_with_unused_sources(id, ctx);
         }
+    }
+
+    /// Deletes the unused topics that have only stayed for their delayed messages, once this entry has removed the last.
+    pub(crate) fn delete_drained_topics(&mut self, ctx: &mut Context) {
+        if self.config_counts.internal == 0 {
+            return;
+        }
+
+        let changed = ctx.changed_queues.union(&ctx.changed_earlier).filter_map(|id| self.queues.get(id));
+        let drained = changed.filter(|queue| queue.outlives_bindings && queue.is_empty() && !queue.deleting);
+        for topic in Vec::from_iter(drained.filter_map(|queue| self.dead_letter_topic(queue.id))) {
+            self.delete_topic_if_unused(topic, ctx);
+        }
+    }
+
+    /// A topic with delayed messages stays until they are due, because its worker may only be restarting.
+    fn is_due_for_deletion(&mut self, id: TopicId, ctx: &mut Context) -> bool {
+        let unused =
+            self.topics.get(&id).filter(|topic| topic.config.delete_when_unused && !topic.has_bindings());
+        let Some(topic) = unused else { return false };
+        let Some(holder) = topic.delay_queue().and_then(|name| self.named_queue_mut(&name).ok()) else {
+            return true;
+        };
+
+        holder.outlives_bindings = true;
+        ctx.touch_queue(holder.id);
+        holder.is_empty()
     }
 
     /// Deletes a topic, and then each topic that loses its last binding and has [`TopicConfig::delete_when_unused`].
@@ -185,7 +214,7 @@ impl Shard {
             }
             for source in sources {
                 self.unbind_topic_all(source, id, ctx);
-                if self.topics.get(&source).is_some_and(Topic::is_due_for_deletion) {
+                if self.is_due_for_deletion(source, ctx) {
                     pending.push(source);
                 }
             }
@@ -230,10 +259,6 @@ fn validate(name: &TopicName, config: &TopicConfig) -> Result<(), OpError> {
 }
 
 impl Topic {
-    fn is_due_for_deletion(&self) -> bool {
-        self.config.delete_when_unused && !self.has_bindings()
-    }
-
     /// Messages that the current settings retain and `new_config` does not. Unsettled messages count too: they are
     /// deleted once settled.
     fn deleted_by(&self, new_config: &TopicConfig, now: Millis) -> Deletion {

@@ -111,12 +111,9 @@ fn fuzz_block() {
         let mut bytes = block::fragment(&bodies).to_vec();
         let second = bytes.len();
         bytes.put_slice(&block::fragment(&bodies[..1]));
-        let slot = source.below(bodies.len());
-        let count = u32::try_from(bodies.len() + 1 - slot).unwrap();
-        let slot = u32::try_from(slot).unwrap();
+        let count = u32::try_from(bodies.len() + 1).unwrap();
         let intact = Bytes::from(bytes.clone());
-        assert_eq!(block::bodies(&intact, 0, slot, count).unwrap().last().unwrap(), &bodies[0]);
-        assert_eq!(block::span(&intact, 0, slot, count), Ok(0..intact.len()));
+        assert_eq!(block::bodies(&intact, 0, count).unwrap().last().unwrap(), &bodies[0]);
         seen.count_valid();
         source.damage(&mut bytes);
         read_random_range(&Bytes::from(bytes), source, second, seen);
@@ -125,14 +122,11 @@ fn fuzz_block() {
 
 fn read_random_range(block: &Bytes, source: &mut Source<'_>, second: usize, seen: &InputStats) {
     let at = if source.boolean() { source.number() } else { second as u64 };
-    let numbers = [at, source.number(), source.number()].map(|n| u32::try_from(n).unwrap_or(u32::MAX));
-    let [at, slot, count] = numbers;
-    let bodies = block::bodies(block, at, slot, count);
+    let numbers = [at, source.number()].map(|n| u32::try_from(n).unwrap_or(u32::MAX));
+    let [at, count] = numbers;
+    let bodies = block::bodies(block, at, count);
     if let Ok(bodies) = &bodies {
         assert_eq!(bodies.len(), count as usize);
-    }
-    if let Ok(span) = block::span(block, at, slot, count) {
-        assert!(count == 0 || slot == 0 || block.get(span).is_some());
     }
     seen.count_damaged(bodies.is_ok());
 }

@@ -55,8 +55,12 @@ fn ops() -> Vec<MqttOp> {
     let consumer = consumer();
     let subscription =
         Subscription { filter: filter(), options: OPTIONS, retain_handling: RetainHandling::IfNew };
-    let steps =
-        vec![HandshakeStep::Received(300), HandshakeStep::Completed(301), HandshakeStep::Released(302)];
+    let steps = vec![
+        HandshakeStep::Received(300),
+        HandshakeStep::Completed(301),
+        HandshakeStep::Released(302),
+        HandshakeStep::Skipped(303),
+    ];
 
     vec![
         MqttOp::Connect(MqttConnect {

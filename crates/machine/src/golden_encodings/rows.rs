@@ -22,6 +22,7 @@ use crate::shard::{
     LatestEntry, Lease, Mark, MarkedOffset, MessageIdRecord, MessageIds, Origin, Pause, Queue, ReadyRun,
     RetainedEntry, SharedCopy, Topic,
 };
+use crate::shard::{Destination, Guarantee};
 use crate::system::{Placement, VhostView};
 use bytes::Bytes;
 use quorate_topology::{QueueConfig, TopicConfig};
@@ -38,6 +39,7 @@ const QUEUE: QueueId = QueueId::new(300);
 
 fn group_rows() -> Vec<Example> {
     let meta = Meta {
+        removals: Default::default(),
         applied: Some(LogId { term: 2, index: 70_000 }),
         now: Millis::new(1 << 41),
         hash: u64::MAX - 1,
@@ -107,9 +109,10 @@ fn group_rows() -> Vec<Example> {
 fn block(origin: Option<Origin>) -> Block {
     Block {
         index: 1 << 33,
-        fragment: 4_000_000,
-        count: 1_000,
+        start: 4_000_000,
+        count: 3,
         bytes: 300_000,
+        ends: if origin.is_some() { Vec::new() } else { vec![10, 310, 300_000] },
         bytes_before: 1 << 50,
         timestamp: Millis::new(1 << 41),
         unsettled: 3_000,
@@ -121,7 +124,6 @@ fn block(origin: Option<Origin>) -> Block {
 
 fn origins() -> [(&'static str, Option<Origin>); 3] {
     let origin = |deaths| Origin {
-        slot: 7,
         provenance: Provenance {
             topic: topic("orders"),
             offset: 1 << 40,
@@ -194,6 +196,7 @@ fn topic_rows() -> Vec<Example> {
     all.extend(Example::plain_row((RowKey::Backfill(TOPIC, QUEUE), ""), catch_up));
     let mut ids = MessageIds::with_numbers((70_000, 70_000));
     ids.push(MessageIdRecord {
+        ttl_ms: 700,
         id: KeyHash::of(b"order 1"),
         stored_at: Millis::new(1 << 41),
         offset: 1 << 40,
@@ -277,14 +280,17 @@ fn queue_rows() -> Vec<Example> {
         failure: "out of stock".parse().ok(),
         reason: DeathReason::MaxAttempts,
         dead_lettered_at: Millis::new(1 << 41),
-        state: crate::shard::MoveState::Pending,
-        bytes: 1 << 40,
+        state: crate::shard::MoveState::Blocked(QUEUE),
+        destination: Some(Destination {
+            address: crate::Address { topic: topic("failed"), routing_key: None },
+            guarantee: Guarantee::AtLeastOnce,
+        }),
     };
     let mut dead_letters = DeadLetters::default();
-    dead_letters.insert(rows::queue::numbers_per_page() + 100, dead.clone());
+    dead_letters.insert(rows::queue::numbers_per_page() + 10, dead.clone());
     let bytes = rows::queue::encode_dead_letter_page(&dead_letters, 1).unwrap();
     let key = RowKey::DeadLetters(QUEUE, 1);
-    all.extend(Example::row((key, ""), vec![(100, dead)], bytes, decode_row::<rows::queue::DeadLetterPage>));
+    all.extend(Example::row((key, ""), vec![(10, dead)], bytes, decode_row::<rows::queue::DeadLetterPage>));
     let bytes = rows::queue::encode_lease_page(&unsettled, 1).unwrap();
     all.extend(Example::row(
         (RowKey::Leases(QUEUE, 1), ""),

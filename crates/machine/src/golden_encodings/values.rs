@@ -163,6 +163,7 @@ pub(super) fn selector() -> Selector {
 
 fn options() -> MessageOptions {
     MessageOptions {
+        id_ttl_ms: 700,
         key: KeyHash::of(b"customer 7"),
         message_id: KeyHash::of(b"order 1"),
         tombstone: true,
@@ -441,6 +442,7 @@ fn nested_values() -> Vec<Example> {
         Verdict::Extend,
         Verdict::Release,
         Verdict::Return,
+        Verdict::Skip,
     ];
     let backoffs = [
         Backoff::None,

@@ -83,7 +83,7 @@ variants! {
     "origin" Origin { Session Unnumbered }
     "start" Start { Latest Offset Time }
     "seek" SeekTo { Start Mark }
-    "verdict" Verdict { Ack Nack Reject NackAfter Extend Release Return }
+    "verdict" Verdict { Ack Nack Reject NackAfter Extend Release Return Skip }
     "dead_letter_source" DeadLetterSource { Retained Queued }
     "dead_letter_action" DeadLetterAction { Redrive Discard }
     "holding" Holding { One Isolated Several }

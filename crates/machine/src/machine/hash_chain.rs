@@ -77,6 +77,7 @@ mod tests {
         let batch = Batch { timestamp: Millis::new(9), ops: vec![], block: Bytes::from_static(b"payload") };
         let applied = Applied {
             depends_on_block: false,
+            steps: 0,
             replies: vec![Ok(Answer::Purged { messages: 7 }), Err(OpError::EntryBudgetExhausted)],
             effects: vec![Effect::DropBlock { index: 3 }],
             finished: vec![],

@@ -161,6 +161,7 @@ impl Machine {
                 last_queue: s.last_queue_id,
                 last_binding: s.last_binding,
                 first_position: s.first_position,
+                removals: s.removals,
                 ..meta
             },
             GroupState::System(s) => Meta { last_vhost: s.last_vhost, last_group: s.last_group, ..meta },
@@ -213,6 +214,7 @@ impl Machine {
                 (s.last_topic_id, s.last_queue_id) = (meta.last_topic, meta.last_queue);
                 s.last_binding = meta.last_binding;
                 s.first_position = meta.first_position;
+                s.removals = meta.removals;
             }
             GroupState::System(s) => (s.last_vhost, s.last_group) = (meta.last_vhost, meta.last_group),
         }

@@ -8,6 +8,7 @@ use crate::codec;
 use crate::context::Context;
 use crate::op::applied::{Answer, Applied, Effect, Reply};
 use crate::op::batch::{Batch, Envelope, Origin};
+use crate::op::request::Request;
 use crate::op::{Commit, Op, ShardOp};
 use crate::op_error::OpError;
 use crate::rows::RowKey;
@@ -119,8 +120,13 @@ impl Machine {
         }
         self.dirty = std::mem::take(&mut ctx.dirty);
         let (finished, encoded) = (std::mem::take(&mut ctx.finished), std::mem::take(&mut ctx.replies));
-        let applied =
-            Applied { replies, depends_on_block: ctx.has_read_block, effects: ctx.into_effects(), finished };
+        let applied = Applied {
+            replies,
+            steps: ctx.counted_work(),
+            depends_on_block: ctx.has_read_block,
+            effects: ctx.into_effects(),
+            finished,
+        };
         self.advance(id, Some(AppliedBatch { batch, applied: &applied, replies: &encoded }));
         applied
     }
@@ -335,7 +341,10 @@ impl Machine {
         ctx.has_step_limit = !op.publishes_one_routing_key();
 
         ctx.count_steps(self.base_steps(op));
+        ctx.request = Request::of(op);
+
         let reply = self.execute(op, origin, fragment, ctx);
+        ctx.request = Request::None;
 
         ctx.has_step_limit = true;
         reply

@@ -11,6 +11,7 @@ use crate::op::settlement::Settlement;
 use crate::op::{CommitSettle, ConsumerIdentity, ConsumerMode, MqttOp, Op, ShardOp};
 use crate::shard::{Content, Messages, Queue, STEPS_PER_BINDING, STEPS_PER_CONTENT, STEPS_PER_ROUTE, Shard};
 use quorate_types::mqtt::Subscription;
+use quorate_types::mqtt::TopicFilter;
 use quorate_types::{ConsumerId, TopicId};
 
 /// How the steps of routing are estimated.
@@ -67,21 +68,14 @@ impl Machine {
                 }
             }
             Op::Shard(ShardOp::MoveDeadLetters { queue, runs }) => {
-                let topic = shard.dead_letter_topic(*queue);
+                let topic = runs.first().and_then(|run| shard.destination_of(*queue, run.first));
 
                 // Dead letters that are not neighbours in their topic are routed one by one.
                 let count = runs.iter().fold(0, |count: u64, run| count.saturating_add(run.count));
                 add(&|_| topic.map_or(0, |topic| shard.routing_steps_bound(topic, count)));
             }
             Op::Shard(ShardOp::Mqtt(op)) => {
-                if let MqttOp::Subscribe { subscription: Subscription { filter, .. }, .. }
-                | MqttOp::DeleteRetained { filter } = &**op
-                {
-                    add(&|_| match estimate {
-                        Estimate::UpperBound if filter.has_wildcards() => shard.steps_of_all_retained(),
-                        _ => shard.steps_of_retained(filter),
-                    });
-                }
+                add(&|_| shard.steps_of_filter(op, estimate));
             }
             _ => {}
         }
@@ -163,6 +157,26 @@ impl Shard {
             }
             MqttOp::Subscribe { .. } | MqttOp::Unsubscribe { .. } => 2 * STEPS_PER_BINDING,
             MqttOp::Handshake { steps, .. } => steps.len() as u64 * STEPS_PER_LEASE,
+            _ => 0,
+        }
+    }
+
+    /// The steps that depend on the text of a filter. The operation counts them itself while it is applied.
+    fn steps_of_filter(&self, op: &MqttOp, estimate: Estimate) -> u64 {
+        let of_retained = |filter: &TopicFilter| match estimate {
+            Estimate::UpperBound if filter.has_wildcards() => self.steps_of_all_retained(),
+            _ => self.steps_of_retained(filter),
+        };
+
+        match op {
+            MqttOp::Subscribe { subscription: Subscription { filter, .. }, .. } => of_retained(filter),
+            // Removing a message also changes its key, its block and its log entry.
+            MqttOp::DeleteRetained { filter } => 3 * of_retained(filter),
+            // Another filter can have the same binding.
+            MqttOp::Unsubscribe { consumer, filter, .. } if filter.as_str().contains(['+', '*']) => self
+                .queue_of(*consumer)
+                .and_then(|queue| queue.mqtt.as_ref())
+                .map_or(0, |session| session.filters.count() as u64),
             _ => 0,
         }
     }

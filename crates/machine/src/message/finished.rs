@@ -2,6 +2,7 @@
 //! individual finished messages, so `apply` returns these reports separately.
 
 use super::provenance::DeathReason;
+use crate::message::cause::Cause;
 use quorate_types::{ConsumerId, Millis, QueueId, TopicId};
 
 /// Consecutive messages of a topic that left a queue permanently, all with the same outcome.
@@ -15,7 +16,9 @@ pub struct FinishedRun {
     pub offset: u64,
     /// Number of messages.
     pub count: u64,
-    /// How the messages left the queue.
+    /// Why the messages left the queue.
+    pub cause: Cause,
+    /// The counter of the queue that has them now.
     pub outcome: Outcome,
     /// Number of delivery attempts.
     pub attempts: u32,
@@ -44,8 +47,8 @@ pub enum Outcome {
     /// The messages failed or overflowed the backlog without becoming dead letters, or were dead letters that reached
     /// their maximum age.
     Dropped {
-        /// Why the queue gave up on the messages.
-        reason: DeathReason,
+        /// Why the messages had failed, if they had.
+        reason: Option<DeathReason>,
     },
     /// The messages were removed by a purge, a seek or a cancel, were discarded as dead letters, or were deleted with
     /// their topic or queue.
@@ -65,7 +68,7 @@ impl FinishedRun {
     /// were merged.
     pub(crate) fn try_merge(&mut self, next: &Self) -> bool {
         let is_continuation = self.offset.checked_add(self.count) == Some(next.offset)
-            && (self.queue, self.topic) == (next.queue, next.topic)
+            && (self.queue, self.topic, self.cause) == (next.queue, next.topic, next.cause)
             && (self.attempts, self.consumer, self.at) == (next.attempts, next.consumer, next.at)
             && self.outcome.advanced_by(self.count) == Some(next.outcome);
         if is_continuation {
@@ -82,11 +85,6 @@ impl FinishedRun {
 }
 
 impl Outcome {
-    /// The outcome of messages that a queue gave up on, and that are not kept as dead letters.
-    pub(crate) fn dropped(reason: DeathReason) -> Self {
-        if reason == DeathReason::Expired { Self::Expired } else { Self::Dropped { reason } }
-    }
-
     /// The outcome of the messages that remain after skipping the first `skipped`.
     fn advanced_by(self, skipped: u64) -> Option<Self> {
         Some(match self {
@@ -109,6 +107,7 @@ mod tests {
             topic: TopicId::new(2),
             offset,
             count,
+            cause: Cause::Acked,
             outcome,
             attempts: 1,
             consumer: Some(ConsumerId { session: SessionId::new(3), number: 4 }),

@@ -69,6 +69,7 @@ mod tests {
             topic: TopicId::new(topic),
             offset,
             count: 1,
+            cause: crate::Cause::Acked,
             outcome: Outcome::Acked,
             attempts: 1,
             consumer: None,

@@ -19,6 +19,8 @@ pub struct MessageOptions {
     /// Hash of the id that the publisher gave the message, for topics that deduplicate
     /// ([`quorate_topology::TopicConfig::message_id_window`]).
     pub message_id: KeyHash,
+    /// A topic forgets the id after this many milliseconds, if its window is longer. 0 means no limit of its own.
+    pub id_ttl_ms: u32,
     /// Whether the message has a key and an empty payload. In a compacted topic such a message deletes its key.
     pub tombstone: bool,
 
@@ -233,7 +235,7 @@ impl MessageOptions {
     }
 
     /// Appends the encoding: `[flags u8]`, followed by the fields that are set: `[key u64 u64][message id
-    /// u64 u64][priority u8][ttl u64][deliver at u64][delay u64][MQTT]`. A tombstone is only a flag.
+    /// u64 u64 u32][priority u8][ttl u64][deliver at u64][delay u64][MQTT]`. A tombstone is only a flag.
     pub(crate) fn append(&self, out: &mut Vec<u8>) {
         let flags = [
             (self.key.is_some(), KEY),
@@ -252,6 +254,9 @@ impl MessageOptions {
         {
             out.put_u64_le(hash.0);
             out.put_u64_le(hash.1);
+        }
+        if flag_bits & MESSAGE_ID > 0 {
+            out.put_u32_le(self.id_ttl_ms);
         }
         if flag_bits & PRIORITY > 0 {
             out.put_u8(self.priority);
@@ -272,13 +277,14 @@ impl MessageOptions {
         let mut number = |flag| if flag_bits & flag > 0 { bytes.try_get_u64_le().ok() } else { Some(0) };
         let key = KeyHash(number(KEY)?, number(KEY)?);
         let message_id = KeyHash(number(MESSAGE_ID)?, number(MESSAGE_ID)?);
+        let id_ttl_ms = if flag_bits & MESSAGE_ID > 0 { bytes.try_get_u32_le().ok()? } else { 0 };
         let priority = if flag_bits & PRIORITY > 0 { bytes.try_get_u8().ok()? } else { 0 };
         let mut number = |flag| if flag_bits & flag > 0 { bytes.try_get_u64_le().ok() } else { Some(0) };
         let (ttl_ms, deliver_at, delay_ms) = (number(TTL)?, Millis::new(number(DELIVER_AT)?), number(DELAY)?);
         let tombstone = flag_bits & TOMBSTONE > 0;
         let mqtt = if flag_bits & MQTT > 0 { Some(MqttOptions::decode(bytes)?) } else { None };
 
-        Some(Self { key, message_id, tombstone, priority, ttl_ms, deliver_at, delay_ms, mqtt })
+        Some(Self { key, message_id, id_ttl_ms, tombstone, priority, ttl_ms, deliver_at, delay_ms, mqtt })
     }
 }
 
@@ -297,6 +303,7 @@ mod tests {
             |(key, message_id, priority, ttl_ms, at, delay_ms)| {
                 let deliver_at = Millis::new(at);
                 MessageOptions {
+                    id_ttl_ms: 0,
                     key,
                     message_id,
                     tombstone: priority > 10,

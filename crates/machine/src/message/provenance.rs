@@ -42,12 +42,14 @@ pub struct Death {
     pub next_address: Address,
     /// Whether the message's very first death is among these.
     pub is_first: bool,
+    /// Whether a topic has delayed the message after the most recent death.
+    pub was_delayed: bool,
     /// The consumer's explanation. Only the newest death keeps it, so that a message stores at most one text.
     pub failure: Option<FailureText>,
 }
 
 /// The topic and routing key with which a message was published or dead-lettered, before any forwarding.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Address {
     /// The topic, which may have been deleted since.
     pub topic: TopicName,
@@ -76,6 +78,7 @@ impl Death {
             address,
             next_address: Address { topic: dead_letter_topic, routing_key: None },
             is_first: true,
+            was_delayed: false,
             failure: None,
         }
     }
@@ -129,11 +132,13 @@ impl Provenance {
 
     /// Whether routing the message to `queue` would continue an automatic dead-letter cycle: the message died
     /// there before, and neither that death nor a later one was a rejection by a consumer. RabbitMQ ends cycles by the
-    /// same rule.
+    /// same rule. A delay ends a cycle too, because applications use it for retries.
     pub(crate) fn is_cycle(&self, queue: &QueueName) -> bool {
         let index = self.deaths.iter().position(|death| death.queue == *queue);
         let recent = index.and_then(|index| self.deaths.get(..=index));
-        recent.is_some_and(|recent| recent.iter().all(|death| death.reason != DeathReason::Rejected))
+        recent.is_some_and(|recent| {
+            recent.iter().all(|death| death.reason != DeathReason::Rejected && !death.was_delayed)
+        })
     }
 }
 

@@ -22,6 +22,8 @@ pub struct Applied {
     pub finished: Vec<FinishedRun>,
     /// Whether routing has read the entry's messages. Without them, the entry could have another result.
     pub depends_on_block: bool,
+    /// The work that the entry has counted against all its limits, in [steps](quorate_types::Limits::steps_max).
+    pub steps: u64,
 }
 
 /// The answer to an operation, or the reason why it was refused.

@@ -17,6 +17,7 @@ mod node_record;
 mod publish;
 pub(crate) mod publish_batch;
 pub(crate) mod publishes;
+pub(crate) mod request;
 pub(crate) mod restore;
 mod session;
 pub(crate) mod settlement;

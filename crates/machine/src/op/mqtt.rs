@@ -133,6 +133,8 @@ pub enum HandshakeStep {
     Completed(u64),
     /// `PUBREL`: forgets this packet identifier of a published message.
     Released(u16),
+    /// Like `Received`, for a message that is not sent again, but whose identifier the client may still know.
+    Skipped(u64),
 }
 
 impl MqttOp {

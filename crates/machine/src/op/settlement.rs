@@ -67,6 +67,7 @@ enum EncodedVerdict {
     Extend,
     Release,
     Return,
+    Skip,
     WithFailure(Verdict, FailureText),
 }
 
@@ -80,6 +81,7 @@ impl From<Settlement> for EncodedSettlement {
             (Verdict::Extend, None) => EncodedVerdict::Extend,
             (Verdict::Release, None) => EncodedVerdict::Release,
             (Verdict::Return, None) => EncodedVerdict::Return,
+            (Verdict::Skip, None) => EncodedVerdict::Skip,
             (verdict, Some(failure)) => EncodedVerdict::WithFailure(verdict, failure),
         };
 
@@ -97,6 +99,7 @@ impl From<EncodedSettlement> for Settlement {
             EncodedVerdict::Extend => (Verdict::Extend, None),
             EncodedVerdict::Release => (Verdict::Release, None),
             EncodedVerdict::Return => (Verdict::Return, None),
+            EncodedVerdict::Skip => (Verdict::Skip, None),
             EncodedVerdict::WithFailure(verdict, failure) => (verdict, Some(failure)),
         };
 
@@ -127,6 +130,8 @@ pub enum Verdict {
     Release,
     /// AMQP's `basic.nack`. Like `Nack`, but no failure in a queue that has a [`quorate_topology::RetryType`].
     Return,
+    /// A rule of MQTT says that the message is not sent. Any other queue treats this like `Reject`.
+    Skip,
 }
 
 impl Verdict {

@@ -271,12 +271,12 @@ pub enum ShardOp {
     /// deleted. The entry's block contains the copies, in the same order. A block that has changed since it was read is
     /// left as it is.
     Rewrite(Vec<Rewrite>),
-    /// Moves a queue's oldest pending dead letters ([`crate::PendingDeadLetters`]) to its dead-letter topic. Dead
+    /// Moves a queue's next dead letters ([`crate::PendingDeadLetters`]) to their destinations. Dead
     /// letters that are no longer pending are ignored.
     MoveDeadLetters {
         /// The queue that gave up on the messages.
         queue: QueueId,
-        /// The dead letters, in ascending order.
+        /// The dead letters, in the order of their moves.
         runs: Vec<DeadLetterRun>,
     },
 

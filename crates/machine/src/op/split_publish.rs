@@ -100,10 +100,9 @@ impl SplitPublish {
         let mut fragments = BytesMut::new();
 
         for Piece { publish, fragment, messages } in self.pieces() {
-            let bodies =
-                block::bodies(&self.fragments, fragment, messages.start, messages.end - messages.start)?;
+            let bodies = block::bodies(&self.fragments, fragment, messages.end)?;
             let start = fragments.len();
-            block::append_fragment(&mut fragments, &bodies);
+            block::append_fragment(&mut fragments, &bodies[messages.start as usize..]);
 
             builder.push(&PublishView {
                 runs: Runs::Listed(&runs_within(publish.runs, &messages)),

@@ -15,6 +15,7 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use packing::{put_varint, take_varint};
 pub(crate) use record::{Fields, Ranks, Record, Table, Totals};
 pub(crate) use storage::{RowSource, keys_in_row};
 pub(crate) use summary::Ranked;

@@ -2,6 +2,7 @@
 //! for each session.
 
 use crate::codec::{DecodeError, check_counters, decode_row};
+use crate::message::cause::Removals;
 use crate::sessions::Session;
 use quorate_types::{LogId, Millis};
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,7 @@ pub(crate) struct Meta {
     pub(crate) first_position: u64,
     pub(crate) last_vhost: u64,
     pub(crate) last_group: u64,
+    pub(crate) removals: Removals,
 }
 
 pub(crate) fn decode_meta(bytes: &[u8]) -> Result<Meta, DecodeError> {

@@ -17,9 +17,9 @@ pub(crate) fn positions_per_page() -> u64 {
 }
 
 /// Dead letters per page; a queue numbers them consecutively. In the worst case each is a separate run of up to
-/// 100 bytes with a failure text of its own, so the row stays within 64 KiB.
+/// 100 bytes with a failure text and a destination of its own, so the row stays within 64 KiB.
 pub(crate) fn numbers_per_page() -> u64 {
-    simulation::page_size(128)
+    simulation::page_size(64)
 }
 
 /// A mark (a saved point to seek to) with its name. Each mark is a row, because a queue may have a hundred, each
@@ -86,7 +86,7 @@ mod tests {
     use crate::message::options::{KeyHash, Label};
     use crate::message::provenance::DeathReason;
     use crate::op::ConsumerIdentity;
-    use crate::shard::{Consumer, Holding, MarkedOffset, Pause, ReadyRun};
+    use crate::shard::{Consumer, Destination, Guarantee, Holding, MarkedOffset, Pause, ReadyRun};
     use quorate_topology::{QueueConfig, QueueKind};
     use quorate_types::{ConsumerId, FailureText, Millis, NodeId, QueueName, SessionId, TopicId, UserName};
     use serde::{Deserialize, Serialize};
@@ -227,7 +227,13 @@ mod tests {
             reason: DeathReason::MaxAttempts,
             dead_lettered_at: Millis::new(1 << 42),
             state: crate::shard::MoveState::Pending,
-            bytes: 1 << 40,
+            destination: Some(Destination {
+                address: crate::Address {
+                    topic: "t".repeat(255).parse().unwrap(),
+                    routing_key: "k".repeat(255).parse().ok(),
+                },
+                guarantee: Guarantee::AtLeastOnce,
+            }),
         }
     }
 

@@ -189,6 +189,7 @@ mod tests {
     fn remembered(n: u64) -> MessageIdRecord {
         let log_id = LogId { term: u64::MAX, index: u64::MAX - n };
         MessageIdRecord {
+            ttl_ms: u32::MAX,
             id: KeyHash::of(&n.to_le_bytes()),
             stored_at: Millis::new(u64::MAX - 1),
             offset: u64::MAX - n,

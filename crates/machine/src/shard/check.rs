@@ -42,6 +42,9 @@ impl Shard {
         if self.is_restoring() {
             return violations;
         }
+        if self.removals.forbidden > 0 {
+            violations.push(Violation("a removal had no allowed cause".to_owned()));
+        }
         if self.is_closed() && self.holds_messages() {
             violations.push(Violation("the shard is closed but has messages".to_owned()));
         }
@@ -73,7 +76,7 @@ impl Shard {
         );
         for queue in self.queues.values() {
             let mut report = |problem: &str| violations.push(Violation::in_queue(queue, problem));
-            check_runs(queue, &mut report);
+            check_runs(self, queue, &mut report);
             self.check_consumers(queue, &mut report);
             self.check_consumer_modes(queue, &mut report);
             check_lifetime(queue, &mut report);
@@ -221,9 +224,8 @@ impl Shard {
         for (topic, id) in scans.symmetric_difference(&self.pending_scans) {
             report(&format!("the pending scans do not match the backfill of queue {id} from topic {topic}"));
         }
-        let with_pending = self.queues.values().filter(|s| s.dead_letters.has_pending());
-        if !with_pending.map(|s| &s.id).eq(&self.with_pending_dead_letters) {
-            report("the index of pending dead letters does not match the queues");
+        if self.moves != self.rebuild_move_index() {
+            report("the index of moves does not match the queues");
         }
 
         let mut counts = ConfigCounts::default();
@@ -288,7 +290,7 @@ fn check_lifetime(queue: &Queue, report: &mut impl FnMut(&str)) {
 }
 
 /// Checks that the runs add up to the counters and do not overlap, and that the indexes equal those rebuilt from the runs.
-fn check_runs(queue: &Queue, report: &mut impl FnMut(&str)) {
+fn check_runs(shard: &Shard, queue: &Queue, report: &mut impl FnMut(&str)) {
     let Queue { id, name, config, counters, dead_letters, keys_indexed_below, .. } = queue;
     if !queue.ready.is_consistent() || !queue.delayed.is_consistent() {
         report("the pages of its runs do not match their summaries");
@@ -307,7 +309,10 @@ fn check_runs(queue: &Queue, report: &mut impl FnMut(&str)) {
     rebuilt.index_loaded_keys();
     rebuilt.dead_letters.next_number = dead_letters.next_number;
     rebuilt.dead_letters.retry = dead_letters.retry.clone();
-    dead_letters.runs().for_each(|(number, dead_run)| rebuilt.dead_letters.insert(number, dead_run.clone()));
+    for (number, dead_run) in dead_letters.runs() {
+        rebuilt.dead_letters.insert(number, dead_run.clone());
+        rebuilt.dead_letters.amount_mut(dead_run.state).bytes += shard.stored_bytes(&dead_run.run);
+    }
 
     let found = MessageCounters {
         ready: queue.ready.total(MESSAGES),

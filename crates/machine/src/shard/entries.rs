@@ -79,6 +79,11 @@ impl Shard {
         self.entries.len() as u64
     }
 
+    /// The size of all payloads in a retained log entry.
+    pub fn payload_bytes_of(&self, index: u64) -> Option<u32> {
+        self.entries.get(index).map(|entry| entry.bytes)
+    }
+
     /// Number of retained log entries that are so small that moving their payloads into one entry saves memory.
     pub fn movable_entries(&self) -> u64 {
         self.entries.total(MOVABLE)

@@ -35,9 +35,6 @@ const TICK_INTERVAL_MS_MIN: u64 = 250;
 /// A running leader proposes a tick within this time after it is due.
 const TICK_DELAY_MAX: Duration = Duration::from_millis(500);
 
-/// The time until an expired queue with waiting dead letters is examined again. It matches their retries.
-const EXPIRY_POSTPONEMENT: Duration = Duration::from_secs(30);
-
 /// Why a queue is deleted as soon as possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Abandonment {
@@ -123,11 +120,16 @@ impl Queue {
         STEPS_PER_DELETION + parts * STEPS_PER_DELETED_PART
     }
 
-    fn deletion_time(&self) -> Option<Millis> {
+    /// Dead letters that must still arrive keep the queue from expiring.
+    pub(super) fn deletion_time(&self) -> Option<Millis> {
         if self.deleting {
             return None;
         }
-        if self.abandonment.is_some() { Some(Millis::new(0)) } else { self.expires_at }
+        if self.abandonment.is_some() {
+            Some(Millis::new(0))
+        } else {
+            self.expires_at.filter(|_| self.dead_letters.owed == 0)
+        }
     }
 }
 
@@ -219,15 +221,6 @@ impl Shard {
                 return;
             }
 
-            // Dead letters that wait for their destination keep the queue in use.
-            if queue.abandonment.is_none() && queue.must_move_dead_letters() {
-                steps += 1;
-                queue.expires_at = Some(ctx.now.after(EXPIRY_POSTPONEMENT));
-                self.lifetimes.update(queue);
-                ctx.touch(RowKey::Queue(id));
-                continue;
-            }
-
             steps += queue.deletion_steps();
             self.start_queue_deletion(id, ctx);
         }
@@ -237,6 +230,9 @@ impl Shard {
     /// messages are removed within the budget of this log entry and of later ticks.
     pub(crate) fn start_queue_deletion(&mut self, id: QueueId, ctx: &mut Context) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
+        if !queue.may_be_deleted(ctx) {
+            return;
+        }
 
         queue.deleting = true;
         self.queue_names.remove(&queue.name);

@@ -237,6 +237,7 @@ impl Shard {
         for (index_in_page, dead_run) in page {
             let (number, count) = (page_start.saturating_add(u64::from(index_in_page)), dead_run.run.count);
             let is_valid = fits(number, dead_run.run, queue.dead_letters.next_number)
+                && dead_run.state.awaits_move() == dead_run.destination.is_some()
                 && queue.dead_letters.next_in(number, number + (count - 1)).is_none();
             refuse_if!(!is_valid, LoadError::contradiction(key));
             queue.counters.dead = queue.counters.dead.saturating_add(count);
@@ -279,6 +280,7 @@ impl Shard {
         self.link_consumers(is_open)?;
         self.compaction = self.rebuild_compaction_index();
         self.lifetimes = self.rebuild_lifetime_index();
+        self.moves = self.rebuild_move_index();
         self.schedule_all();
         Ok(())
     }

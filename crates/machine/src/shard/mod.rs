@@ -17,8 +17,10 @@ mod declarations;
 mod delivery;
 mod entries;
 mod failed_nodes;
+mod gate;
 mod lifetime;
 mod load;
+mod moves;
 pub(crate) mod mqtt;
 mod pages;
 mod placement;
@@ -31,6 +33,7 @@ mod timers;
 mod topic;
 
 use crate::context::Context;
+use crate::message::cause::Removals;
 use crate::op::restore::RestoreProgress;
 use crate::op_error::OpError;
 use crate::paged::PagedMap;
@@ -48,9 +51,11 @@ pub use pages::entries_in_row;
 
 pub(crate) use delivery::consumer::{Consumer, Holding};
 pub(crate) use delivery::requeue::LeaseEndReason;
+pub(crate) use gate::Removed;
 #[cfg(test)]
 pub(crate) use lifetime::Abandonment;
 use lifetime::LifetimeIndex;
+pub use moves::{PendingDeadLetters, PendingRun, Stall};
 use mqtt::MqttState;
 pub(crate) use mqtt::{RetainedMessage, Session, SessionFilter, StoredWill};
 pub use query::peek::{PeekPage, PeekStates, PeekedRun, PeekedState};
@@ -69,10 +74,8 @@ pub use queue::activity::{EventCounts, QueueActivity};
 pub use queue::backlog::Unmeasured;
 pub(crate) use queue::backlog::messages_for_bytes;
 pub(crate) use queue::changes::LeasePart;
-pub use queue::dead_letter_store::DeadLettersView;
-pub(crate) use queue::dead_letter_store::{DeadLetters, DeadRun, MoveState};
-pub use queue::dead_lettering::{PendingDeadLetters, PendingRun};
-pub(crate) use queue::finish::RemovedRun;
+pub(crate) use queue::dead_letter_store::{DeadLetters, DeadRun, Destination, Guarantee, MoveState};
+pub use queue::dead_lettering::DeadLettersView;
 pub use queue::health::QueueHealth;
 pub(crate) use queue::mark::{Mark, MarkedOffset};
 pub use queue::purpose::QueuePurpose;
@@ -127,6 +130,8 @@ pub struct Shard {
     pub(crate) links: Arc<Links>,
     pub(crate) mqtt: MqttState,
     pub(crate) closing: Closing,
+    /// The copies that have ended since the shard was created or restored.
+    pub(crate) removals: Removals,
     /// This shard's number and the number of shards in its virtual host.
     pub(crate) place: ShardPlace,
     /// The restore that created this shard or is still filling it.
@@ -143,8 +148,10 @@ pub struct Shard {
     pub(crate) queues_with_delays: BTreeSet<QueueId>,
     /// Queues whose dead letters were at their limit at the end of the last entry. Derived.
     at_dead_letter_limit: BTreeSet<QueueId>,
-    /// Queues that had pending dead letters at the end of the last entry. Derived.
-    with_pending_dead_letters: BTreeSet<QueueId>,
+    /// The queues whose dead letters await their move, and the queues that they wait for. Derived.
+    moves: moves::MoveIndex,
+    /// Queues that are so far over their limit that no topic delays further messages for them. Derived.
+    overfull: BTreeSet<QueueId>,
     /// Queues that had unmeasured messages at the end of the last entry. Derived.
     with_unmeasured: BTreeSet<QueueId>,
     /// Sessions whose closed consumers have not all been removed yet, because their leases are still being requeued.
@@ -248,6 +255,8 @@ impl Shard {
     /// that changed, and releases log entries that are no longer needed. `has_block` is set if this entry has payloads.
     pub(crate) fn finish_entry(&mut self, has_block: bool, ctx: &mut Context) {
         self.delete_due_queues(ctx);
+        self.delete_drained_topics(ctx);
+        self.retry_rerouted(ctx);
 
         if !self.topic_names.streams().is_empty() {
             for id in ctx.changed_topics.clone() {
@@ -261,11 +270,13 @@ impl Shard {
             self.update_queue(id, ctx);
 
             debug_assert!(self.queues.get(&id).is_none_or(|s| s.counters.is_conserved()));
-            self.schedule_queue(id);
             if let Some(queue) = self.queues.get_mut(&id) {
+                queue.dead_letters.resume_retries();
+                queue.track_overshoot();
                 queue.record_activity(ctx.now);
                 queue.shrink_if_idle();
             }
+            self.schedule_queue(id);
         }
 
         for id in std::mem::take(&mut ctx.changed_topics) {
@@ -275,5 +286,8 @@ impl Shard {
 
         let entries = self.update_retained_entries(has_block, ctx);
         self.update_compaction_index(entries, ctx);
+
+        self.removals.add(&ctx.removals);
+        debug_assert_eq!(ctx.forbidden_cause, None, "no setting or request allows this removal");
     }
 }

@@ -8,9 +8,10 @@
 use super::Target;
 use super::delivery::requeue::LeaseEndReason;
 use super::sets::set_member;
-use super::{Queue, RemovedRun, Shard, Topic};
+use super::{Queue, Shard, Topic};
 use crate::context::Context;
-use crate::message::finished::Outcome;
+use crate::message::cause::Cause;
+use crate::shard::{MoveState, Removed};
 use quorate_types::simulation;
 use quorate_types::{Millis, QueueId, SessionId, TopicId};
 
@@ -67,7 +68,6 @@ impl Shard {
                 self.end_delays(id, ctx);
                 self.expire_messages(id, ctx);
                 self.expire_dead_letters(id, ctx);
-                self.retry_dead_letters(id, ctx);
             }
             TimerTask::Retention(id) => {
                 self.trim_stream(id, ctx);
@@ -94,7 +94,9 @@ impl Shard {
                 IMMEDIATELY.filter(|_| self.ending_sessions.contains(&session))
             }
             TimerTask::Purge(id) => queue(id).filter(|s| s.needs_purge()).and(IMMEDIATELY),
-            TimerTask::Timeouts(id) => queue(id).filter(|s| !s.deleting).and_then(Queue::next_timeout),
+            TimerTask::Timeouts(id) => queue(id).filter(|s| !s.deleting).and_then(|queue| {
+                self.excess_dead_letters(queue).and(IMMEDIATELY).or_else(|| queue.next_timeout())
+            }),
             TimerTask::Evict(id) => queue(id).and_then(Queue::excess).and(IMMEDIATELY),
             TimerTask::Retention(id) => {
                 let pruning =
@@ -138,8 +140,8 @@ impl Shard {
         let is_full = queue.is_some_and(|s| !s.deleting && s.dead_letters_are_full());
         set_member(&mut self.at_dead_letter_limit, id, is_full);
 
-        let has_pending = queue.is_some_and(|s| s.dead_letters.has_pending());
-        set_member(&mut self.with_pending_dead_letters, id, has_pending);
+        set_member(&mut self.overfull, id, queue.is_some_and(Queue::is_overfull));
+        self.moves.update(id, queue);
         let has_unmeasured = queue.is_some_and(|s| s.unmeasured_from.is_some());
         set_member(&mut self.with_unmeasured, id, has_unmeasured);
     }
@@ -183,7 +185,7 @@ impl Shard {
                 && let Some((number, dead_run)) = queue.dead_letters.next_in(0, u64::MAX)
             {
                 let count = dead_run.run.count;
-                self.drop_dead_letters(id, (number, count), |_| Outcome::Purged, ctx) == count
+                self.drop_dead_letters(id, (number, count), Cause::QueueDeleted, ctx) == count
             } else {
                 (queue.purge_below, queue.leases_revoked) = (0, false);
                 ctx.touch_queue(id);
@@ -201,15 +203,14 @@ impl Shard {
         let run = self.queues.get(&id).and_then(|s| s.ready.get(position)).map(|run| *run);
         let Some(run) = run.filter(|_| ctx.spend()) else { return false };
         let count = count.min(run.count);
-        let removed = RemovedRun { count, ..(&run).into() };
-        let (purged, blocks) = self.finish_messages_within(id, removed, Outcome::Purged, ctx.budget(), ctx);
-        ctx.spend_many(blocks);
-        if let Some(queue) = self.queues.get_mut(&id)
-            && purged > 0
-        {
-            queue.take_from_run(position, (0, purged), ctx);
+        let purged = self
+            .topics
+            .get(&run.topic)
+            .map_or(count, |topic| topic.count_within_budget(run.offset, count, ctx));
+
+        if let Some(removed) = self.take_first((id, position), purged, ctx) {
+            self.purge_run(id, removed, ctx);
         }
-        ctx.touch_queue(id);
         purged == count
     }
 
@@ -221,8 +222,21 @@ impl Shard {
             return false;
         }
         let Some(removed) = self.take_first((id, position), count, ctx) else { return false };
-        self.finish_messages(id, removed, Outcome::Purged, ctx);
+        self.purge_run(id, removed, ctx);
         true
+    }
+
+    /// Removes messages that a purge, a seek or the deletion of their queue covers. A seek turns redriven messages into dead
+    /// letters again, because its replay may not reach them.
+    pub(crate) fn purge_run(&mut self, id: QueueId, removed: Removed<'_>, ctx: &mut Context) {
+        let Some(queue) = self.queues.get(&id) else { return };
+
+        match removed.messages().label.redriven.filter(|_| queue.retains_dead_letters()) {
+            _ if queue.deleting => self.remove(id, removed, Cause::QueueDeleted, ctx),
+            _ if !queue.leases_revoked => self.remove(id, removed, Cause::Purged, ctx),
+            Some(reason) => self.retain_dead_letters(id, removed, reason.into(), MoveState::Kept, ctx),
+            None => self.remove(id, removed, Cause::Sought, ctx),
+        }
     }
 
     /// Applies a topic's retention, and removes a deleted topic once it is empty.

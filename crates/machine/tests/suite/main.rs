@@ -8,6 +8,7 @@
 
 mod actions;
 mod common;
+mod fates;
 mod machine;
 mod model;
 mod properties;

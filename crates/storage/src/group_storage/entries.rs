@@ -9,6 +9,7 @@ use crate::log::record::{BODY_BYTES_MAX, Kind};
 use crate::log::{self, DurableCallback, GroupLog, QueuedRecord, Record};
 use bytes::Bytes;
 use quorate_types::{LogId, simulation};
+use std::ops::Range;
 
 impl GroupStorage {
     /// Appends entries, which must directly follow the last entry. They are readable on return. The writer task calls
@@ -161,6 +162,18 @@ impl GroupStorage {
     /// Like [`GroupStorage::entry`], but returns `None` instead of reading from disk.
     pub fn cached_entry(&self, index: u64) -> Option<Bytes> {
         self.shared.log.cached_entry(self.id, index)
+    }
+
+    /// The size of the bytes that [`GroupStorage::entry`] would return. Does not read from disk.
+    pub fn entry_len(&self, index: u64) -> Option<usize> {
+        self.shared.log.entry_len(self.id, index)
+    }
+
+    /// Reads ranges of an entry's bytes from disk. The log has only a checksum of the whole entry, so the caller must verify them.
+    ///
+    /// Returns `None` after any failure. The caller should then use [`GroupStorage::entry`], which reports and repairs damage.
+    pub async fn unverified_parts(&self, index: u64, ranges: &[Range<usize>]) -> Option<Vec<Bytes>> {
+        self.shared.log.unverified_parts(self.id, index, ranges).await
     }
 
     /// Reads one unpurged entry without waiting for a repair. Returns `None` if the entry does not exist, is damaged,

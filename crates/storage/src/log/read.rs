@@ -7,12 +7,14 @@
 
 use super::group::{GroupLog, Slot};
 use super::open_files::OpenSegment;
-use super::record::Location;
+use super::record::{HEADER_LEN, Header, Location};
 use super::scan::read_bodies;
 use super::{Log, Record};
 use crate::error::{Result, StorageError};
 use bytes::Bytes;
+use futures::future::try_join_all;
 use quorate_types::{GroupId, LogId};
+use std::ops::Range;
 
 /// Nearby entries are fetched with one read, up to about this many bytes.
 const READ_BYTES_MAX: u64 = 1 << 20;
@@ -95,6 +97,34 @@ impl Log {
     /// Returns the bytes of an entry if they are in memory.
     pub(crate) fn cached_entry(&self, group: GroupId, index: u64) -> Option<Bytes> {
         self.lock_if_usable().ok()?.groups.get(&group)?.retained_slot(index)?.bytes.clone()
+    }
+
+    /// The size of a retained entry.
+    pub(crate) fn entry_len(&self, group: GroupId, index: u64) -> Option<usize> {
+        Some(self.begin_read(group, index, GroupLog::retained_slot).ok()??.len as usize)
+    }
+
+    /// See [`crate::GroupStorage::unverified_parts`].
+    pub(crate) async fn unverified_parts(
+        &self,
+        group: GroupId,
+        index: u64,
+        ranges: &[Range<usize>],
+    ) -> Option<Vec<Bytes>> {
+        let read = self.begin_read(group, index, GroupLog::retained_slot).ok()??;
+        let location = read.location.filter(|_| ranges.iter().all(|range| range.end <= read.len as usize))?;
+        let OpenSegment { id, file } = self.open_segment(location.segment).await.ok()??;
+
+        // The header shows that the file has this entry here, and not one from an earlier use.
+        let in_body = ranges.iter().map(|range| HEADER_LEN + range.start..HEADER_LEN + range.end);
+        let reads = in_body
+            .chain(std::iter::once(0..HEADER_LEN))
+            .map(|range| file.read_at(location.offset + range.start as u64, range.len()));
+        let mut parts = try_join_all(Vec::from_iter(reads)).await.ok()?;
+
+        let header = Header::decode(id, location.offset, &parts.pop()?)?;
+        let is_retired = !self.state.lock().segments.contains_key(&location.segment);
+        (header.group == group && header.id == read.id && !is_retired).then_some(parts)
     }
 
     /// Prepares to read the entry that `find` returns for `index`.

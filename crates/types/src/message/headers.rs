@@ -18,6 +18,9 @@ pub const DELAY_HEADER: &str = "x-delay";
 /// The header by which exchanges and queues recognize the duplicates of an AMQP message.
 pub const ID_HEADER: &str = "x-deduplication-header";
 
+/// The header that shortens the time for which a topic remembers one ID, as in RabbitMQ's deduplication plugin.
+pub const ID_TTL_HEADER: &str = "x-cache-ttl";
+
 /// The header with the key of an AMQP message, in both directions.
 pub const KEY_HEADER: &str = "x-key";
 
@@ -220,6 +223,11 @@ pub fn parse_delay_ms(text: &[u8]) -> u64 {
     let whole = std::str::from_utf8(text).ok().and_then(|text| text.split('.').next()?.parse::<u128>().ok());
 
     whole.map_or(0, |millis| u64::try_from(millis).unwrap_or(u64::MAX))
+}
+
+/// The milliseconds in an [`ID_TTL_HEADER`]. Returns 0, which stands for the topic's whole window, unless they are a positive `u32`.
+pub fn parse_id_ttl_ms(text: &[u8]) -> u32 {
+    parse_delay_ms(text).try_into().unwrap_or(0)
 }
 
 /// As in every protobuf decoder, the last occurrence of a field wins, and an empty field counts as missing.

@@ -373,15 +373,14 @@ impl Channel {
         context: &mut Context,
     ) -> Result<(), Exception> {
         count_routing(publish, appended, context);
-        if !publish.mandatory {
+        if !publish.mandatory || appended.discarded.is_empty() {
             return Ok(());
         }
 
+        let messages = block::bodies(fragments, publish.fragment_start, appended.count)
+            .map_err(|error| ReplyCode::InternalError.because(error))?;
         for range in &appended.discarded {
-            let messages = block::bodies(fragments, publish.fragment_start, range.first, range.count)
-                .map_err(|error| ReplyCode::InternalError.because(error))?;
-
-            for stored in &messages {
+            for stored in messages.iter().skip(range.first as usize).take(range.count as usize) {
                 let message = StoredMessage::parse(stored)?;
                 let method = BasicReturn {
                     reply_code: NO_ROUTE,

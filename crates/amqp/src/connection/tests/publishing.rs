@@ -58,7 +58,7 @@ fn message_is_stored_unchanged_however_its_bytes_are_split() {
     }
 
     let [Request::Submit { fragment, .. }] = &harness.requests()[..] else { panic!("no publish") };
-    let stored = block::bodies(fragment, 0, 0, 1).unwrap();
+    let stored = block::bodies(fragment, 0, 1).unwrap();
     let view = MessageView::parse(&stored[0]).unwrap();
     assert_eq!(view.routing_key, "a.b");
     assert_eq!(view.amqp_properties, properties);
@@ -121,6 +121,7 @@ fn return_precedes_the_confirm() {
     harness.operations();
 
     harness.answer_publish(vec![Ok(Appended {
+        count: 3,
         discarded: vec![Discarded { first: 1, count: 1 }],
         ..Default::default()
     })]);

@@ -9,7 +9,6 @@ pub(crate) mod restore;
 
 use crate::admin::Responses;
 use crate::admin::backup::parts::{entries_parts, header_part, rows_parts, trailer_part};
-use crate::data::delivery::lost_message;
 use crate::data::gateway::Gateway;
 use futures::stream::try_unfold;
 use quorate_consensus::{FrozenState, Group};
@@ -115,7 +114,7 @@ impl BackupStream {
             };
             let payloads = read.and_then(|bytes| entry::block_of(&bytes)).ok_or_else(payloads_missing)?;
             let parts = if quorate_machine::block::is_lost(&payloads) {
-                source.extract_lost(&lost_message())
+                source.extract_lost()
             } else {
                 source.extract(&payloads).map_err(storage_failed)?
             };

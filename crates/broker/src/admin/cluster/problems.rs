@@ -7,6 +7,7 @@ use crate::cluster::leader_clock::SLOWDOWN_DIVISOR;
 use quorate_types::units::{format_rounded_ms, format_rounded_size};
 use quorate_types::{LAG_MAX, Millis};
 use quorate_wire::v1::{Group, Node, Problem, Replica, Role, Severity, StatusResponse};
+use quorate_wire::v1::{Stall, StallKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A group whose log time is further ahead of the nodes' clocks than this is reported. Clocks synchronised by NTP
@@ -227,8 +228,32 @@ fn group_problems(status: &StatusResponse, group: &Group, nodes: &BTreeMap<u64, 
         let advice = "fix the consumers and run `quorate redrive QUEUE`, or delete the dead letters with `quorate discard QUEUE`";
         problems.push(problem(Severity::Warning, "DEAD_LETTERS_FULL", text, advice));
     }
+    problems.extend(group.stalls.iter().map(|stall| stalled(stall, &name)));
     problems.extend(state_mismatch(group, &name));
     problems
+}
+
+fn stalled(stall: &Stall, group: &str) -> Problem {
+    let Stall { queue, destination, .. } = stall;
+
+    let (code, text, advice) = match stall.kind() {
+        StallKind::Full => (
+            "DEAD_LETTERS_WAITING",
+            format!("dead letters of {queue} wait for room in {destination}"),
+            "consume from the full queue, or raise its limit",
+        ),
+        StallKind::Unrouted => (
+            "DEAD_LETTERS_WAITING",
+            format!("dead letters of {queue} wait for a route from {destination}"),
+            "bind another queue to that topic, correct dead-letter-exchange and dead-letter-routing-key, or run `quorate redrive QUEUE`",
+        ),
+        StallKind::Withheld | StallKind::Unspecified => (
+            "MESSAGES_WITHHELD",
+            format!("a bug has tried to remove messages of {queue}, so they were kept as dead letters"),
+            "report the bug, and run `quorate redrive QUEUE`",
+        ),
+    };
+    problem(Severity::Warning, code, format!("{group}: {text}"), advice)
 }
 
 /// Reports the groups that have fewer voters than an operator has chosen, or than they had before a recovery.

@@ -2,6 +2,7 @@
 //! and drains, node removals and leadership transfers consult them.
 
 use crate::admin::node_status::NodeStatus;
+use crate::admin::stalls::stall_to_proto;
 use crate::admin::{RpcResult, millis, remote_result};
 use futures::future::join_all;
 use quorate_consensus::Role;
@@ -156,6 +157,7 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
             voters: replica.members.voting_nodes().into_iter().map(NodeId::get).collect(),
             standby_lags_ms: standbys.iter().filter_map(lag_ms).collect(),
             dead_letters_full: group.read(queues_full_of_dead_letters),
+            stalls: group.read(stalls),
         }
     });
     let files = (status.open_files)();
@@ -188,6 +190,12 @@ fn queues_full_of_dead_letters(machine: &Machine) -> Vec<String> {
     let Some(shard) = machine.shard() else { return Vec::new() };
     let full = shard.queues_at_dead_letter_limit(FULL_QUEUES_LISTED_MAX);
     full.into_iter().map(ToString::to_string).collect()
+}
+
+fn stalls(machine: &Machine) -> Vec<v1::Stall> {
+    let stalls = machine.shard().into_iter().flat_map(|shard| shard.stalls());
+
+    stalls.take(FULL_QUEUES_LISTED_MAX).map(|(queue, stall)| stall_to_proto(queue, &stall)).collect()
 }
 
 pub(super) const fn role(role: Role) -> v1::Role {

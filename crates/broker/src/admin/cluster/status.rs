@@ -29,6 +29,17 @@ impl ClusterService {
             group.dead_letters_full = as_seen_by(names, &caller, &group.vhost)?;
         }
 
+        for group in &mut status.groups {
+            for name in group
+                .stalls
+                .iter_mut()
+                .flat_map(|stall| [&mut stall.queue, &mut stall.destination])
+                .filter(|name| !name.is_empty())
+            {
+                *name = as_seen_by(vec![std::mem::take(name)], &caller, &group.vhost)?.concat();
+            }
+        }
+
         status.failures_tolerated = u32::try_from(status.fewest_spare_voters()).unwrap_or(u32::MAX);
         status.problems = problems::problems(&status, self.local.wall_clock());
         Ok(status)
@@ -172,6 +183,7 @@ fn group_to_proto(
         moving: false,
         required_replicas: 0,
         time_ahead_ms: lower_median(replica_reports.iter().map(|r| r.time_ahead_ms)),
+        stalls: newest.map(|r| r.stalls.clone()).unwrap_or_default(),
         dead_letters_full: newest.map(|r| r.dead_letters_full.clone()).unwrap_or_default(),
     }
 }

@@ -190,7 +190,8 @@ fn finished_to_proto(finished: &FinishedRun, shard: &Shard) -> v1::FinishRecord 
             ..message(v1::FinishOutcome::Redriven)
         },
         Outcome::Dropped { reason } => {
-            v1::FinishRecord { reason: reason.code().to_owned(), ..message(v1::FinishOutcome::Dropped) }
+            let reason = reason.map_or(finished.cause.code(), |reason| reason.code());
+            v1::FinishRecord { reason: reason.to_owned(), ..message(v1::FinishOutcome::Dropped) }
         }
         Outcome::DeadLettered { reason, topic, offset } => v1::FinishRecord {
             reason: reason.code().to_owned(),
@@ -242,6 +243,7 @@ mod tests {
     fn trace_outcome_reflects_the_state_of_the_shard() {
         let finished = |outcomes: &[Outcome]| -> Vec<FinishedRun> {
             let one = |outcome: &Outcome| FinishedRun {
+                cause: quorate_machine::Cause::OverLimit,
                 queue: QueueId::new(1),
                 topic: TopicId::new(1),
                 offset: 3,
@@ -277,7 +279,7 @@ mod tests {
         assert_eq!(route(Vec::new(), true, true).outcome(), v1::TraceOutcome::NotReached);
         assert_eq!(route(Vec::new(), false, true).outcome(), v1::TraceOutcome::NoRecord);
         assert_eq!(route(Vec::new(), false, false).outcome(), v1::TraceOutcome::Unknown);
-        let reason = DeathReason::BacklogFull;
+        let reason = Some(DeathReason::BacklogFull);
         let over = finished(&[Outcome::Acked, Outcome::Dropped { reason }]);
         let found = with(Vec::new(), over.clone(), false, true);
         assert_eq!((found.outcome(), found.history.len()), (v1::TraceOutcome::Finished, 2));

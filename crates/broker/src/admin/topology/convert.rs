@@ -1,6 +1,7 @@
 //! Converts views (read-only descriptions that the state machine returns) to the messages of `quorate.v1.Admin`.
 
 use crate::admin::millis;
+use crate::admin::stalls::stall_to_proto;
 use crate::data::gateway::ShardLocation;
 use crate::data::session;
 use crate::observe::sessions::is_mqtt_session;
@@ -269,6 +270,7 @@ pub(crate) fn queue_to_proto(group: GroupId, view: &QueueView, declaration: &Dec
             bytes: view.dead_letters.bytes,
             oldest_expires_at_ms: view.dead_letters.next_expiry.map(Millis::get),
             full: view.dead_letters.is_full,
+            stall: view.dead_letters.stall.as_ref().map_or(0, |stall| stall_to_proto(&view.name, stall).kind),
         }),
         group: group.get(),
         shards: Vec::new(),

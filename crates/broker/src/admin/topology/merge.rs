@@ -123,6 +123,7 @@ pub(crate) fn queue(parts: Vec<(ShardLocation, v1::Queue)>) -> v1::Queue {
         let dead_letters = merged.dead_letters.get_or_insert_default();
         dead_letters.bytes += dead.bytes;
         dead_letters.full |= dead.full;
+        dead_letters.stall = dead_letters.stall.max(dead.stall);
         dead_letters.oldest_expires_at_ms =
             dead_letters.oldest_expires_at_ms.into_iter().chain(dead.oldest_expires_at_ms).min();
         merged.shards.push(v1::QueueShard {

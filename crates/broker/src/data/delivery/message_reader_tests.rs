@@ -26,16 +26,20 @@ impl Fake {
     }
 }
 
+fn bytes_of_first(block: &Bytes, count: u32) -> u32 {
+    block::fragment(&block::bodies(block, 0, count).unwrap()).len().try_into().unwrap()
+}
+
 impl MessageSource for Fake {
     fn locate(&self, _: TopicId, offset: u64, count: u64) -> MessageLocations {
-        let slice = |(&index, (first, _)): (&u64, &(u64, Bytes))| {
+        let slice = |(&index, (first, block)): (&u64, &(u64, Bytes))| {
             let from = offset.max(*first);
             let to = (offset + count).min(first + 4);
             let of = |n: u64| u32::try_from(n).unwrap();
             (from < to).then(|| BlockSlice {
                 index,
-                fragment: 0,
-                slot: of(from - first),
+                start: bytes_of_first(block, of(from - first)),
+                bytes: bytes_of_first(block, of(to - first)) - bytes_of_first(block, of(from - first)),
                 offset: from,
                 count: of(to - from),
                 timestamp: Millis::new(index),

@@ -19,7 +19,7 @@ mod task;
 pub(crate) mod test_support;
 
 pub(crate) use block_cache::BlockCache;
-pub(crate) use block_reader::{BlockReader, lost_message};
+pub(crate) use block_reader::BlockReader;
 pub(crate) use consumer_channel::ConsumerChannel;
 pub(crate) use effects::EffectRouter;
 pub(crate) use message_reader::MessageReader;

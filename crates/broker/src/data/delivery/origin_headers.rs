@@ -93,8 +93,8 @@ mod tests {
         let dead_letter = Provenance { deaths: vec![death], ..forwarded.clone() };
         let slice = BlockSlice {
             index: 1,
-            fragment: 0,
-            slot: 0,
+            start: 0,
+            bytes: 0,
             offset: 0,
             count: 2,
             timestamp: Millis::new(200),

@@ -28,6 +28,16 @@ pub(crate) trait MessageSource: Send + Sync + 'static {
     /// Reads the block of a log entry. Returns `None` if the entry was removed.
     fn block(&self, index: u64) -> BoxFuture<'_, Result<Option<Bytes>, Refusal>>;
 
+    /// Number of bytes that [`Self::block`] would read from disk.
+    fn read_cost(&self, _index: u64) -> usize {
+        0
+    }
+
+    /// Reads only the messages of a slice. `None` means that the caller must read their whole block.
+    fn fragment(&self, _slice: &BlockSlice) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(async { None })
+    }
+
     /// Returns the block of a log entry if it is in memory.
     fn cached_block(&self, _index: u64) -> Option<Bytes> {
         None
@@ -85,6 +95,14 @@ impl MessageSource for GroupReplica {
             let bytes = read.map_err(|e| Refusal::new(Reason::StorageFailed, e.to_string()))?;
             Ok(bytes.as_ref().and_then(block_of).map(|block| self.block_cache.insert(index, block)))
         })
+    }
+
+    fn read_cost(&self, index: u64) -> usize {
+        self.group.entry_len(index).unwrap_or(0)
+    }
+
+    fn fragment(&self, slice: &BlockSlice) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(self.group.payloads(slice.index, slice.byte_range()))
     }
 
     fn cached_block(&self, index: u64) -> Option<Bytes> {

@@ -87,7 +87,7 @@ impl Leader {
             let mut fragment = 0;
             for (publish, outcome) in batch.ops[0].op.publishes().zip(outcomes) {
                 let count = outcome.as_ref().map_or(0, |appended| appended.count);
-                self.accepted.extend(block::bodies(&block, fragment, 0, count).unwrap());
+                self.accepted.extend(block::bodies(&block, fragment, count).unwrap());
                 fragment += publish.fragment_bytes;
             }
         }

@@ -62,17 +62,15 @@ impl RewriteBatch {
 
         for mut slice in slices {
             if simulation::bug_enabled("compaction copies the wrong message") {
-                slice.slot = 0;
+                slice.start = 0;
             }
-            let Some(bodies) = self.reader.bodies(&slice).await? else {
+            let Some(fragment) = self.reader.fragment(&slice).await? else {
                 self.fragments.truncate(block_start);
                 return Ok(());
             };
 
-            let run_start = self.fragments.len();
-            block::append_fragment(&mut self.fragments, &bodies);
-            let fragment_bytes = u32::try_from(self.fragments.len() - run_start).unwrap_or(u32::MAX);
-            runs.push(RetainedRun { offset: slice.offset, count: slice.count, fragment_bytes });
+            self.fragments.extend_from_slice(&fragment);
+            runs.push(RetainedRun { offset: slice.offset, count: slice.count, fragment_bytes: slice.bytes });
         }
 
         self.visits += runs.len() + unsettled.len();
@@ -122,7 +120,15 @@ mod tests {
     }
 
     fn slice(offset: u64, slot: u32, count: u32) -> BlockSlice {
-        BlockSlice { index: 4, fragment: 0, slot, offset, count, timestamp: Millis::new(1), provenance: None }
+        BlockSlice {
+            index: 4,
+            start: 5 * slot,
+            bytes: 5 * count,
+            offset,
+            count,
+            timestamp: Millis::new(1),
+            provenance: None,
+        }
     }
 
     fn compactable(slices: Vec<BlockSlice>, bytes: u64) -> CompactableBlock {
@@ -138,9 +144,9 @@ mod tests {
         let runs: Vec<(u64, u32)> = compacted.runs.iter().map(|run| (run.offset, run.count)).collect();
         assert_eq!(runs, [(11, 2), (14, 1)]);
         let fragments = step.fragments.clone().freeze();
-        assert_eq!(block::bodies(&fragments, 0, 0, 2).unwrap(), ["b", "c"]);
+        assert_eq!(block::bodies(&fragments, 0, 2).unwrap(), ["b", "c"]);
         let second = compacted.runs[0].fragment_bytes;
-        assert_eq!(block::bodies(&fragments, second, 0, 1).unwrap(), ["e"]);
+        assert_eq!(block::bodies(&fragments, second, 1).unwrap(), ["e"]);
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! Finds the log entries that stay on disk for a few unsettled messages or dead letters.
+//! Finds the log entries that stay on disk for a few messages.
 //!
 //! Without copying those, one dead letter would keep an entry of up to 4 MiB on disk for a week.
 
@@ -14,24 +14,23 @@ const VISITS_MAX: usize = 2_500;
 const WASTE_BYTES_MIN: u64 = 4 << 10;
 
 /// The progress of the searches during one term.
-#[derive(Default)]
 pub(super) struct SparseEntries {
-    waste_bytes_min: u64,
-    search: Option<SparseSearch>,
+    search: SparseSearch,
+    has_finished_search: bool,
     /// Blocks that the search has found and that are not copied yet.
     pending_blocks: Vec<CompactableBlock>,
-    /// Log time at which the previous search ended. Newer messages are skipped, because most of them are settled soon.
-    searched_at: Millis,
 }
 
 impl SparseEntries {
     /// `bytes_min` is [`crate::Config::compaction_bytes_min`].
     pub(super) fn new(bytes_min: u64) -> Self {
-        Self { waste_bytes_min: bytes_min.min(WASTE_BYTES_MIN), ..Self::default() }
+        let search = SparseSearch::new(Millis::default(), bytes_min.min(WASTE_BYTES_MIN));
+
+        Self { search, has_finished_search: true, pending_blocks: Vec::new() }
     }
 
     pub(super) fn has_finished_search(&self) -> bool {
-        self.search.is_none()
+        self.has_finished_search
     }
 
     /// Copies blocks until the batch is full or the search ends. The call after that starts a new search.
@@ -42,7 +41,7 @@ impl SparseEntries {
                 break;
             }
             if simulation::bug_enabled("a dead letter is replaced by its neighbour") {
-                block.slices.iter_mut().for_each(|slice| slice.slot = 0);
+                block.slices.iter_mut().for_each(|slice| slice.start = 0);
             }
             batch.compact(block).await?;
         }
@@ -52,11 +51,12 @@ impl SparseEntries {
 
     async fn next_block(&mut self, group: &Group) -> Option<CompactableBlock> {
         while self.pending_blocks.is_empty() {
-            let search =
-                self.search.get_or_insert_with(|| SparseSearch::new(self.searched_at, self.waste_bytes_min));
-            let Some(blocks) = group.read(|m| search.step(m.shard()?, VISITS_MAX, m.now())) else {
-                self.search = None;
-                self.searched_at = group.read(Machine::now);
+            let blocks = group.read(|m| self.search.step(m.shard()?, VISITS_MAX, m.now()));
+            self.has_finished_search = blocks.is_none();
+
+            let Some(blocks) = blocks else {
+                // The next search skips newer messages, because most of them are settled soon.
+                self.search.restart(group.read(Machine::now));
                 return None;
             };
 

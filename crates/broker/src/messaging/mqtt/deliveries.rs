@@ -1,14 +1,14 @@
 //! Turns leased messages into deliveries.
 //!
-//! A binding can match more than its filter, and a message can become unwanted while it waits. Such a message is acked without
-//! being sent.
+//! A binding can match more than its filter, and a message can become unwanted while it waits. Such a message is skipped.
 
 use super::in_flight::{Acknowledged, Leased};
 use super::session::{MqttSession, Share};
 use super::stored::{self, DecodedMessage};
 use crate::messaging::{DeliveryRun, ReadLimits};
+use quorate_machine::Verdict;
 use quorate_machine::{MqttFilters, MqttMatch};
-use quorate_types::mqtt::{Ack, Delivery, Qos};
+use quorate_types::mqtt::{Delivery, Qos};
 use quorate_types::{ConsumerId, Millis, Refusal};
 use std::time::Duration;
 use tokio::task::yield_now;
@@ -91,17 +91,15 @@ impl MqttSession {
 
         let Some(mut delivery) = candidate.into_delivery(is_backlog, now).filter(fits) else {
             if is_own_queue && has_qos_2 && leased.attempt > 1 {
-                // The client may remember the identifier from an earlier connection, so it must be released.
-                let packet_id = self.in_flight.begin(leased, Qos::ExactlyOnce);
-                self.in_flight.acknowledge(Ack::Received(packet_id), acknowledged);
+                self.in_flight.skip_and_release(leased, acknowledged);
             } else {
-                acknowledged.ack(leased);
+                acknowledged.settle(leased, Verdict::Skip);
             }
             return None;
         };
 
         match delivery.message.qos {
-            Qos::AtMostOnce => acknowledged.ack(leased),
+            Qos::AtMostOnce => acknowledged.settle(leased, Verdict::Ack),
             qos if is_own_queue => {
                 delivery.packet_id = self.in_flight.begin(leased, qos);
                 delivery.is_duplicate = leased.attempt > 1;

@@ -17,10 +17,10 @@ pub(super) struct Leased {
 }
 
 impl Leased {
-    fn to_ack(self) -> Settlement {
+    fn to_settlement(self, verdict: Verdict) -> Settlement {
         let Self { position, attempt, .. } = self;
 
-        Settlement { first: position, last: position, attempt, verdict: Verdict::Ack, failure: None }
+        Settlement { first: position, last: position, attempt, verdict, failure: None }
     }
 }
 
@@ -52,14 +52,18 @@ pub(super) struct Acknowledged {
 }
 
 impl Acknowledged {
-    /// Acks a message, together with the previous one if it follows that.
-    pub(super) fn ack(&mut self, leased: Leased) {
+    /// Settles a message, together with the previous one if it follows that.
+    pub(super) fn settle(&mut self, leased: Leased, verdict: Verdict) {
         let Leased { consumer, position, attempt } = leased;
         let acks = self.acks.entry(consumer).or_default();
 
         match acks.last_mut() {
-            Some(range) if range.last + 1 == position && range.attempt == attempt => range.last = position,
-            _ => acks.push(leased.to_ack()),
+            Some(range)
+                if range.last + 1 == position && range.attempt == attempt && range.verdict == verdict =>
+            {
+                range.last = position
+            }
+            _ => acks.push(leased.to_settlement(verdict)),
         }
     }
 }
@@ -116,6 +120,16 @@ impl InFlight {
         self.deliveries.insert(session_packet_id(position), (leased, Awaited::Completion));
     }
 
+    /// Skips a message with QoS 2, and releases its identifier, which the client may remember from an earlier connection.
+    pub(super) fn skip_and_release(&mut self, leased: Leased, out: &mut Acknowledged) {
+        let packet_id = session_packet_id(leased.position);
+        self.deliveries.insert(packet_id, (leased, Awaited::Completion));
+
+        out.steps.push(HandshakeStep::Skipped(leased.position));
+        out.receipts.push(leased.to_settlement(Verdict::Skip));
+        out.replies.push(AckReply::Release(packet_id));
+    }
+
     /// Adds the effects of an acknowledgement to `out`.
     ///
     /// One with an unknown identifier has none. It may repeat an answer from an earlier connection, and a `PUBREL` would then
@@ -133,12 +147,12 @@ impl InFlight {
             }
             (Ack::Accepted(_), Some((leased, Awaited::Ack | Awaited::Receipt))) => {
                 self.deliveries.remove(&packet_id);
-                out.ack(leased);
+                out.settle(leased, Verdict::Ack);
             }
             (Ack::Received(_), Some((leased, Awaited::Receipt | Awaited::Completion))) => {
                 self.deliveries.insert(packet_id, (leased, Awaited::Completion));
                 out.steps.push(HandshakeStep::Received(leased.position));
-                out.receipts.push(leased.to_ack());
+                out.receipts.push(leased.to_settlement(Verdict::Ack));
                 out.replies.push(AckReply::Release(packet_id));
             }
             (Ack::Completed(_), Some((leased, Awaited::Completion))) => {

@@ -57,7 +57,7 @@ pub(super) fn write(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     each("quorate_group_topics", help, &|g| g.shard.topics_total as u64)?;
     let help = "Queues in the group; only the first 1,000 on a node have per-queue metrics";
     each("quorate_group_queues", help, &|g| g.shard.queues_total as u64)?;
-    let help = "Queues of the group whose message counters do not add up; any value but 0 is a bug";
+    let help = "Queues of the group whose message counters do not add up, or that withhold messages; any value but 0 is a bug";
     each("quorate_group_invariant_violations", help, &|g| g.shard.violations as u64)?;
     let help =
         "Bytes that compaction by key can free in the group, unless retention or a backfill needs them";

@@ -4,12 +4,14 @@ use super::groups;
 use super::page::{Label, Page};
 use crate::observe::queue_report::AlertValues;
 use crate::observe::stats::GroupStats;
+use quorate_machine::{Cause, Removals};
 use quorate_machine::{MessageCounters, QueueStats, TopicStats};
 use std::fmt;
 
 pub(super) fn write(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     topics(page, groups)?;
     queues(page, groups)?;
+    removals(page, groups)?;
     alert_values(page, groups)
 }
 
@@ -77,8 +79,26 @@ fn queues(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     page.gauges("quorate_queue_consumers", help, each(|s| Some(s.consumers as u64)))?;
     let help = "Bytes of unsettled messages in the queue; reported only if it has a byte limit";
     page.gauges("quorate_queue_backlog_bytes", help, each(|s| s.backlog_bytes))?;
-    let help = "Approximate bytes of the dead letters in the queue";
+    let help = "Bytes of the dead letters in the queue";
     page.gauges("quorate_queue_dead_letters_bytes", help, each(|s| Some(s.dead_letters.bytes)))
+}
+
+fn removals(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
+    let counts = groups
+        .iter()
+        .filter(|group| {
+            group.shard.topics_total + group.shard.queues_total > 0
+                || group.shard.removals != Removals::default()
+        })
+        .flat_map(|group| {
+            Cause::ALL.map(|cause| (labels(group, "cause", cause.code()), group.shard.removals.of(cause)))
+        });
+    let help = "Copies of messages that have ended, by cause";
+    page.counters("quorate_messages_removed", help, counts)?;
+
+    let forbidden = groups.iter().map(|group| ([groups::label(group)], group.shard.removals.forbidden));
+    let help = "Removals that no setting or request allowed, so that the messages were kept; any value but 0 is a bug";
+    page.counters("quorate_group_forbidden_removals", help, forbidden)
 }
 
 fn unnamed_row(group: &GroupStats) -> Option<(Labels<'_>, AlertValues)> {

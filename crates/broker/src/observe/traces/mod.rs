@@ -120,7 +120,7 @@ impl Traces {
         for publish in publishes {
             // A malformed fragment gets no spans. It is refused elsewhere.
             let count = u32::try_from(publish.count()).unwrap_or_default();
-            let messages = block::bodies(&payloads, fragment_start, 0, count).unwrap_or_default();
+            let messages = block::bodies(&payloads, fragment_start, count).unwrap_or_default();
             fragment_start = fragment_start.saturating_add(publish.fragment_bytes);
 
             let begun = messages.iter().filter_map(|message| self.begin(kind, self.sampled_parent(message)?));

@@ -170,7 +170,21 @@ fn dead_letters_text(dead_letters: &v1::DeadLetterStats) -> Option<String> {
         );
     }
 
+    parts.extend(
+        stall_name(dead_letters)
+            .map(|stall| format!("WAITING ({stall}): `quorate cluster status` says for what")),
+    );
+
     (!parts.is_empty()).then(|| parts.join("; "))
+}
+
+fn stall_name(dead_letters: &v1::DeadLetterStats) -> Option<&'static str> {
+    match dead_letters.stall() {
+        v1::StallKind::Unspecified => None,
+        v1::StallKind::Full => Some("full destination"),
+        v1::StallKind::Unrouted => Some("no route"),
+        v1::StallKind::Withheld => Some("withheld"),
+    }
 }
 
 fn shard_text(shard: &v1::QueueShard) -> String {
@@ -279,6 +293,7 @@ fn dead_letters_document(queue: &v1::Queue) -> Value {
         "bytes": dead_letters.bytes,
         "first_ends_ms": dead_letters.oldest_expires_at_ms,
         "full": dead_letters.full,
+        "waiting": stall_name(&dead_letters),
     })
 }
 

@@ -154,7 +154,7 @@ async fn retry(cluster: &Cluster, bytes: Bytes, block: bool) -> (LogId, Reply) {
 pub async fn body(group: &Group, index: u64) -> Option<Bytes> {
     let batch = group.entry(index).await.unwrap()?;
     let block = entry::block_of(&batch).expect("a block");
-    Some(block::bodies(&block, 0, 0, 1).unwrap().remove(0))
+    Some(block::bodies(&block, 0, 1).unwrap().remove(0))
 }
 
 /// Returns the number of messages that this replica has applied to the topic.

@@ -43,7 +43,7 @@ fn messages_stay_encoded_and_consecutive_equal_routing_keys_share_a_run() {
     assert_eq!(runs, [("a", 2), ("b", 1), ("a", 1)]);
     assert_eq!(publish.fragment_bytes as usize, fragment.len());
     assert_eq!(publish.message_bytes_max as usize, messages[1].len());
-    assert_eq!(block::bodies(&concat(&fragment), 0, 0, 4).unwrap(), messages);
+    assert_eq!(block::bodies(&concat(&fragment), 0, 4).unwrap(), messages);
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn each_topic_is_refused_on_its_own_and_accepted_fragments_are_concatenated() {
     {
         let own = rest.split_to(publish.fragment_bytes as usize);
         let count = u32::try_from(publish.count()).unwrap();
-        assert_eq!(block::bodies(&own, 0, 0, count).unwrap().iter().collect::<Vec<_>>(), messages);
+        assert_eq!(block::bodies(&own, 0, count).unwrap().iter().collect::<Vec<_>>(), messages);
     }
     assert!(rest.is_empty());
 }

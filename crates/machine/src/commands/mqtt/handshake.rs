@@ -22,8 +22,10 @@ impl Shard {
 
         for step in steps {
             match *step {
-                HandshakeStep::Received(position) => {
-                    if self.ack_position(consumer, id, position, ctx) {
+                HandshakeStep::Received(position) | HandshakeStep::Skipped(position) => {
+                    let verdict =
+                        if matches!(step, HandshakeStep::Skipped(_)) { Verdict::Skip } else { Verdict::Ack };
+                    if self.settle_position(consumer, id, position, verdict, ctx) {
                         self.session_of_connection(consumer)?.received.insert(position);
                     }
                 }
@@ -42,12 +44,18 @@ impl Shard {
     }
 
     /// Returns whether the consumer held the message.
-    fn ack_position(&mut self, consumer: ConsumerId, id: QueueId, position: u64, ctx: &mut Context) -> bool {
+    fn settle_position(
+        &mut self,
+        consumer: ConsumerId,
+        id: QueueId,
+        position: u64,
+        verdict: Verdict,
+        ctx: &mut Context,
+    ) -> bool {
         let lease = self.queues.get(&id).and_then(|queue| queue.leases.range(..=position).next_back());
         let Some(attempt) = lease.map(|(_, lease)| lease.attempt) else { return false };
 
-        let ack =
-            Settlement { first: position, last: position, attempt, verdict: Verdict::Ack, failure: None };
-        self.settle_range(consumer, id, &ack, ctx).settled > 0
+        let settlement = Settlement { first: position, last: position, attempt, verdict, failure: None };
+        self.settle_range(consumer, id, &settlement, ctx).settled > 0
     }
 }

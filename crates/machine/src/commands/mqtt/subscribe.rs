@@ -6,6 +6,7 @@ use crate::op::Start;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
+use crate::shard::STEPS_PER_BINDING;
 use crate::shard::{SessionFilter, Shard};
 use quorate_topology::{QueueType, Settings};
 use quorate_types::mqtt::{self, RetainHandling, Subscription, TopicFilter};
@@ -185,26 +186,34 @@ impl Shard {
             session.filters_mut().end(number, position);
             ctx.touch(RowKey::MqttFilter(id, number));
         }
-        self.forget_settled_filters(id, ctx);
+
+        self.forget_if_settled(id, number, ctx);
     }
 
-    /// Removes the ended filters that apply to no unsettled message.
+    /// Removes the ended filters that apply to no unsettled message. A session settles its messages in order, so this stops at the
+    /// first filter that is still needed.
     fn forget_settled_filters(&mut self, id: QueueId, ctx: &mut Context) {
-        let Some(queue) = self.queues.get_mut(&id).expected() else { return };
-        let mut settled = Vec::new();
-
-        for (number, stored) in queue.mqtt.iter().flat_map(|session| session.filters.ended()) {
-            ctx.count_steps(1);
-            if stored.filter.group().is_some() || !queue.has_unsettled_in(stored.positions()) {
-                settled.push(number);
-            }
+        while let Some(number) =
+            self.queues.get(&id).and_then(|queue| Some(queue.mqtt.as_ref()?.filters.ended().next()?.0))
+            && self.forget_if_settled(id, number, ctx)
+        {
+            ctx.count_steps(STEPS_PER_BINDING);
         }
+    }
 
-        let Some(session) = &mut queue.mqtt else { return };
-        for number in settled {
+    /// Returns whether the ended filter was removed.
+    fn forget_if_settled(&mut self, id: QueueId, number: u64, ctx: &mut Context) -> bool {
+        let Some(queue) = self.queues.get_mut(&id).expected() else { return false };
+        let stored = queue.mqtt.as_ref().and_then(|session| session.filters.get(number));
+        let is_settled = stored.is_some_and(|stored| {
+            stored.filter.group().is_some() || !queue.has_unsettled_in(stored.positions())
+        });
+
+        if is_settled && let Some(session) = &mut queue.mqtt {
             session.filters_mut().remove(number);
             ctx.touch(RowKey::MqttFilter(id, number));
         }
+        is_settled
     }
 
     fn next_position_of(&self, id: QueueId) -> u64 {

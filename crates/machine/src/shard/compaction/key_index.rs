@@ -103,9 +103,9 @@ impl KeyIndex {
 
 impl Block {
     /// Approximate bytes of the messages that are the newest of their key, assuming that all messages have the same
-    /// size.
+    /// size. It only tells where compaction is likely to pay.
     pub(crate) fn newest_bytes(&self) -> u64 {
-        self.byte_share(0, self.newest_count.into())
+        u64::from(self.bytes) * u64::from(self.newest_count) / u64::from(self.count.max(1))
     }
 
     /// Whether the block is fully settled but has the newest message of some key.
@@ -145,6 +145,13 @@ impl Topic {
             } else {
                 self.key_index.remove_key(key)
             };
+            if run.count > 1 && self.is_compacted() {
+                // The run's other messages can be in earlier blocks.
+                let earlier = self.split_by_block(end - u64::from(run.count), (run.count - 1).into());
+                for first in Vec::from_iter(earlier.map(|part| part.first)) {
+                    self.record_superseded(first, offset, ctx);
+                }
+            }
             if let Some(old_offset) = old_offset {
                 simulation::reached("message superseded");
                 self.change_newest_count(old_offset, -1, ctx);

@@ -1,7 +1,7 @@
 //! Compaction: replacing a [`Block`] (consecutive messages of a topic in one log entry) by copies of its needed
 //! messages, so that its log entry can be deleted.
 //!
-//! A block is not compacted while retention or a backfill covers it. After that, a message is needed while it is
+//! All messages of a block are needed while retention or a backfill covers it. After that, a message is needed while it is
 //! unsettled, a dead letter, or the newest of its key. A needed message keeps its whole entry on disk. An entry is
 //! *sparse* if less than half of it is needed; the leader then reads the needed messages and proposes copies. Each
 //! range of copies becomes a new block, called a *part*. Offsets, timestamps and origins stay the same.
@@ -17,10 +17,8 @@ pub(super) mod superseded;
 use super::entries::RetainedEntry;
 use super::query::view::BlockSlice;
 use super::sets::wrapping_after;
-use super::topic::origin::Origin;
 use super::topic::{Block, Topic};
 use super::{MessageRange, Shard, are_ordered_within, union};
-use crate::block::fragment_bytes;
 use crate::context::Context;
 use crate::op::{RetainedRun, RunRef};
 use crate::paged::PagedMap;
@@ -62,7 +60,7 @@ pub struct CompactableBlock {
     pub unsettled: Vec<RunRef>,
     /// Locations of the needed messages, in order.
     pub slices: Vec<BlockSlice>,
-    /// Approximate bytes of the needed messages.
+    /// The stored size of the needed messages.
     pub bytes: u64,
 }
 
@@ -106,7 +104,7 @@ impl CompactionIndex {
 
 impl Topic {
     /// Whether all messages of a block must be retained, for retention or for a backfill.
-    pub(super) fn must_retain_all(&self, first: u64, block: &Block, now: Millis) -> bool {
+    pub(crate) fn must_retain_all(&self, first: u64, block: &Block, now: Millis) -> bool {
         self.retains(&self.config, block, now)
             || block.is_needed_by_backfill(first, self.lowest_backfill_cursor())
     }
@@ -129,6 +127,8 @@ impl Topic {
         };
         let parts = self.build_parts((first, &block), (runs, unsettled), byte_position, ctx);
         let Some(parts) = parts.filter(|parts| !parts.is_empty()) else { return 0 };
+        let Some(permit) = self.end_retention(first, &Vec::from_iter(parts.values()), ctx) else { return 0 };
+
         let mut superseded_since = self.superseded.since(first);
         if block.unsettled > 0 {
             simulation::reached("unsettled messages compacted");
@@ -137,7 +137,7 @@ impl Topic {
             superseded_since =
                 superseded_since.into_iter().chain((!self.key_index.is_empty()).then_some(first)).min();
         }
-        self.remove(first, ctx);
+        self.remove(first, permit, ctx);
         ctx.changed_topics.insert(self.id);
         let part_count = u32::try_from(parts.len()).unwrap_or(u32::MAX);
         let ends: Vec<u64> = parts.iter().map(|(offset, part)| offset + u64::from(part.count)).collect();
@@ -164,9 +164,7 @@ impl Topic {
         ctx: &Context,
     ) -> Option<BTreeMap<u64, Block>> {
         let ranges = runs.iter().map(|run| MessageRange { start: run.offset, count: run.count.into() });
-        let has_room =
-            |run: &RetainedRun| fragment_bytes(run.count as usize, 0) <= run.fragment_bytes as usize;
-        if !are_ordered_within(ranges, first..first + u64::from(block.count)) || !runs.iter().all(has_room) {
+        if !are_ordered_within(ranges, first..first + u64::from(block.count)) {
             return None;
         }
         let mut parts = BTreeMap::new();
@@ -174,14 +172,15 @@ impl Topic {
             let end = offset + u64::from(count);
             let skipped = u32::try_from(offset - first).ok()?;
             let part = Block {
-                bytes_before: block.bytes_before,
-                timestamp: block.timestamp,
-                has_timed_messages: block.has_timed_messages,
-                // The copies start a new fragment.
-                origin: block.origin.as_ref().map(|o| Box::new(Origin { slot: 0, ..o.skip(skipped) })),
+                index: ctx.id.index,
+                start: byte_position,
                 newest_count: u32::try_from(self.key_index.range(offset, end).count()).ok()?,
-                ..Block::new(byte_position, count, bytes, ctx)
+                ..block.part(skipped, count)
             };
+            if part.bytes != bytes {
+                return None;
+            }
+
             parts.insert(offset, part);
             byte_position = byte_position.saturating_add(bytes);
         }
@@ -253,9 +252,38 @@ impl Shard {
         let newest = topic_state.key_index.range(first, first + u64::from(block.count));
         needed.extend(newest.map(|(start, _)| MessageRange { start, count: 1 }));
         let needed = Some(union(needed)).filter(|needed| !needed.is_empty())?;
-        let slices = needed.iter().flat_map(|range| self.locate(topic, range.start, range.count)).collect();
-        let bytes = block.byte_share(0, needed.iter().map(|range| range.count).sum());
-        Some(CompactableBlock { topic, first, index: block.index, unsettled, slices, bytes })
+        Some(self.block_to_copy((topic, first), &block, &needed, unsettled))
+    }
+
+    /// Like [`Self::compactable_block`], but returns all messages of a block that retention or a backfill covers.
+    pub(super) fn needed_part(
+        &self,
+        (topic, first): (TopicId, u64),
+        unsettled: Vec<RunRef>,
+        now: Millis,
+    ) -> Option<CompactableBlock> {
+        let state = self.topics.get(&topic)?;
+        let block = state.blocks.get(first)?;
+        if !state.must_retain_all(first, &block, now) {
+            return self.compactable_block((topic, first), unsettled, now);
+        }
+
+        let all = MessageRange { start: first, count: block.count.into() };
+        Some(self.block_to_copy((topic, first), &block, &[all], Vec::new()))
+    }
+
+    fn block_to_copy(
+        &self,
+        (topic, first): (TopicId, u64),
+        block: &Block,
+        needed: &[MessageRange],
+        unsettled: Vec<RunRef>,
+    ) -> CompactableBlock {
+        let slices =
+            Vec::from_iter(needed.iter().flat_map(|range| self.locate(topic, range.start, range.count)));
+        let bytes = slices.iter().map(|slice| u64::from(slice.bytes)).sum();
+
+        CompactableBlock { topic, first, index: block.index, unsettled, slices, bytes }
     }
 
     /// Updates the compaction index for blocks that became or stopped being key-only, and for `entries`, which gained

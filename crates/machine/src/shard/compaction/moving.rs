@@ -2,10 +2,11 @@
 //!
 //! Every node keeps about 200 bytes of memory for each retained log entry, so a backlog of messages that were published
 //! one at a time would be expensive. The leader copies their fragments unchanged, and each block then points to the
-//! copy. Offsets, times, byte shares and origins stay the same, so every block can move.
+//! copy. Offsets, times, sizes and origins stay the same, so every block can move.
 
 use crate::context::Context;
 use crate::op::{MovedBlock, MovedFragments};
+use crate::shard::Block;
 use crate::shard::entries::BY_MOVABLE;
 use crate::shard::{Shard, Topic};
 use crate::source_entry::SourceEntry;
@@ -77,22 +78,40 @@ impl Topic {
         let first = expected.first;
         let Some(block) = self.blocks.get(first) else { return };
         let is_unchanged = block.index == moved.index && block.count == expected.count;
-        let Some(skipped) =
-            block.fragment.checked_sub(moved.from).filter(|at| is_unchanged && *at < moved.bytes)
+        let Some(skipped) = block
+            .start
+            .checked_sub(moved.from)
+            .filter(|at| is_unchanged && at.saturating_add(block.bytes) <= moved.bytes)
         else {
             return;
         };
 
-        if block.newest_count > 0 {
-            ctx.compaction_updates.extend([(self.id, first, moved.index), (self.id, first, ctx.id.index)]);
-        }
-        ctx.count_blocks(moved.index, -1, -i64::from(expected.count));
-        ctx.count_blocks(ctx.id.index, 1, expected.count.into());
+        self.point_to_copy(first, position.saturating_add(skipped), ctx);
+    }
 
+    /// Makes a block refer to a copy of all its messages, at the byte position `start` of this entry's payloads.
+    pub(crate) fn point_to_copy(&mut self, first: u64, start: u32, ctx: &mut Context) {
+        let Some(&Block { index: old_index, count, newest_count, .. }) = self.blocks.get(first).as_deref()
+        else {
+            return;
+        };
         let index = ctx.id.index;
+
+        if newest_count > 0 {
+            ctx.compaction_updates.extend([(self.id, first, old_index), (self.id, first, index)]);
+        }
+        ctx.count_blocks(old_index, -1, -i64::from(count));
+        ctx.count_blocks(index, 1, count.into());
+
+        let payloads = ctx.block.clone();
         self.blocks.update(first, ctx, |block| {
             block.index = index;
-            block.fragment = position.saturating_add(skipped);
+            block.start = start;
+
+            // A recovery that lacked the original has only guessed the sizes.
+            if block.ends.is_empty() {
+                block.read_sizes(&payloads);
+            }
         });
         simulation::reached("block moved");
     }

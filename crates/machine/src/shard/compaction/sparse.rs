@@ -1,4 +1,4 @@
-//! Finds sparse log entries: entries that stay on disk for a few unsettled messages or dead letters.
+//! Finds sparse log entries: entries that stay on disk although most of their bytes are no longer needed.
 //!
 //! A [`Block`] (consecutive messages of a topic in one entry) counts its unsettled messages, but does not
 //! know which they are; an index of them would slow down every ack. So the leader periodically searches the
@@ -17,12 +17,18 @@ type BlockId = (TopicId, u64);
 /// One search collects at most about this many blocks, to bound its memory. The next search finds the others.
 const BLOCKS_MAX: u64 = 100_000;
 
+/// If the sizes in a block differ, only the runs tell whether its entry is sparse. One search examines about this many unsettled
+/// messages of such entries, and the next search continues after them.
+const DOUBTFUL_MESSAGES_MAX: u64 = 200_000;
+
 /// A search for sparse entries in bounded steps. The shard may change between two steps.
 #[derive(Debug)]
 pub struct SparseSearch {
     stored_until: Millis,
     waste_bytes_min: u64,
     phase: Phase,
+    /// The first index for [`DOUBTFUL_MESSAGES_MAX`].
+    doubtful_from: u64,
     /// The log entries that may be sparse, by index.
     candidates: BTreeMap<u64, Candidate>,
     /// The runs that were found for each block of a sparse entry.
@@ -51,9 +57,10 @@ const FIRST_RUN: RunRef = RunRef { queue: QueueId::new(0), location: RunLocation
 struct Candidate {
     bytes: u64,
     block_count: u64,
-    /// An overestimate if a message is unsettled in several queues, or is also the newest of its key.
-    needed_bytes: u64,
-    has_unsettled: bool,
+    /// The needed bytes are between these two. A message counts once for each queue or topic that needs it.
+    needed_bytes_min: u64,
+    needed_bytes_max: u64,
+    unsettled: u64,
     blocks: Vec<BlockId>,
 }
 
@@ -66,10 +73,9 @@ struct FoundRuns {
 }
 
 impl Candidate {
-    fn is_sparse(&self, waste_bytes_min: u64) -> bool {
-        let waste = self.bytes.saturating_sub(self.needed_bytes);
-
-        waste > self.needed_bytes && waste >= waste_bytes_min
+    fn is_sparse(&self, needed_bytes: u64, waste_bytes_min: u64) -> bool {
+        let waste = self.bytes.saturating_sub(needed_bytes);
+        waste > needed_bytes && waste >= waste_bytes_min
     }
 }
 
@@ -81,9 +87,15 @@ impl SparseSearch {
             stored_until,
             waste_bytes_min,
             phase: Phase::Entries(0),
+            doubtful_from: 0,
             candidates: BTreeMap::new(),
             runs: BTreeMap::new(),
         }
+    }
+
+    /// Begins the next search.
+    pub fn restart(&mut self, stored_until: Millis) {
+        *self = Self { doubtful_from: self.doubtful_from, ..Self::new(stored_until, self.waste_bytes_min) };
     }
 
     /// Visits about `visits_max` entries, blocks or runs at log time `now`. Returns the blocks to compact, which are often
@@ -95,17 +107,24 @@ impl SparseSearch {
             Phase::Measure(from) => self.measure(shard, from, visits_max, now),
             Phase::Collect(from) => self.collect(shard, from, visits_max),
             Phase::Runs(from) => self.visit_runs(shard, from, visits_max),
-            Phase::Results => {
-                let blocks = self.candidates.pop_last()?.1.blocks.into_iter();
-                let compactable =
-                    blocks.map(|block| shard.compactable_block(block, self.runs.remove(&block)?.runs, now));
-
-                // Copying only some blocks of an entry would free nothing.
-                return Some(compactable.collect::<Option<_>>().unwrap_or_default());
-            }
+            Phase::Results => return Some(self.next_result(shard, now).unwrap_or_default()),
         };
 
         Some(Vec::new())
+    }
+
+    /// Copying only some blocks of an entry would free nothing, so this returns all or none.
+    fn next_result(&mut self, shard: &Shard, now: Millis) -> Option<Vec<CompactableBlock>> {
+        let (_, candidate) = self.candidates.pop_last()?;
+        let blocks = candidate
+            .blocks
+            .iter()
+            .map(|block| shard.needed_part(*block, self.runs.remove(block)?.runs, now));
+        let blocks: Vec<CompactableBlock> = blocks.collect::<Option<_>>()?;
+
+        candidate
+            .is_sparse(blocks.iter().map(|block| block.bytes).sum(), self.waste_bytes_min)
+            .then_some(blocks)
     }
 
     fn list_entries(&mut self, shard: &Shard, from: u64, visits_max: usize) -> Phase {
@@ -116,7 +135,7 @@ impl SparseSearch {
 
             let candidate =
                 Candidate { bytes: entry.bytes.into(), block_count: entry.blocks, ..Candidate::default() };
-            if candidate.is_sparse(self.waste_bytes_min) {
+            if candidate.is_sparse(0, self.waste_bytes_min) {
                 self.candidates.insert(index, candidate);
             }
         }
@@ -131,25 +150,53 @@ impl SparseSearch {
             }
             let Some(candidate) = self.candidates.get_mut(&block.index) else { continue };
 
-            candidate.needed_bytes += block.byte_share(0, block.unsettled + u64::from(block.newest_count));
-            candidate.has_unsettled |= block.unsettled > 0;
+            let needed = if topic.must_retain_all(first, &block, now) {
+                u64::MAX
+            } else {
+                block.unsettled + u64::from(block.newest_count)
+            };
+            let [min, max] =
+                block.size_bounds().map(|size| needed.saturating_mul(size).min(block.bytes.into()));
 
-            let must_stay = block.timestamp > self.stored_until || topic.must_retain_all(first, &block, now);
-            if must_stay || !candidate.is_sparse(self.waste_bytes_min) {
+            candidate.needed_bytes_min += min;
+            candidate.needed_bytes_max += max;
+            candidate.unsettled += block.unsettled + u64::from(block.newest_count);
+
+            if block.timestamp > self.stored_until
+                || !candidate.is_sparse(candidate.needed_bytes_min, self.waste_bytes_min)
+            {
                 self.candidates.remove(&block.index);
             }
         }
 
+        self.choose_candidates();
+        Phase::Collect(FIRST_BLOCK)
+    }
+
+    fn choose_candidates(&mut self) {
+        let from = std::mem::take(&mut self.doubtful_from);
         let mut blocks = 0;
-        self.candidates.retain(|_, candidate| {
-            let is_chosen = candidate.has_unsettled && blocks < BLOCKS_MAX;
-            if is_chosen {
-                blocks += candidate.block_count;
+        let mut doubtful = 0;
+
+        self.candidates.retain(|&index, candidate| {
+            if blocks >= BLOCKS_MAX {
+                return false;
             }
-            is_chosen
+
+            if !candidate.is_sparse(candidate.needed_bytes_max, self.waste_bytes_min) {
+                if index < from || doubtful >= DOUBTFUL_MESSAGES_MAX {
+                    return false;
+                }
+                doubtful += candidate.unsettled;
+                self.doubtful_from = index + 1;
+            }
+            blocks += candidate.block_count;
+            true
         });
 
-        Phase::Collect(FIRST_BLOCK)
+        if doubtful < DOUBTFUL_MESSAGES_MAX && blocks < BLOCKS_MAX {
+            self.doubtful_from = 0;
+        }
     }
 
     fn collect(&mut self, shard: &Shard, from: BlockId, visits_max: usize) -> Phase {

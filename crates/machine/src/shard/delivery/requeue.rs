@@ -4,6 +4,7 @@
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::provenance::{DeathCause, DeathReason};
+use crate::shard::Removed;
 use quorate_topology::QueueConfig;
 
 use crate::op::ConsumerMode;
@@ -129,7 +130,7 @@ impl Shard {
         if sent_count > 0 && is_last {
             simulation::reached("last attempt failed");
             let cause = DeathCause { reason: DeathReason::MaxAttempts, failure: reason.failure() };
-            self.dead_letter_or_drop(id, &failed, cause, ctx);
+            self.dead_letter_or_drop(id, Removed::Leased(position, failed), cause, ctx);
         }
     }
 

@@ -5,12 +5,16 @@
 //! client has changed its subscriptions since.
 
 use crate::boxed_map::BoxedMap;
+use quorate_types::mqtt::Qos;
 use quorate_types::mqtt::{SubscriptionOptions, TopicFilter, TopicPath};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 use std::ops::Range;
 use std::str::Split;
+
+/// Enough for a name of ten levels whose beginnings match filters with and without a wildcard.
+const PREFIXES_MAX: usize = 24;
 
 /// A filter, and the positions to which it applies. A shared subscription applies to no position of the session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,8 +38,8 @@ impl SessionFilter {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Filters {
     by_number: BoxedMap<u64, SessionFilter>,
-    /// The numbers of the filters that were replaced or removed.
-    ended: BTreeSet<u64>,
+    /// The end position and the number of each filter that was replaced or removed.
+    ended: BTreeSet<(u64, u64)>,
     /// The number of the current filter with each text.
     current_texts: TextIndex<u64>,
     /// The first position and the number of each ended filter with a text. Their positions do not overlap.
@@ -71,8 +75,9 @@ impl Filters {
         self.by_number.values().filter(|stored| stored.until.is_none())
     }
 
+    /// The ended filters with their numbers, in the order of their ends.
     pub(crate) fn ended(&self) -> impl Iterator<Item = (u64, &SessionFilter)> {
-        self.ended.iter().filter_map(|number| Some((*number, self.get(*number)?)))
+        self.ended.iter().filter_map(|(_, number)| Some((*number, self.get(*number)?)))
     }
 
     pub(crate) fn shared(&self) -> impl Iterator<Item = &TopicFilter> {
@@ -88,8 +93,8 @@ impl Filters {
 
     /// Adds a filter. No current filter may have its text.
     pub(crate) fn insert(&mut self, number: u64, stored: SessionFilter) {
-        if stored.until.is_some() {
-            self.ended.insert(number);
+        if let Some(until) = stored.until {
+            self.ended.insert((until, number));
             self.ended_texts.0.entry(stored.filter.clone()).or_default().insert((stored.from, number));
         } else {
             self.current_texts.0.insert(stored.filter.clone(), number);
@@ -107,7 +112,7 @@ impl Filters {
 
     pub(crate) fn remove(&mut self, number: u64) -> Option<SessionFilter> {
         let stored = self.by_number.remove(&number)?;
-        if !self.ended.remove(&number) {
+        if !stored.until.is_some_and(|until| self.ended.remove(&(until, number))) {
             self.current_texts.0.remove(&stored.filter);
             return Some(stored);
         }
@@ -135,13 +140,26 @@ impl Filters {
     }
 
     /// The current filters that match a name, without shared subscriptions.
-    pub(crate) fn current_matching<'a>(
-        &'a self,
-        name: &'a TopicPath,
-    ) -> impl Iterator<Item = &'a SessionFilter> {
+    fn current_matching<'a>(&'a self, name: &'a TopicPath) -> impl Iterator<Item = &'a SessionFilter> {
         let numbers = self.current_texts.candidates(name).into_iter();
 
         numbers.filter_map(move |number| self.get_matching(*number, name))
+    }
+
+    /// Whether a filter with QoS 1 or 2 may match a name. Every replica asks this for every absent session, so the search gives up
+    /// after [`PREFIXES_MAX`]. The connection later skips a message that has waited in vain.
+    pub(crate) fn may_keep(&self, name: &TopicPath) -> bool {
+        let mut found = Vec::new();
+        let mut prefixes_left = PREFIXES_MAX;
+        self.current_texts.search(
+            &mut String::new(),
+            name.as_str().split('/'),
+            &mut prefixes_left,
+            &mut found,
+        );
+
+        let mut matching = found.into_iter().filter_map(|number| self.get_matching(*number, name));
+        prefixes_left == 0 || matching.any(|stored| stored.options.qos > Qos::AtMostOnce)
     }
 
     fn get_matching(&self, number: u64, name: &TopicPath) -> Option<&SessionFilter> {
@@ -154,13 +172,22 @@ impl<V> TextIndex<V> {
     fn candidates(&self, name: &TopicPath) -> Vec<&V> {
         let mut found = Vec::new();
         if !self.0.is_empty() {
-            self.search(&mut String::new(), name.as_str().split('/'), &mut found);
+            let mut unlimited = usize::MAX;
+            self.search(&mut String::new(), name.as_str().split('/'), &mut unlimited, &mut found);
         }
         found
     }
 
     /// Adds the texts that begin with `prefix`, and whose other levels match `levels`.
-    fn search<'a>(&'a self, prefix: &mut String, mut levels: Split<'_, char>, found: &mut Vec<&'a V>) {
+    fn search<'a>(
+        &'a self,
+        prefix: &mut String,
+        mut levels: Split<'_, char>,
+        prefixes_left: &mut usize,
+        found: &mut Vec<&'a V>,
+    ) {
+        *prefixes_left -= 1;
+
         let length = prefix.len();
 
         prefix.push('#');
@@ -178,8 +205,8 @@ impl<V> TextIndex<V> {
 
             prefix.push('/');
             let has_longer_filters = self.starting_with(prefix).next().is_some();
-            if has_longer_filters {
-                self.search(prefix, levels.clone(), found);
+            if has_longer_filters && *prefixes_left > 0 {
+                self.search(prefix, levels.clone(), prefixes_left, found);
             }
         }
     }

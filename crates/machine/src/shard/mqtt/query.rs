@@ -231,13 +231,13 @@ impl Shard {
     fn view_retained(&self, offset: u64) -> Option<RetainedView> {
         let message = self.mqtt.retained.get(offset)?;
         let topic = self.topics.get(&self.mqtt.retained.topic?)?;
-        let (_, block) = topic.block_at(offset)?;
+        let (first, block) = topic.block_at(offset)?;
 
         Some(RetainedView {
             name: message.name.clone(),
             topic: topic.id,
             offset,
-            bytes: block.average_bytes().into(),
+            bytes: block.bytes_of(offset - first, 1),
             stored_at: block.timestamp,
             expires_at: message.expires_at,
         })

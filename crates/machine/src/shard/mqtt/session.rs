@@ -62,7 +62,7 @@ impl Session {
             return false;
         };
 
-        self.filters.current_matching(&name).any(|stored| stored.options.qos > Qos::AtMostOnce)
+        self.filters.may_keep(&name)
     }
 }
 

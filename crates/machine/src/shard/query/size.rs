@@ -66,7 +66,7 @@ impl Shard {
     /// the same average size.
     pub fn queue_bytes(&self, name: &str, blocks_max: usize) -> Option<QueueBytes> {
         let queue = self.find_queue(name)?;
-        let dead = queue.view_dead_letters().bytes;
+        let dead = queue.dead_letters.bytes();
 
         if queue.tracks_bytes() && queue.unmeasured_from.is_none() {
             let total = queue.backlog_bytes().saturating_add(dead);

@@ -1,6 +1,8 @@
 //! Statistics of a shard for monitoring. They are cheap to compute even for a large shard, and their size is bounded.
 
+use crate::message::cause::Removals;
 use crate::message::counters::MessageCounters;
+use crate::shard::MoveState;
 use crate::shard::{DeadLettersView, Pause, Queue, QueueActivity, QueueHealth, Shard, Topic};
 use quorate_types::{Millis, QueueName, TopicName};
 
@@ -15,7 +17,9 @@ pub struct ShardStats {
     pub queues_total: usize,
     /// Number of unsettled messages in all queues.
     pub unsettled: u64,
-    /// Number of queues whose counters do not add up. Anything but 0 indicates a bug.
+    /// The copies of messages that have ended, by cause.
+    pub removals: Removals,
+    /// Number of queues whose counters do not add up, or that withhold messages. Anything but 0 indicates a bug.
     pub violations: usize,
     /// Number of consumers on all nodes, including consumers of ended sessions that have not been removed yet.
     pub consumers: usize,
@@ -77,13 +81,15 @@ impl Shard {
             topics_total: self.topic_names.len(),
             queues_total: self.queue_names.len(),
             live_blocks: self.entries.len(),
+            removals: self.removals,
             compactable_bytes: self.compactable_bytes(),
             ..ShardStats::default()
         };
         for queue in self.live_queues() {
             stats.consumers += queue.consumers.len();
             stats.unsettled += queue.backlog();
-            stats.violations += usize::from(!queue.counters.is_conserved());
+            stats.violations +=
+                usize::from(!queue.counters.is_conserved() || queue.dead_letters.has(MoveState::Withheld));
         }
         stats
     }
@@ -121,7 +127,7 @@ impl Shard {
             activity: queue.activity.clone(),
             credit: self.total_credit(queue),
             pause: queue.pause.clone(),
-            dead_letters: queue.view_dead_letters(),
+            dead_letters: self.view_dead_letters(queue),
         }
     }
 }

@@ -176,10 +176,10 @@ pub struct ConsumerView {
 pub struct BlockSlice {
     /// Index of the log entry.
     pub index: u64,
-    /// Byte position, within the entry's payloads, of the first fragment (the encoded messages of one publish).
-    pub fragment: u32,
-    /// Index of the first message, counted from the start of that fragment.
-    pub slot: u32,
+    /// Byte position of the first message in the entry's payloads.
+    pub start: u32,
+    /// The stored size of the messages.
+    pub bytes: u32,
     /// Offset of the first message.
     pub offset: u64,
     /// Number of messages.
@@ -188,6 +188,13 @@ pub struct BlockSlice {
     pub timestamp: Millis,
     /// For dead-lettered or forwarded messages: where they came from and why. Its offset is that of the first message.
     pub provenance: Option<Box<Provenance>>,
+}
+
+impl BlockSlice {
+    /// The place of the messages in the entry's payloads.
+    pub fn byte_range(&self) -> std::ops::Range<usize> {
+        self.start as usize..self.start as usize + self.bytes as usize
+    }
 }
 
 impl Shard {
@@ -259,8 +266,8 @@ impl Shard {
             let origin = block.origin.as_deref().map(|origin| origin.skip(skipped));
             Some(BlockSlice {
                 index: block.index,
-                fragment: block.fragment,
-                slot: origin.as_ref().map_or(skipped, |origin| origin.slot),
+                start: block.start.saturating_add(block.bytes_up_to(part.skipped)),
+                bytes: part.bytes().try_into().ok()?,
                 offset: part.offset(),
                 count: u32::try_from(part.count).ok()?,
                 timestamp: block.timestamp,
@@ -427,7 +434,7 @@ impl Shard {
             credit: self.total_credit(queue),
             next_position: queue.next_position,
             next_dead_letter: queue.dead_letters.next_number,
-            dead_letters: queue.view_dead_letters(),
+            dead_letters: self.view_dead_letters(queue),
             bindings: topics.iter().flat_map(|topic| view_bindings(topic, queue)).collect(),
             backfills: backfills.collect(),
             marks: queue.marks.iter().map(|(name, mark)| self.view_mark(name, mark)).collect(),

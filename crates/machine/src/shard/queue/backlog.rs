@@ -11,13 +11,17 @@ use super::packed_runs::BYTES;
 use super::search::clip;
 use crate::PendingRun;
 use crate::context::Context;
-use crate::message::finished::Outcome;
 use crate::message::options::Label;
 use crate::message::provenance::DeathReason;
+use crate::shard::Removed;
 use crate::shard::sets::wrapping_after;
-use crate::shard::{Queue, QueuedRun, ReadyRun, RemovedRun, Shard};
-use quorate_topology::{QueueType, WhenFull};
+use crate::shard::{Queue, QueuedRun, ReadyRun, Shard};
+use quorate_topology::QueueType;
 use quorate_types::{QueueId, simulation};
+
+/// Due delayed messages enter a full queue. Once it is this many messages over its limit, the topics that lead to it refuse new
+/// delays, so that the limit still reaches the publishers.
+const OVERSHOOT_MAX: u64 = 100_000;
 
 /// Messages whose sizes the leader must read and propose in [`crate::ShardOp::Measure`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +36,46 @@ impl Queue {
     /// Number of unsettled messages.
     pub(crate) fn backlog(&self) -> u64 {
         self.counters.ready + self.counters.leased + self.counters.delayed
+    }
+
+    /// Whether the queue has neither messages nor dead letters.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.backlog() + self.counters.dead == 0
+    }
+
+    /// Whether the queue has reached a limit at which it refuses messages. Its dead letters do not count, or a retry loop could
+    /// block itself.
+    pub(crate) fn is_full(&self) -> bool {
+        let limit = self.config.backlog;
+
+        limit.rejects_publishes()
+            && !self.deleting
+            && limit
+                .exceeded_by(self.counted_messages() + 1, self.counted_bytes().saturating_add(1))
+                .is_some()
+    }
+
+    /// Whether the queue has taken no message since it became full.
+    pub(crate) fn is_barely_full(&self) -> bool {
+        let length = self.counted_messages();
+
+        length > 0 && self.full_at_length.is_some_and(|full_at| length <= full_at)
+    }
+
+    /// Remembers the length at which the queue became full. Only so can a limit in bytes be exceeded by a number of messages.
+    pub(crate) fn track_overshoot(&mut self) {
+        let length = self.counted_messages();
+
+        self.full_at_length =
+            self.is_full().then(|| self.full_at_length.map_or(length, |earlier| earlier.min(length)));
+    }
+
+    /// Whether the queue is [`OVERSHOOT_MAX`] messages over its limit.
+    pub(crate) fn is_overfull(&self) -> bool {
+        let allowed =
+            self.full_at_length.map(|length| length.min(self.config.backlog.messages_max.unwrap_or(length)));
+
+        allowed.is_some_and(|allowed| self.counted_messages().saturating_sub(allowed) >= OVERSHOOT_MAX)
     }
 
     /// Number of messages that count towards the limit.
@@ -108,17 +152,17 @@ impl Shard {
         (id, position): (QueueId, u64),
         count: u64,
         ctx: &mut Context,
-    ) -> Option<RemovedRun> {
+    ) -> Option<Removed<'static>> {
         let queue = self.queues.get_mut(&id)?;
         ctx.touch_queue(id);
         if let Some(run) = queue.take_from_run(position, (0, count), ctx) {
-            return Some(RemovedRun::from(&run));
+            return Some(Removed::Unleased(position, run));
         }
         let last = position.saturating_add(count - 1);
         let part = queue.take_lease_part(position, (position, last), ctx)?;
         self.restore_credit(id, &part);
 
-        Some(RemovedRun::from(&part.lease))
+        Some(Removed::Leased(position, part.lease))
     }
 
     /// Whether the leader has messages to measure.
@@ -174,20 +218,21 @@ impl Shard {
             }
 
             let count = queue.take_turns(position, count, ctx);
-            let should_dead_letter = queue.config.backlog.when_full == WhenFull::DeadLetterOldest;
+            let is_kept = queue.makes_dead_letter(DeathReason::BacklogFull);
             let Some(removed) = self.take_first((id, position), count, ctx) else { return };
             if oldest.is_leased() {
                 simulation::reached("leased message evicted");
             }
 
             if purged_count > 0 {
-                self.finish_messages(id, removed, Outcome::Purged, ctx);
-            } else if should_dead_letter {
-                simulation::reached("oldest message dead-lettered");
-                self.dead_letter_or_drop(id, removed, DeathReason::BacklogFull.into(), ctx);
+                self.purge_run(id, removed, ctx);
             } else {
-                simulation::reached("oldest message dropped");
-                self.finish_messages(id, removed, Outcome::dropped(DeathReason::BacklogFull), ctx);
+                simulation::reached(if is_kept {
+                    "oldest message dead-lettered"
+                } else {
+                    "oldest message dropped"
+                });
+                self.dead_letter_or_drop(id, removed, DeathReason::BacklogFull.into(), ctx);
             }
         }
     }

@@ -4,8 +4,8 @@
 //! rest.
 
 use crate::context::Context;
-use crate::message::finished::Outcome;
 use crate::message::provenance::DeathReason;
+use crate::shard::Removed;
 
 use crate::shard::Shard;
 use quorate_types::Millis;
@@ -27,16 +27,21 @@ impl Shard {
                 return;
             }
             // Messages that a purge covers count as purged, not as expired, so stop at the end of the purge.
-            let purged_count = queue.purge_below.saturating_sub(position);
+            let purged_count = queue.purge_end(false).saturating_sub(position);
             let count = if purged_count > 0 { purged_count } else { u64::MAX };
             let Some(run) = queue.take_from_run(position, (0, count), ctx) else { return };
             ctx.touch_queue(id);
             simulation::reached("message expired");
             if purged_count > 0 {
-                self.finish_messages(id, &run, Outcome::Purged, ctx);
+                self.purge_run(id, Removed::Unleased(position, run), ctx);
             } else {
                 queue.usage.expired += run.count;
-                self.dead_letter_or_drop(id, &run, DeathReason::Expired.into(), ctx);
+                self.dead_letter_or_drop(
+                    id,
+                    Removed::Unleased(position, run),
+                    DeathReason::Expired.into(),
+                    ctx,
+                );
             }
         }
     }

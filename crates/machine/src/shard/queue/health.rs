@@ -38,7 +38,7 @@ impl Shard {
         let purpose = self.purpose_of(queue);
         let health = QueueHealth {
             purpose,
-            kept_dead_letters: counters.dead.saturating_sub(queue.dead_letters.pending_count()),
+            kept_dead_letters: counters.dead.saturating_sub(queue.dead_letters.pending.messages),
             failed: queue.event_totals().failed(purpose),
             ..QueueHealth::default()
         };

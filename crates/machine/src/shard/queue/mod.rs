@@ -9,12 +9,10 @@
 pub(super) mod activity;
 pub(super) mod backlog;
 pub(super) mod changes;
-mod dead_letter_retry;
 pub(super) mod dead_letter_store;
 mod dead_letter_topics;
 pub(super) mod dead_lettering;
 mod expiry;
-pub(super) mod finish;
 pub(super) mod health;
 pub(super) mod mark;
 pub(super) mod packed_runs;
@@ -61,6 +59,10 @@ pub(crate) struct Queue {
     pub(crate) counters: MessageCounters,
     /// Waiting messages from this position on may lack the size that the limit in bytes needs.
     pub(crate) unmeasured_from: Option<u64>,
+    /// While the queue [is full](Self::is_full), its lowest length since it became full.
+    pub(crate) full_at_length: Option<u64>,
+    /// The queue holds the delayed messages of an auto-delete topic that has lost its last binding.
+    pub(crate) outlives_bindings: bool,
     /// Size of the measured payloads that are leased. Derived.
     #[serde(skip)]
     pub(crate) leased_bytes: u64,
@@ -162,6 +164,8 @@ impl Queue {
             config,
             counters: MessageCounters::default(),
             unmeasured_from: None,
+            full_at_length: None,
+            outlives_bindings: false,
             message_ids: MessageIds::default(),
             turn: 0,
             leased_bytes: 0,
@@ -215,17 +219,13 @@ impl Queue {
 
     /// The earliest time at which a lease, a delay, a TTL or a dead letter expires. 0 if work is left from an earlier entry.
     pub(crate) fn next_timeout(&self) -> Option<Millis> {
-        if self.has_deferred_grants || self.dead_letters.excess(&self.config.dead_letters).is_some() {
+        if self.has_deferred_grants {
             return Some(Millis::new(0));
         }
 
         let queue = [self.next_lease_end(), self.next_delay_end(), self.next_removable_expiry()]
             .map(|next| Some(next?.at));
-        queue
-            .into_iter()
-            .chain([self.dead_letters.next_expiry(&self.config.dead_letters), self.dead_letters.next_retry()])
-            .flatten()
-            .min()
+        queue.into_iter().chain([self.dead_letters.next_expiry(&self.config.dead_letters)]).flatten().min()
     }
 
     /// Whether a purge or the deletion has work to do. A deleted queue waits for its pending dead letters.

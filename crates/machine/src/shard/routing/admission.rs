@@ -4,6 +4,9 @@
 //! The result is that of one message at a time: a message must fit, and then a consumer may take it or it may expire, before the
 //! next one arrives. An all-or-nothing operation first asks every queue, in a [`Projection`].
 
+use crate::message::cause::Cause;
+use crate::shard::{Guarantee, Removed, Topic};
+use quorate_topology::QueueType;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -16,10 +19,10 @@ use crate::expected::Expected;
 use crate::op_error::refuse_if;
 use crate::shard::{Queue, ReadyRun};
 use crate::{DeathReason, OpError, Runs, Settlement, Shard, Verdict};
-use quorate_topology::{BacklogLimit, WhenFull};
+use quorate_topology::BacklogLimit;
 
 /// The shortest time to live, which stands for AMQP's 0: the message expires unless a consumer takes it at once.
-const TTL_MIN: Duration = Duration::from_millis(1);
+pub(crate) const TTL_MIN: Duration = Duration::from_millis(1);
 
 /// How messages ask to enter a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +32,13 @@ pub(crate) enum Admission {
     /// They are published, and each queue may refuse some.
     Partial,
     /// They come from another queue. The dead letters of the destination do not count, or a retry loop could block itself.
-    Move,
+    Move(Guarantee),
+}
+
+impl Admission {
+    pub(super) fn is_move(self) -> bool {
+        matches!(self, Self::Move(_))
+    }
 }
 
 /// The messages that count towards a backlog limit.
@@ -59,9 +68,9 @@ impl Room {
     fn for_publishes(queue: &Queue) -> Self {
         let mut room = Self::of(queue);
 
-        if queue.must_move_dead_letters() && room.limit.rejects_publishes() {
-            room.messages += queue.dead_letters.unmoved();
-            room.bytes = room.bytes.saturating_add(queue.dead_letters.unmoved_bytes());
+        if room.limit.rejects_publishes() && queue.config.dead_letter_at_least_once {
+            room.messages += queue.dead_letters.owed;
+            room.bytes = room.bytes.saturating_add(queue.dead_letters.owed_bytes);
         }
         room
     }
@@ -76,6 +85,16 @@ impl Room {
         let fitting = count.min(by_count).min(by_size);
         self.messages += fitting;
         self.bytes += fitting * size;
+        fitting
+    }
+
+    /// Like [`Self::take`], for messages that were not measured. Their stored sizes count instead, which are a little larger.
+    pub(crate) fn take_stored(&mut self, topic: &Topic, run: &ReadyRun) -> u64 {
+        let Some(max) = self.limit.bytes_max else { return self.take(run.count, None) };
+
+        let fitting =
+            self.take(topic.count_within(run.offset, run.count, max.saturating_sub(self.bytes)), None);
+        self.bytes += topic.bytes_in_range(run.offset, fitting);
         fitting
     }
 
@@ -102,7 +121,7 @@ impl Room {
 }
 
 impl Shard {
-    /// Offers stored messages to a queue, and returns how many of the first it has taken. It releases or dead-letters the rest.
+    /// Offers stored messages to a queue, and returns how many of the first it has taken. It refuses the rest.
     pub(super) fn admit(
         &mut self,
         id: QueueId,
@@ -111,25 +130,31 @@ impl Shard {
         admission: Admission,
         ctx: &mut Context,
     ) -> u64 {
+        let may_refuse = matches!(admission, Admission::Partial | Admission::Move(Guarantee::AtMostOnce));
+        let is_overfull = admission == Admission::Partial && self.overfull_behind(id).is_some();
         let mut admitted = 0;
 
         while let Some(queue) = self.queues.get_mut(&id).expected() {
             let rest = run.part(admitted, run.count - admitted);
             let limit = queue.config.backlog;
-            if admission == Admission::Partial && queue.dead_letters_block_publishes() {
-                self.release_unadmitted(rest, ctx);
+            if is_overfull || (admission == Admission::Partial && queue.dead_letters_block_publishes()) {
+                self.remove(id, Removed::Arriving(rest, admission), Cause::Refused, ctx);
                 break;
             }
 
-            let mut room =
-                if admission == Admission::Move { Room::of(queue) } else { Room::for_publishes(queue) };
+            let mut room = if admission.is_move() { Room::of(queue) } else { Room::for_publishes(queue) };
             let fitting = room.take(rest.count, rest.label.payload_bytes);
             if fitting > 0 {
                 queue.enqueue(rest.part(0, fitting), due, ctx);
                 admitted += fitting;
             } else if !self.make_room(id, ctx) {
-                if limit.rejects_publishes() && admission != Admission::Checked {
-                    self.refuse(id, rest, ctx);
+                if limit.rejects_publishes() && may_refuse {
+                    self.dead_letter_or_drop(
+                        id,
+                        Removed::Arriving(rest, admission),
+                        DeathReason::BacklogFull.into(),
+                        ctx,
+                    );
                     break;
                 }
                 self.overfill(id, rest, due, ctx);
@@ -166,23 +191,17 @@ impl Shard {
         }
     }
 
-    fn refuse(&mut self, id: QueueId, run: ReadyRun, ctx: &mut Context) {
-        let Some(queue) = self.queues.get_mut(&id).expected() else { return };
-
-        if queue.config.backlog.when_full == WhenFull::DeadLetterNewest {
-            queue.counters.routed += run.count;
-            ctx.touch_queue(id);
-            self.dead_letter_or_drop(id, &run, DeathReason::BacklogFull.into(), ctx);
-        } else {
-            self.release_unadmitted(run, ctx);
+    /// If `id` holds the delayed messages of a topic, a destination of that topic which [is overfull](Queue::is_overfull).
+    fn overfull_behind(&self, id: QueueId) -> Option<&Queue> {
+        if self.overfull.is_empty() || self.queue_config(id)?.queue_type != QueueType::Delay {
+            return None;
         }
-    }
 
-    /// Releases messages that their topic has stored for a queue which does not take them.
-    pub(super) fn release_unadmitted(&mut self, run: ReadyRun, ctx: &mut Context) {
-        if let Some(topic) = self.topics.get_mut(&run.topic).expected() {
-            topic.release(run.offset, run.count, u32::MAX, ctx);
-        }
+        let mut topics = self.reachable_topics(self.dead_letter_topic(id)?);
+        let found = topics.find_map(|topic| {
+            self.overfull.iter().find(|id| topic.routes_by_name() || topic.bindings.contains_key(id))
+        });
+        self.queues.get(found?)
     }
 
     /// Adds a publish to a projection.
@@ -201,6 +220,10 @@ impl Shard {
         for route in routing.topics.iter().flat_map(|reached| &reached.routes) {
             let Some(queue) = self.queues.get(&route.queue).expected() else { continue };
             refuse_if!(queue.dead_letters_block_publishes(), OpError::DeadLettersFull(queue.name.clone()));
+            if let Some(overfull) = self.overfull_behind(queue.id) {
+                return Err(Room::of(overfull).refusal(overfull, route.messages.count, 0));
+            }
+
             let limit = queue.config.backlog;
             let can_refuse = limit.rejects_publishes() || projection.forbids_eviction;
             if !can_refuse || simulation::bug_enabled("a full backlog accepts publishes") {
@@ -212,7 +235,7 @@ impl Shard {
             let credit = self.free_credit(queue, *delivered + route.messages.count, now);
 
             let parts = arrivals.of(route.messages, queue, None, &self.mqtt);
-            for arrival in parts.iter().filter(|arrival| !queue.skips(arrival, now)) {
+            for arrival in parts.iter().filter(|arrival| queue.skips(arrival, now).is_none()) {
                 let label = arrival.label;
                 let mut staying = arrival.messages.count;
                 if limit.excludes_leased

@@ -5,12 +5,15 @@ use super::arrivals::{Arrival, Arrivals};
 use super::range_set::{MessageRange, difference, union};
 use crate::context::Context;
 use crate::expected::Expected;
+use crate::message::cause::Cause;
 use crate::op::applied::{Appended, Discarded};
 use crate::op::publishes::Runs;
 use crate::rows::RowKey;
+use crate::shard::Removed;
 use crate::shard::{Admission, MessageIdRecord, Target};
 use crate::shard::{Block, ReadyRun, Shard, Topic};
 use quorate_topology::QueueType;
+use quorate_types::QueueId;
 use quorate_types::{TopicId, simulation};
 use std::borrow::Cow;
 use std::time::Duration;
@@ -23,6 +26,8 @@ pub(super) struct StoredRoute {
     offset: u64,
     /// The time to live of the topic.
     ttl: Option<Duration>,
+    /// Whether the route would send dead letters round in a cycle.
+    is_cycle: bool,
 }
 
 impl Shard {
@@ -34,16 +39,15 @@ impl Shard {
         &mut self,
         id: TopicId,
         runs: Runs<'_>,
-        mut block: Block,
+        block: Block,
         routes: &[Route],
         forwarded: &[MessageRange],
         ctx: &mut Context,
     ) -> (Appended, Vec<StoredRoute>) {
-        let matched = self.without_cycles(routes, &block);
+        let matched = routes;
+        let cycles = self.cycles_among(routes, &block);
         let Some(topic) = self.topics.get_mut(&id).expected() else { return Default::default() };
-        let routes = topic.without_backfills(&matched);
-
-        block.unsettled = routes.iter().map(|route| route.messages.count).sum();
+        let routes = topic.without_backfills(matched);
 
         let first_offset = topic.next_offset;
         let count = block.count;
@@ -54,9 +58,7 @@ impl Shard {
         let keyed_runs = if block.is_dead_letter() { Runs::Listed(&[]) } else { runs };
 
         let had_settled_blocks = topic.oldest_settled_block().is_some();
-        if block.unsettled > 0 || topic.retains_settled() {
-            topic.append(first_offset, block, ctx);
-        }
+        topic.store(first_offset, block, &routes, ctx);
         topic.index_keys(first_offset, keyed_runs, ctx);
 
         // Retention needs to run only if the topic is a stream, or if it has or had retained settled messages.
@@ -64,15 +66,29 @@ impl Shard {
             ctx.changed_topics.insert(id);
         }
 
-        let discarded = topic.unstored_ranges(keyed_runs, count, &matched);
+        let discarded = topic.unstored_ranges(keyed_runs, count, matched);
         if !discarded.is_empty() {
-            topic.unrouted += difference(&discarded, forwarded).iter().map(|range| range.count).sum::<u64>();
+            topic.drop_unrouted(difference(&discarded, forwarded).iter().map(|range| range.count).sum(), ctx);
+        }
+
+        let awaits_backfill = routes.len() < matched.len()
+            && matched
+                .iter()
+                .any(|route| topic.backfills.contains_key(&route.queue) && !cycles.contains(&route.queue));
+        if topic.has_retention() || awaits_backfill {
+            ctx.receipt.record_taken(count.into());
         }
 
         let ttl = topic.config.ttl;
         let mut stored: Vec<_> = routes
             .iter()
-            .map(|&route| StoredRoute { route, topic: id, offset: first_offset + route.messages.start, ttl })
+            .map(|&route| StoredRoute {
+                route,
+                topic: id,
+                offset: first_offset + route.messages.start,
+                ttl,
+                is_cycle: cycles.contains(&route.queue),
+            })
             .collect();
         if first_offset % 50 == 49 && simulation::bug_enabled("one publish in fifty is not routed") {
             stored.clear();
@@ -91,12 +107,11 @@ impl Shard {
         )
     }
 
-    /// Leaves out the routes that would send dead letters round in a cycle.
-    fn without_cycles<'a>(&self, routes: &'a [Route], block: &Block) -> Cow<'a, [Route]> {
-        if !block.is_dead_letter() {
-            return Cow::Borrowed(routes);
-        }
-        routes.iter().filter(|route| !self.is_cycle(Some(block), route.queue)).copied().collect()
+    /// The queues to which the routes would send dead letters round in a cycle.
+    fn cycles_among(&self, routes: &[Route], block: &Block) -> Vec<QueueId> {
+        let queues = routes.iter().take_while(|_| block.is_dead_letter()).map(|route| route.queue);
+
+        queues.filter(|id| self.is_cycle(Some(block), *id)).collect()
     }
 
     /// Offers newly stored messages to their queues, in the order of `routes`. Returns the messages that any has refused.
@@ -110,13 +125,15 @@ impl Shard {
         let mut refused = Vec::new();
         let mut refusing = Vec::new();
 
-        for &StoredRoute { route, topic, offset, ttl } in routes {
+        for &StoredRoute { route, topic, offset, ttl, is_cycle } in routes {
             let queue_id = route.queue;
             let Some(queue) = self.queues.get_mut(&queue_id).expected() else { continue };
-            if admission != Admission::Move && !queue.usage.was_published_to {
+            if !admission.is_move() && !queue.usage.was_published_to {
                 queue.usage.was_published_to = true;
                 ctx.touch_queue(queue_id);
             }
+
+            let routed_before = queue.counters.routed;
 
             // A reader of a stream can start at an offset that is not published yet.
             let stream = (queue.config.queue_type == QueueType::StreamReader)
@@ -130,13 +147,25 @@ impl Shard {
                 let Arrival { messages, label, due, id, .. } = *arrival;
                 let offset = offset + (messages.start - route.messages.start);
                 let run = ReadyRun { topic, offset, count: messages.count, attempts: 0, label };
-                let is_unwanted = arrival.may_be_skipped()
-                    && self.queues.get(&queue_id).is_some_and(|queue| queue.skips(arrival, ctx.now));
+                let cause = if is_cycle {
+                    Some(Cause::Cycle)
+                } else {
+                    arrival
+                        .may_be_skipped()
+                        .then(|| self.queues.get(&queue_id)?.skips(arrival, ctx.now))
+                        .flatten()
+                };
 
                 let skipped =
-                    if is_unwanted { run.count } else { start.saturating_sub(offset).min(run.count) };
+                    if cause.is_some() { run.count } else { start.saturating_sub(offset).min(run.count) };
                 if skipped > 0 {
-                    self.release_unadmitted(run.part(0, skipped), ctx);
+                    ctx.receipt.was_skipped |= cause == Some(Cause::Skipped);
+                    self.remove(
+                        queue_id,
+                        Removed::Arriving(run.part(0, skipped), admission),
+                        cause.unwrap_or(Cause::Skipped),
+                        ctx,
+                    );
                 }
                 if skipped == run.count {
                     continue;
@@ -156,6 +185,12 @@ impl Shard {
                     );
                 }
             }
+
+            if admission.is_move()
+                && let Some(queue) = self.queues.get(&queue_id)
+            {
+                ctx.receipt.record_taken(queue.counters.routed - routed_before);
+            }
         }
 
         self.remember_receivers(arrivals.routing, refusing, ctx);
@@ -164,6 +199,38 @@ impl Shard {
 }
 
 impl Topic {
+    /// Stores the parts of a new block that a route or the topic itself needs.
+    fn store(&mut self, first: u64, mut block: Block, routes: &[Route], ctx: &mut Context) {
+        let max = block.stored_count_max();
+        if block.count <= max {
+            block.unsettled = routes.iter().map(|route| route.messages.count).sum();
+            return self.append_if_needed(first, block, ctx);
+        }
+
+        let mut parts = Vec::from_iter(
+            (0..block.count)
+                .step_by(max as usize)
+                .map(|skipped| block.part(skipped, max.min(block.count - skipped))),
+        );
+        let max = u64::from(max);
+        for Route { messages, .. } in routes {
+            let numbers = messages.start / max..messages.end().div_ceil(max);
+            let covered = parts.iter_mut().skip(usize::try_from(numbers.start).unwrap_or(usize::MAX));
+
+            for (number, part) in numbers.zip(covered) {
+                part.unsettled += messages.end().min((number + 1) * max) - messages.start.max(number * max);
+            }
+        }
+
+        (0..).zip(parts).for_each(|(number, part)| self.append_if_needed(first + number * max, part, ctx));
+    }
+
+    fn append_if_needed(&mut self, first: u64, block: Block, ctx: &mut Context) {
+        if block.unsettled > 0 || self.retains_settled() {
+            self.append(first, block, ctx);
+        }
+    }
+
     /// Leaves out the routes to queues that have a backfill. They receive the messages when their cursor reaches
     /// them.
     pub(super) fn without_backfills<'a>(&self, routes: &'a [Route]) -> Cow<'a, [Route]> {

@@ -1,5 +1,6 @@
 //! Splits the messages of a route into the runs in which they arrive at their queue.
 
+use crate::message::cause::Cause;
 use std::time::Duration;
 
 use quorate_types::Millis;
@@ -42,20 +43,24 @@ pub(super) struct Arrivals<'a> {
     parts: Vec<Arrival>,
 }
 
-impl Queue {
-    /// Whether each message can arrive as a run of its own, even if all have the same options.
-    pub(super) fn inspects_each_message(&self) -> bool {
-        self.tracks_bytes()
-            || self.config.message_id_window.is_some()
-            || self.config.queue_type == QueueType::Delay
+impl RoutingPlan {
+    /// Whether each message can arrive at the queue as a run of its own, even if all have the same options.
+    pub(super) fn splits_for(&self, queue: &Queue) -> bool {
+        (queue.tracks_bytes() && self.has_mixed_sizes)
+            || queue.config.message_id_window.is_some()
+            || queue.config.queue_type == QueueType::Delay
     }
+}
 
-    /// Whether the queue leaves out these messages without refusing them, because they are unwanted or duplicates.
-    pub(super) fn skips(&self, arrival: &Arrival, now: Millis) -> bool {
-        let window = self.config.message_id_window.filter(|_| arrival.id.is_some());
+impl Queue {
+    /// Why the queue leaves out these messages without refusing them, if it does.
+    pub(super) fn skips(&self, arrival: &Arrival, now: Millis) -> Option<Cause> {
+        if !arrival.is_wanted {
+            return Some(Cause::Skipped);
+        }
 
-        !arrival.is_wanted
-            || window.is_some_and(|window| self.message_ids.find(arrival.id, window, now).is_some())
+        let window = self.config.message_id_window.filter(|_| arrival.id.is_some())?;
+        self.message_ids.find(arrival.id, window, now).map(|_| Cause::Duplicate)
     }
 }
 
@@ -100,14 +105,14 @@ impl<'a> Arrivals<'a> {
         };
 
         self.parts.clear();
-        if !queue.inspects_each_message() && !routing.options.matter_to(queue) {
+        if !routing.splits_for(queue) && !routing.options.matter_to(queue) {
             self.parts.push(arrival(messages, MessageOptions::default()));
             return &self.parts;
         }
 
         let runs = self.numbered.get_or_insert_with(|| NumberedRuns::new(self.runs));
         for (first, RunView { routing_key, count, options }) in runs.in_range(messages) {
-            let step = if queue.inspects_each_message() { 1 } else { count };
+            let step = if routing.splits_for(queue) { 1 } else { count };
             let is_wanted =
                 !queue.lacks_mqtt_client() || mqtt.keeps_while_absent(queue, routing_key, options);
 

@@ -18,9 +18,11 @@ use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::options::MessageOptions;
 use crate::rows::RowKey;
+use crate::shard::Block;
 use crate::shard::sets::wrapping_after;
 use crate::shard::timers::TimerTask;
 use crate::shard::topic::BlockPart;
+use quorate_topology::QueueType;
 
 use crate::shard::{Queue, ReadyRun, Shard, Topic};
 use quorate_types::{QueueId, Selector, TopicId};
@@ -83,6 +85,14 @@ enum BackfillStep {
     NeedsPayloadScan(u64),
 }
 
+impl Queue {
+    /// Whether a backfill must know the options of a block's messages. The reader of a stream ignores their times.
+    fn needs_options_of(&self, block: &Block) -> bool {
+        self.config.routes_by_options()
+            || (block.has_timed_messages && self.config.queue_type != QueueType::StreamReader)
+    }
+}
+
 impl Topic {
     /// The lowest backfill cursor. All blocks from this offset on must be retained.
     pub(crate) fn lowest_backfill_cursor(&self) -> Option<u64> {
@@ -118,17 +128,13 @@ impl Shard {
 
         let active = selections.filter(|(_, offsets)| offsets.contains(&cursor));
         let mut active = active.map(|(selector, _)| selector).peekable();
-        // Set if the queue depends on message options, such as key or priority.
-        let needs_options = queue.config.routes_by_options();
 
         Some(if first > cursor {
             BackfillStep::Gap(first.min(end))
         } else if active.peek().is_none() {
             BackfillStep::Gap(end)
-        } else if !active.any(Selector::matches_all) || needs_options {
+        } else if !active.any(Selector::matches_all) || queue.needs_options_of(&block) {
             BackfillStep::NeedsPayloadScan(end)
-        } else if block.has_timed_messages {
-            BackfillStep::NeedsPayloadScan(end.min(first + u64::from(block.count)))
         } else {
             BackfillStep::All(cursor, end)
         })
@@ -329,8 +335,7 @@ impl Shard {
             let BlockPart { first, block, count, .. } = part;
             let timestamp = block.timestamp;
 
-            let needs_options = state.config.routes_by_options();
-            if ((block.has_timed_messages || needs_options) && options.is_none()) || !ctx.spend() {
+            if (state.needs_options_of(&block) && options.is_none()) || !ctx.spend() {
                 return begin;
             }
 

@@ -2,8 +2,9 @@
 
 use super::STEPS_PER_ROUTE;
 use super::messages::STEPS_PER_HEADER;
+use crate::message::provenance::Address;
 use crate::shard::{Shard, Topic};
-use quorate_types::{QueueId, TopicId};
+use quorate_types::TopicId;
 use std::collections::BTreeSet;
 
 /// The steps that are reserved for the content of a message. Few messages have more than 64 headers.
@@ -34,13 +35,15 @@ impl Shard {
         (steps + in_stream).saturating_mul(count.max(1))
     }
 
-    /// Whether the dead letters of a queue may reach more than one queue.
-    pub fn may_multiply_dead_letters(&self, queue: QueueId) -> bool {
-        let topics = self.dead_letter_topic(queue).into_iter().flat_map(|topic| self.reachable_topics(topic));
+    /// Whether a message with this address may reach more than one queue.
+    pub(crate) fn may_multiply(&self, address: &Address) -> bool {
+        let topics = self
+            .topic_names
+            .get(address.topic.as_str())
+            .into_iter()
+            .flat_map(|topic| self.reachable_topics(topic));
         // A message can have several routing keys, unless its queue replaces them.
-        let has_one_routing_key =
-            self.queue_config(queue).is_some_and(|config| config.dead_letter_routing_key.is_some());
-        let by_name = if has_one_routing_key { 1 } else { self.queue_names.len() };
+        let by_name = if address.routing_key.is_some() { 1 } else { self.queue_names.len() };
 
         topics.map(|topic| if topic.routes_by_name() { by_name } else { topic.bindings.len() }).sum::<usize>()
             > 1
@@ -63,7 +66,7 @@ impl Shard {
     }
 
     /// A topic, and all topics to which a chain of bindings and alternate topics leads from there.
-    fn reachable_topics(&self, source: TopicId) -> impl Iterator<Item = &Topic> {
+    pub(crate) fn reachable_topics(&self, source: TopicId) -> impl Iterator<Item = &Topic> {
         let mut found = BTreeSet::from([source]);
         let mut pending = vec![source];
 

@@ -99,6 +99,11 @@ impl Shard {
 
         // A message counts as discarded only if no topic has stored it or its original.
         stored.extend(&routing.duplicates);
+        for (id, count) in &routing.duplicate_counts {
+            if let Some(topic) = self.topics.get(id).expected() {
+                topic.drop_duplicates(*count, ctx);
+            }
+        }
         let discarded = discarded_ranges(&difference(&[all_messages], &union(stored)));
 
         // The ID of a message that was not stored everywhere is not recorded, so that the message can be published again.
@@ -127,7 +132,10 @@ impl Shard {
                     ids.push(ForwardedId {
                         topic: topic.id,
                         message,
-                        record: MessageIdRecord::new(run.options.message_id, offset, ctx),
+                        record: MessageIdRecord {
+                            ttl_ms: run.options.id_ttl_ms,
+                            ..MessageIdRecord::new(run.options.message_id, offset, ctx)
+                        },
                     });
                 }
                 offset += u64::from(run.count);

@@ -47,6 +47,7 @@ pub(crate) struct Messages<'a> {
     deduplication: Option<(&'a mut NewIds, Millis)>,
     /// The messages that a topic has skipped.
     pub(super) duplicates: Vec<MessageRange>,
+    pub(super) duplicate_counts: Vec<(TopicId, u64)>,
     /// Whether a topic has already held the messages, so that no topic delays them again.
     pub(super) is_after_delay: bool,
     /// The delay of each message. Empty until a topic needs them.
@@ -72,6 +73,7 @@ impl<'a> Messages<'a> {
             numbered: None,
             deduplication: None,
             duplicates: Vec::new(),
+            duplicate_counts: Vec::new(),
             is_after_delay: false,
             delays: Vec::new(),
         }
@@ -88,7 +90,7 @@ impl<'a> Messages<'a> {
 
     /// Whether queues must take the messages even if they know their IDs.
     pub(super) fn ignores_ids(&self) -> bool {
-        self.deduplication.is_none() && !self.is_after_delay
+        self.deduplication.is_none()
     }
 
     /// Leaves out the messages whose IDs a topic knows. `None` if `steps_left` does not suffice.
@@ -117,6 +119,7 @@ impl<'a> Messages<'a> {
         }
 
         self.duplicates.extend(&duplicates);
+        self.duplicate_counts.extend(duplicates.iter().map(|range| (topic.id, range.count)));
         Some(difference(&arrived, &union(duplicates)))
     }
 

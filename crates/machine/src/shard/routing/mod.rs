@@ -83,10 +83,13 @@ pub(crate) struct RoutingPlan {
     options: UsedOptions,
     /// The size of each payload. Empty unless a queue needs them.
     sizes: Vec<u32>,
+    has_mixed_sizes: bool,
     /// The delay of each message. Empty unless a topic has delays.
     delays: Vec<Duration>,
     /// The messages that a topic has skipped, because it knows their IDs.
     duplicates: Vec<MessageRange>,
+    /// How many of those each topic has skipped.
+    duplicate_counts: Vec<(TopicId, u64)>,
     receivers: Receivers,
     /// Whether queues take the messages even if they know their IDs.
     ignores_ids: bool,
@@ -151,15 +154,9 @@ impl RoutingPlan {
         union(routed.chain(self.duplicates.iter().copied()).collect())
     }
 
-    /// The topics and queues that receive a message.
-    pub(crate) fn targets(&self) -> impl Iterator<Item = Target> {
-        self.topics.iter().flat_map(|reached| {
-            reached
-                .routes
-                .iter()
-                .map(|route| Target::Queue(route.queue))
-                .chain([Target::Topic(reached.topic)])
-        })
+    /// The queues that receive a message, once for each route.
+    pub(crate) fn queues(&self) -> impl Iterator<Item = QueueId> {
+        self.topics.iter().flat_map(|reached| &reached.routes).map(|route| route.queue)
     }
 
     /// Whether the result needs the bytes of the messages.
@@ -204,14 +201,18 @@ impl Shard {
         let mut routes = topics.iter().flat_map(|reached| &reached.routes);
         let needs_sizes = self.config_counts.tracking_bytes > 0
             && routes.any(|route| self.queues.get(&route.queue).is_some_and(Queue::tracks_bytes));
+        let sizes = if needs_sizes { messages.payload_sizes() } else { Vec::new() };
+
         let routing = RoutingPlan {
             topics,
+            has_mixed_sizes: sizes.windows(2).any(|pair| pair[0] != pair[1]),
             options: UsedOptions::of(runs),
-            sizes: if needs_sizes { messages.payload_sizes() } else { Vec::new() },
+            sizes,
             depends_on_content: messages.was_content_read(),
             ignores_ids: messages.ignores_ids(),
             delays: messages.delays,
             duplicates: messages.duplicates,
+            duplicate_counts: messages.duplicate_counts,
             receivers: Receivers::default(),
         };
 
@@ -298,7 +299,7 @@ impl Shard {
             let mut pieces = received.len() as u64;
             for Route { queue, messages } in routes {
                 pieces += match self.queues.get(queue) {
-                    Some(queue) if queue.inspects_each_message() => messages.count,
+                    Some(queue) if routing.splits_for(queue) => messages.count,
                     Some(queue) if routing.options.matter_to(queue) => {
                         let starts = starts.get_or_insert_with(|| run_starts(runs));
                         let runs_up_to = |number: u64| starts.partition_point(|start| *start <= number);

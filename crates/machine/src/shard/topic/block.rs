@@ -23,10 +23,12 @@ pub(super) const NEWEST_BYTES: usize = 2;
 pub(crate) struct Block {
     /// Index of the log entry.
     pub(crate) index: u64,
-    /// Byte position of the first fragment in the entry's payloads.
-    pub(crate) fragment: u32,
+    /// Byte position of the first message in the entry's payloads.
+    pub(crate) start: u32,
     pub(crate) count: u32,
     pub(crate) bytes: u32,
+    /// The byte at which each message ends, counted from `start`. Empty if all messages have the same size.
+    pub(crate) ends: Vec<u32>,
     /// Total bytes appended to the topic before this block.
     pub(crate) bytes_before: u64,
     pub(crate) timestamp: Millis,
@@ -41,50 +43,58 @@ pub(crate) struct Block {
 }
 
 impl Block {
-    /// Creates a block in the current entry. `fragment` is the byte position of its first fragment.
-    pub(crate) fn new(fragment: u32, count: u32, bytes: u32, ctx: &Context) -> Self {
-        Self { index: ctx.id.index, fragment, count, bytes, timestamp: ctx.now, ..Self::default() }
+    /// Describes the fragment at the byte position `start` of the current entry's payloads.
+    pub(crate) fn new(start: u32, count: u32, bytes: u32, ctx: &Context) -> Self {
+        let mut block =
+            Self { index: ctx.id.index, start, count, bytes, timestamp: ctx.now, ..Self::default() };
+        block.read_sizes(&ctx.block);
+        block
     }
 
-    /// Index of the block's first message, counted from the start of its first fragment.
-    pub(crate) fn slot(&self) -> u32 {
-        self.origin.as_ref().map_or(0, |origin| origin.slot)
+    /// The place of the messages in the entry's payloads.
+    pub(crate) fn byte_range(&self) -> Range<usize> {
+        self.start as usize..self.start as usize + self.bytes as usize
     }
 
-    /// The share of the block's bytes for the `count` messages that follow the first `skipped`. The shares of all parts
-    /// add up to the block's size.
-    pub(crate) fn byte_share(&self, skipped: u64, count: u64) -> u64 {
-        let total = u64::from(self.count.max(1));
-        let bytes_before = |messages: u64| u64::from(self.bytes) * messages.min(total) / total;
+    /// The `count` messages that follow the first `skipped`, as a block that no queue and no key needs yet.
+    pub(crate) fn part(&self, skipped: u32, count: u32) -> Self {
+        let before = self.bytes_up_to(skipped.into());
 
-        bytes_before(skipped.saturating_add(count)) - bytes_before(skipped)
-    }
-
-    /// The average stored size of the messages, which estimates the size of a payload that was not measured.
-    pub(crate) fn average_bytes(&self) -> u32 {
-        self.bytes / self.count.max(1)
+        Self {
+            start: self.start.saturating_add(before),
+            count,
+            bytes: self.bytes_up_to(u64::from(skipped) + u64::from(count)) - before,
+            ends: self.ends_of_part(skipped, count),
+            bytes_before: self.bytes_before.saturating_add(before.into()),
+            origin: self.origin.as_ref().map(|origin| Box::new(origin.skip(skipped))),
+            unsettled: 0,
+            newest_count: 0,
+            ..*self
+        }
     }
 
     /// Whether the counts are possible. Only a forged row has others.
     pub(crate) fn is_plausible(&self) -> bool {
-        self.count > 0 && self.newest_count <= self.count && self.unsettled <= COUNTER_MAX
+        self.count > 0
+            && self.newest_count <= self.count
+            && self.unsettled <= COUNTER_MAX
+            && self.has_plausible_sizes()
     }
 
     /// Whether `next` directly follows this block in the same log entry and can be joined with it.
     pub(super) fn is_continued_by(&self, next: &Self) -> bool {
-        let is_adjacent = match (&self.origin, &next.origin) {
-            // Compare timestamps too: a copy keeps its original timestamp.
-            (None, None) => {
-                self.timestamp == next.timestamp
-                    && self.fragment.checked_add(self.bytes) == Some(next.fragment)
-            }
-            _ => self.reference_is_continued_by(next),
+        let has_same_origin = match (&self.origin, &next.origin) {
+            (Some(origin), Some(next_origin)) => origin.is_continued_by(next_origin, self.count),
+            (origin, next_origin) => origin.is_none() && next_origin.is_none(),
         };
 
-        is_adjacent
+        // Compare timestamps too: a copy keeps its original timestamp.
+        has_same_origin
             && self.index == next.index
+            && self.byte_range().end == next.start as usize
+            && self.timestamp == next.timestamp
             && self.has_timed_messages == next.has_timed_messages
-            && self.count.checked_add(next.count).is_some()
+            && self.has_room_for(next)
     }
 
     /// Whether the block has messages at or after `backfill_from`, which a backfill still has to route.
@@ -119,8 +129,9 @@ impl Record for Block {
     fn to_fields(&self, table: &mut Table) -> Fields {
         let count = u64::from(self.count);
 
-        let [history, slot, origin_offset, origin_age] =
-            self.origin.as_ref().map_or([0; 4], |origin| origin.to_fields(self.timestamp, table));
+        let sizes = if self.ends.is_empty() { 0 } else { 1 + table.index_of(self.pack_sizes()) };
+        let [history, origin_offset, origin_age] =
+            self.origin.as_ref().map_or([0; 3], |origin| origin.to_fields(self.timestamp, table));
 
         [
             0,
@@ -128,14 +139,14 @@ impl Record for Block {
             self.bytes.into(),
             self.timestamp.get(),
             self.index,
-            self.fragment.into(),
+            self.start.into(),
             self.bytes_before,
             // With one queue this is 0, whatever the count.
             self.unsettled.wrapping_sub(count),
             self.has_timed_messages.into(),
             self.newest_count.into(),
+            sizes,
             history,
-            slot,
             origin_offset,
             origin_age,
         ]
@@ -148,11 +159,12 @@ impl Record for Block {
             bytes,
             timestamp,
             index,
-            fragment,
+            start,
             bytes_before,
             unsettled,
             is_timed,
             newest,
+            sizes,
             origin @ ..,
         ] = *fields;
         let timestamp = Millis::new(timestamp);
@@ -162,9 +174,10 @@ impl Record for Block {
             Some(Box::new(Origin::from_fields(origin, timestamp, table)?))
         };
 
-        let block = Self {
+        let mut block = Self {
             index,
-            fragment: fragment.try_into().ok()?,
+            start: start.try_into().ok()?,
+            ends: Vec::new(),
             count: count.try_into().ok()?,
             bytes: bytes.try_into().ok()?,
             bytes_before,
@@ -174,13 +187,17 @@ impl Record for Block {
             origin,
             newest_count: newest.try_into().ok()?,
         };
+        if let Some(sizes) = sizes.checked_sub(1) {
+            block.unpack_sizes(table.get(usize::try_from(sizes).ok()?)?);
+        }
+
         block.is_plausible().then_some(block)
     }
 
     fn predict_next(fields: &mut Fields) {
-        let [_, count, bytes, _, _, fragment, bytes_before, .., history, _, origin_offset, _] = fields;
+        let [_, count, bytes, _, _, start, bytes_before, .., history, origin_offset, _] = fields;
 
-        *fragment = fragment.wrapping_add(*bytes);
+        *start = start.wrapping_add(*bytes);
         *bytes_before = bytes_before.wrapping_add(*bytes);
         if *history != 0 {
             *origin_offset = origin_offset.wrapping_add(*count);

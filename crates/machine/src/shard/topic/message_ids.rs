@@ -27,6 +27,8 @@ const RETRY_IDS_MAX: u32 = 10_000;
 pub(crate) struct MessageIdRecord {
     pub(crate) id: KeyHash,
     pub(crate) stored_at: Millis,
+    /// See [`crate::MessageOptions::id_ttl_ms`].
+    pub(crate) ttl_ms: u32,
     pub(crate) offset: u64,
     /// The `routed` count in the reply to the original publish.
     pub(crate) routed: u32,
@@ -36,7 +38,7 @@ pub(crate) struct MessageIdRecord {
 impl MessageIdRecord {
     /// The record of a message that the current entry stores at `offset`.
     pub(crate) fn new(id: KeyHash, offset: u64, ctx: &Context) -> Self {
-        Self { id, stored_at: ctx.now, offset, routed: 0, log_id: ctx.id }
+        Self { id, stored_at: ctx.now, ttl_ms: 0, offset, routed: 0, log_id: ctx.id }
     }
 
     /// The reply to a later publish with the same ID.
@@ -88,7 +90,11 @@ impl MessageIds {
     /// Returns the record for this ID if the message was stored within the window.
     pub(crate) fn find(&self, id: KeyHash, window: Duration, now: Millis) -> Option<&MessageIdRecord> {
         let number = self.by_id.get(&id).filter(|number| **number >= self.valid_from)?;
-        self.get(*number).filter(|record| record.stored_at.after(window) > now)
+        let record = self.get(*number)?;
+        let window =
+            if record.ttl_ms == 0 { window } else { window.min(Duration::from_millis(record.ttl_ms.into())) };
+
+        (record.stored_at.after(window) > now).then_some(record)
     }
 
     /// Number of the oldest ID within the window.
@@ -313,6 +319,7 @@ mod tests {
 
     fn record(id: u64, stored: u64) -> MessageIdRecord {
         MessageIdRecord {
+            ttl_ms: 0,
             id: KeyHash::of(&id.to_le_bytes()),
             stored_at: Millis::new(stored),
             offset: id,

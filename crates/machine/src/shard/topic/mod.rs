@@ -12,6 +12,7 @@ mod delays;
 pub(super) mod message_ids;
 pub(super) mod names;
 pub(super) mod origin;
+mod sizes;
 mod stream;
 
 pub(super) mod users;
@@ -26,6 +27,7 @@ use crate::context::Context;
 use crate::names::RETAINED_TOPIC;
 use crate::paged::{Keyed, PagedMap};
 use crate::rows::RowKey;
+use crate::shard::gate::Permit;
 use block::{BY_SETTLED, BYTES, MESSAGES, NEWEST_BYTES};
 use message_ids::MessageIds;
 use quorate_topology::TopicConfig;
@@ -56,9 +58,9 @@ impl BlockPart<'_> {
         self.first + self.skipped
     }
 
-    /// The part's share of the block's bytes.
+    /// The stored size of the part's messages.
     pub(crate) fn bytes(&self) -> u64 {
-        self.block.byte_share(self.skipped, self.count)
+        self.block.bytes_of(self.skipped, self.count)
     }
 }
 
@@ -207,11 +209,7 @@ impl Topic {
         };
 
         ctx.count_blocks(block.index, 0, block.count.into());
-        self.blocks.update(start, ctx, |last| {
-            last.count += block.count;
-            last.bytes = last.bytes.saturating_add(block.bytes);
-            last.unsettled += block.unsettled;
-        });
+        self.blocks.update(start, ctx, |last| last.extend(&block));
     }
 
     /// Adds a block, which must not overlap another one.
@@ -230,25 +228,13 @@ impl Topic {
         self.block_at(offset).map_or(offset, |(first, _)| first)
     }
 
-    /// Records that one queue has settled `count` messages starting at `offset`. Stops after `blocks_max`
-    /// blocks. Returns the number of messages released and of blocks visited.
-    pub(crate) fn release(
-        &mut self,
-        offset: u64,
-        count: u64,
-        blocks_max: u32,
-        ctx: &mut Context,
-    ) -> (u64, u32) {
+    /// Records that one queue has settled `count` messages starting at `offset`.
+    pub(super) fn release(&mut self, offset: u64, count: u64, permit: Permit, ctx: &mut Context) {
         let end = offset.saturating_add(count);
         let mut next = offset;
-        let mut visited = 0;
 
         while next < end {
             let Some(part) = self.split_by_block(next, end - next).next() else { break };
-            if visited == blocks_max {
-                return (part.offset() - offset, visited);
-            }
-            visited += 1;
             next = part.offset() + part.count;
 
             let BlockPart { first, count: released, .. } = part;
@@ -257,7 +243,7 @@ impl Topic {
 
             // A deleted topic is pruned at the end of the entry, which also removes it after its last block.
             if unsettled == 0 && newest_count == 0 && !self.retains_settled() && !self.is_deleted {
-                self.remove_messages(first, ctx);
+                self.remove_messages(first, permit, ctx);
                 continue;
             }
 
@@ -268,13 +254,14 @@ impl Topic {
                 ctx.changed_topics.insert(self.id);
             }
         }
-
-        (count, visited)
     }
 
-    /// Bytes of the `count` messages starting at `offset`.
-    pub(crate) fn bytes_in_range(&self, offset: u64, count: u64) -> u64 {
-        self.split_by_block(offset, count).map(|part| part.bytes()).sum()
+    /// How many of the `count` messages from `offset` on the entry can release. Spends a transition for each of their blocks.
+    pub(crate) fn count_within_budget(&self, offset: u64, count: u64, ctx: &mut Context) -> u64 {
+        let unaffordable =
+            self.split_by_block(offset, count).find(|part| !ctx.spend() && part.offset() > offset);
+
+        unaffordable.map_or(count, |part| part.offset() - offset)
     }
 
     /// Splits the retained messages among the `count` starting at `offset` by block.
@@ -311,14 +298,15 @@ impl Topic {
         while let Some((first, due)) = self.next_prunable(backfill_from)
             && due <= ctx.now
             && ctx.spend()
+            && let Some(permit) = self.end_retention(first, &[], ctx)
         {
-            self.remove_messages(first, ctx);
+            self.remove_messages(first, permit, ctx);
         }
     }
 
     /// Removes a block that no other block replaces.
-    fn remove_messages(&mut self, first: u64, ctx: &mut Context) {
-        self.remove(first, ctx);
+    fn remove_messages(&mut self, first: u64, permit: Permit, ctx: &mut Context) {
+        self.remove(first, permit, ctx);
         self.forget_cancelled(first, ctx);
     }
 
@@ -339,13 +327,11 @@ impl Topic {
 
     /// When retention stops keeping a block; 0 if it does not keep it. `None` if only further publishes end its retention.
     fn retention_end(&self, config: &TopicConfig, block: &Block) -> Option<Millis> {
-        let mut bytes_since = self.appended_bytes.saturating_sub(block.bytes_before);
-        if self.is_stream() {
-            // A block can be larger than the limit, so it stays until the newer blocks alone exceed the limit.
-            bytes_since = bytes_since.saturating_sub(block.bytes.into());
-        }
+        // A block stays until the newer blocks alone reach the limit. Otherwise, a message would leave because of an older neighbour.
+        let bytes_since =
+            self.appended_bytes.saturating_sub(block.bytes_before).saturating_sub(block.bytes.into());
 
-        if config.retention_bytes.is_some_and(|max| bytes_since > max) || !config.has_retention() {
+        if config.retention_bytes.is_some_and(|max| bytes_since >= max.max(1)) || !config.has_retention() {
             return Some(Millis::new(0));
         }
 
@@ -371,7 +357,7 @@ impl Topic {
     }
 
     /// Removes a block and updates the derived fields.
-    pub(super) fn remove(&mut self, first: u64, ctx: &mut Context) {
+    pub(super) fn remove(&mut self, first: u64, _: Permit, ctx: &mut Context) {
         let Some(block) = self.blocks.remove(first, ctx) else { return };
         ctx.count_blocks(block.index, -1, -i64::from(block.count));
 

@@ -17,9 +17,6 @@ use serde::{Deserialize, Serialize};
 /// Extra metadata of a block whose messages came from another topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Origin {
-    /// Index of the block's first message, counted from the start of its first fragment (the encoded messages of one
-    /// publish).
-    pub(crate) slot: u32,
     pub(crate) provenance: Provenance,
     /// The key that dead letters had in the queue that gave them up. A redrive to that queue restores it.
     pub(crate) key: ShortKey,
@@ -34,14 +31,14 @@ impl Origin {
     pub(crate) fn skip(&self, skipped: u32) -> Self {
         let offset = self.provenance.offset.saturating_add(u64::from(skipped));
         let provenance = Provenance { offset, ..self.provenance.clone() };
-        Self { slot: self.slot.saturating_add(skipped), provenance, ..*self }
+        Self { provenance, ..*self }
     }
 
     /// Converts the origin of a block with this timestamp to fields of a page. The first is never 0.
     ///
     /// The names and the deaths go into the page's table. Their times are made relative to the timestamp, so that
     /// messages with the same history share one value.
-    pub(super) fn to_fields(&self, timestamp: Millis, table: &mut Table) -> [u64; 4] {
+    pub(super) fn to_fields(&self, timestamp: Millis, table: &mut Table) -> [u64; 3] {
         let Provenance { topic, offset, stored, deaths } = &self.provenance;
         let deaths: Vec<Death> =
             deaths.iter().map(|death| Death { at: before(timestamp, death.at), ..death.clone() }).collect();
@@ -49,12 +46,12 @@ impl Origin {
         let mut history = Vec::new();
         codec::append(&mut history, &(topic, deaths, self.key, self.priority, self.payload_bytes));
 
-        [1 + table.index_of(history), self.slot.into(), *offset, before(timestamp, *stored).get()]
+        [1 + table.index_of(history), *offset, before(timestamp, *stored).get()]
     }
 
     /// Undoes [`Self::to_fields`].
-    pub(super) fn from_fields(fields: [u64; 4], timestamp: Millis, table: &[&[u8]]) -> Option<Self> {
-        let [history, slot, offset, age] = fields;
+    pub(super) fn from_fields(fields: [u64; 3], timestamp: Millis, table: &[&[u8]]) -> Option<Self> {
+        let [history, offset, age] = fields;
         let mut history = *table.get(usize::try_from(history.checked_sub(1)?).ok()?)?;
 
         let (topic, mut deaths, key, priority, payload_bytes): (TopicName, Vec<Death>, _, _, _) =
@@ -62,11 +59,11 @@ impl Origin {
         deaths.iter_mut().for_each(|death| death.at = before(timestamp, death.at));
 
         let provenance = Provenance { topic, offset, stored: before(timestamp, Millis::new(age)), deaths };
-        Some(Self { slot: slot.try_into().ok()?, provenance, key, priority, payload_bytes })
+        Some(Self { provenance, key, priority, payload_bytes })
     }
 
     /// Whether `next` describes the messages that directly follow `count` messages of this origin.
-    fn is_continued_by(&self, next: &Self, count: u32) -> bool {
+    pub(super) fn is_continued_by(&self, next: &Self, count: u32) -> bool {
         let (provenance, next_provenance) = (&self.provenance, &next.provenance);
         provenance.offset.checked_add(u64::from(count)) == Some(next_provenance.offset)
             && (self.key, self.priority, self.payload_bytes) == (next.key, next.priority, next.payload_bytes)
@@ -83,32 +80,20 @@ fn before(timestamp: Millis, time: Millis) -> Millis {
 impl BlockPart<'_> {
     /// Builds a block for another topic that refers to these messages of `topic`.
     pub(crate) fn reference(&self, topic: &TopicName, now: Millis) -> Option<Block> {
-        let block = &*self.block;
-        let skipped = u32::try_from(self.skipped).ok()?;
-        let count = u32::try_from(self.count).ok()?;
-        let origin = match block.origin.as_deref() {
-            // The block is itself a reference: keep the original topic and offset, and its history.
-            Some(before) => before.skip(skipped),
-            None => {
-                let (topic, offset, stored) = (topic.clone(), self.offset(), block.timestamp);
-                let provenance = Provenance { topic, offset, stored, deaths: Vec::new() };
-                Origin { slot: skipped, provenance, key: ShortKey::NONE, priority: 0, payload_bytes: None }
-            }
-        };
+        let mut part = self.block.part(self.skipped.try_into().ok()?, self.count.try_into().ok()?);
 
-        // Retention by size counts the messages' share of the published bytes.
-        let bytes = block.byte_share(0, count.into());
-        Some(Block {
-            index: block.index,
-            fragment: block.fragment,
-            count,
-            bytes: u32::try_from(bytes).unwrap_or(u32::MAX),
-            timestamp: now,
-            has_timed_messages: block.has_timed_messages,
-            origin: Some(Box::new(origin)),
-
-            ..Block::default()
-        })
+        // A block that is itself a reference keeps its original topic and offset, and its history.
+        if part.origin.is_none() {
+            let provenance = Provenance {
+                topic: topic.clone(),
+                offset: self.offset(),
+                stored: part.timestamp,
+                deaths: Vec::new(),
+            };
+            part.origin =
+                Some(Box::new(Origin { provenance, key: ShortKey::NONE, priority: 0, payload_bytes: None }));
+        }
+        Some(Block { timestamp: now, ..part })
     }
 }
 
@@ -135,19 +120,11 @@ impl Block {
         })
     }
 
-    /// Whether both are reference blocks, and `next` directly follows this block in the same log entry.
-    pub(crate) fn reference_is_continued_by(&self, next: &Self) -> bool {
-        let (Some(origin), Some(next_origin)) = (&self.origin, &next.origin) else { return false };
-        let is_adjacent = if self.fragment == next.fragment {
-            origin.slot.checked_add(self.count) == Some(next_origin.slot)
-        } else {
-            // Adjacent fragments can be joined only if they were forwarded completely. A dead-letter block may cover
-            // part of a fragment, and its size is then only an estimate.
-            origin.provenance.deaths.is_empty()
-                && (origin.slot, next_origin.slot) == (0, 0)
-                && self.fragment.checked_add(self.bytes) == Some(next.fragment)
-        };
-        is_adjacent && self.timestamp == next.timestamp && origin.is_continued_by(next_origin, self.count)
+    /// Records that a topic has delayed the messages since their last death, if they have one.
+    pub(crate) fn add_delay(&mut self) {
+        if let Some(death) = self.origin.as_mut().and_then(|origin| origin.provenance.deaths.first_mut()) {
+            death.was_delayed = true;
+        }
     }
 
     /// The record of the messages' most recent dead-lettering, if any.

@@ -1,10 +1,11 @@
 //! Streams: topics that keep their retention limits whatever their [readers](QueueType::StreamReader) do.
 
+use crate::message::cause::Cause;
 use quorate_types::{Millis, QueueId, TopicId};
 
 use super::Topic;
+use crate::Shard;
 use crate::context::Context;
-use crate::{Outcome, Shard};
 use quorate_topology::{QueueType, stream_name};
 
 /// The oldest block of a stream that is within the retention.
@@ -67,7 +68,7 @@ impl Shard {
             && run.offset < offset
             && let Some(skipped) = self.take_first((reader, position), offset - run.offset, ctx)
         {
-            self.finish_messages(reader, skipped, Outcome::Expired, ctx);
+            self.remove(reader, skipped, Cause::Retention, ctx);
         }
 
         if self.backfill((topic, reader)).is_some_and(|backfill| backfill.cursor < offset) {

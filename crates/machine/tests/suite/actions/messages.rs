@@ -49,6 +49,7 @@ pub(crate) struct Options {
 impl From<Options> for MessageOptions {
     fn from(options: Options) -> Self {
         Self {
+            id_ttl_ms: 0,
             key: hash(options.key),
             tombstone: options.tombstone,
             message_id: hash(options.message_id),

@@ -275,7 +275,7 @@ fn build_compaction(driver: &Driver, compactable: Vec<CompactableBlock>) -> Opti
         let (_, batch) = &driver.log[usize::try_from(index).unwrap()];
         let mut run = |slice: &BlockSlice| {
             assert_eq!(slice.index, index);
-            let bodies = block::bodies(&batch.block, slice.fragment, slice.slot, slice.count).unwrap();
+            let bodies = block::bodies(&batch.block, slice.start, slice.count).unwrap();
             let before = fragments.len();
             block::append_fragment(&mut fragments, &bodies);
             let fragment_bytes = u32::try_from(fragments.len() - before).unwrap();

@@ -5,13 +5,14 @@
 use crate::common::{self, Driver, SHARD, Step, topic};
 use quorate_fuzz::freed_bytes;
 use quorate_machine::{KeyHash, Machine, MessageOptions, Verdict};
+use quorate_machine::{Publish, block};
 use quorate_topology::{BacklogLimit, QueueConfig, QueueKind, TopicConfig};
 use quorate_types::SessionId;
 use std::time::Duration;
 
 /// Enough to fill dozens of pages, so that the last, partly filled one does not matter.
 const MESSAGES: u64 = 12_800;
-const BODY: &[u8] = &[0; 256];
+const BODY: &[u8] = &[0; 512];
 /// The memory that the log of a node needs for each retained entry, in addition to the state machine.
 const LOG_BYTES_PER_ENTRY: usize = 200;
 
@@ -25,7 +26,6 @@ struct Backlog {
 impl Backlog {
     fn new(topic_config: TopicConfig, config: QueueConfig) -> Self {
         let (mut driver, session) = Driver::shard();
-        driver.bodies = [BODY; 2];
         driver.run_ok(session, common::create_topic("t", topic_config));
         driver.run_ok(session, common::create_queue("s", config));
         driver.run_ok(session, common::bind("t", "s", "a"));
@@ -39,11 +39,21 @@ impl Backlog {
         (self.random_state >> 16) % end
     }
 
-    /// Publishes in a log entry of its own.
+    /// Publishes in a log entry of its own. The messages have random sizes, unless they are for other queues.
     fn publish(&mut self, runs: &[(&str, u32, MessageOptions)]) {
         self.driver.time += 1 + self.random(200);
 
-        let step: Step = self.driver.publish_with_step(self.session, "t", runs);
+        let size_max = if runs[0].0 == "a" { BODY.len() as u64 } else { 1 };
+        let count: u32 = runs.iter().map(|(_, count, _)| count).sum();
+        let fragment = block::fragment(&Vec::from_iter(
+            (0..count).map(|_| &BODY[..usize::try_from(self.random(size_max)).unwrap()]),
+        ));
+
+        let publish = Publish {
+            fragment_bytes: fragment.len().try_into().unwrap(),
+            ..common::publish_with("t", runs).0
+        };
+        let step = Step { fragment, ..self.driver.step(self.session, publish) };
         self.driver.run_step(&step).0.unwrap();
     }
 
@@ -147,12 +157,10 @@ fn slow_publisher_with_a_time_to_live_while_one_queue_of_many_is_down() {
     // One publish and a purge stand for the traffic of the other queues, which leaves gaps in the offsets and the log.
     backlog.assert_bytes_per_message(20, |backlog| {
         let others = u32::try_from(1 + backlog.random(200)).unwrap();
-        backlog.driver.bodies = [&[]; 2];
         backlog.publish(&[("b", others, plain())]);
         let purge = quorate_machine::ShardOp::Purge { queue: common::queue_name("others"), before: None };
         backlog.driver.run_ok(backlog.session, purge);
 
-        backlog.driver.bodies = [BODY; 2];
         backlog.publish(&[("a", 1, plain())]);
     });
 }

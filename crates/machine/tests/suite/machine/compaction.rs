@@ -62,7 +62,7 @@ fn read(driver: &Driver, name: &str, offset: u64) -> Option<Bytes> {
     let slices = driver.state().locate(driver.topic_view(name).id, offset, 1);
     let slice = slices.first()?;
     let (_, batch) = &driver.log[usize::try_from(slice.index).unwrap()];
-    let mut found = block::bodies(&batch.block, slice.fragment, slice.slot, slice.count).unwrap();
+    let mut found = block::bodies(&batch.block, slice.start, slice.count).unwrap();
     Some(found.remove(0))
 }
 

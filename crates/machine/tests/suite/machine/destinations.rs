@@ -1,5 +1,7 @@
 //! Tests of what happens between routing and a queue: waiting dead letters, delays, duplicates, streams and quorum queues.
 
+use quorate_machine::{Cause, DeadLetterRun, PeekStates, Stall};
+use quorate_topology::Settings;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -57,7 +59,7 @@ impl Host {
         let mut batch = PublishBatch::default();
         batch.push(&NewMessage {
             topic: &topic(topic_name),
-            stored: BODY,
+            stored: self.driver.bodies[0],
             routing_key: 0..0,
             further_routing_keys: "",
             options: with_id(&[id]),
@@ -134,7 +136,7 @@ fn dead_letter_waits_for_its_destinations_and_reaches_each_once() {
         host.wait(31_000);
         assert_eq!(
             [host.routed("small"), host.routed("large"), host.driver.topic_view("archive").messages],
-            [expected, 5, 5]
+            [expected; 3]
         );
         host.run(ShardOp::Purge { queue: queue_name("small"), before: None });
     }
@@ -142,7 +144,7 @@ fn dead_letter_waits_for_its_destinations_and_reaches_each_once() {
 }
 
 #[test]
-fn dead_letter_that_must_arrive_is_kept_if_it_could_only_continue_a_cycle() {
+fn dead_letter_that_must_arrive_waits_if_it_could_only_continue_a_cycle() {
     for messages_max in [0, 100] {
         let mut config = QueueConfig { dead_letter_topic: Some(topic("t")), ..delay_queue() };
         config.dead_letters.messages_max = messages_max;
@@ -153,7 +155,7 @@ fn dead_letter_that_must_arrive_is_kept_if_it_could_only_continue_a_cycle() {
         host.wait(10);
 
         let source = host.driver.queue("source");
-        assert_eq!([source.counters.dead, source.dead_letters.unmoved], [2, 0]);
+        assert_eq!([source.counters.dead, source.dead_letters.unmoved], [2, 2]);
     }
 }
 
@@ -296,6 +298,9 @@ fn topic_behind_another_remembers_its_newest_ids() {
         host.publish(2, with_id(id), BODY);
         assert_eq!(host.routed("q"), expected);
     }
+
+    host.offer("once", b'a');
+    assert_eq!(host.driver.state().stats(0).removals.of(Cause::Duplicate), 7);
 }
 
 #[test]
@@ -373,10 +378,10 @@ fn retry_keeps_the_order_and_stores_each_message_in_a_stream_once() {
     host.run(ShardOp::Purge { queue: queue_name("small"), before: None });
     host.publish(1, MessageOptions::default(), BODY);
     host.wait(10);
-    assert_eq!(host.routed("small"), 1, "the third message has overtaken the second");
 
-    host.wait(1_000);
-    assert_eq!([host.routed("small"), host.driver.topic_view("amq.stream.s").messages], [2, 3]);
+    let waiting = host.driver.state().peek(&queue_name("source"), 0, 9, PeekStates::DEAD).unwrap();
+    assert_eq!(waiting.runs[0].offset, 2, "the third message has overtaken the second");
+    assert_eq!([host.routed("small"), host.driver.topic_view("amq.stream.s").messages], [2, 2]);
 }
 
 #[test]
@@ -395,6 +400,240 @@ fn delayed_duplicate_does_not_pass_a_topic_that_deduplicates() {
     host.publish(2, with_id(b"a"), DELAYED_BODY);
     host.wait(5_000);
     assert_eq!(host.routed("q"), 1);
+}
+
+#[test]
+fn due_messages_enter_a_full_queue_until_it_is_far_over_its_limit() {
+    for backlog in [limited(10_000).backlog, BacklogLimit { bytes_max: Some(80_000), ..Default::default() }] {
+        let mut host = Host::new(TopicConfig { has_delays: true, ..Default::default() });
+        host.queue("full", "t", QueueConfig { backlog, ..Default::default() });
+        host.driver.bodies = [DELAYED_BODY; 2];
+
+        for _ in 0..11 {
+            host.publish(10_000, MessageOptions::default(), DELAYED_BODY);
+            host.driver.advance(5_000);
+            host.driver.move_dead_letters();
+        }
+        assert_eq!(host.routed("full"), 110_000);
+
+        let (reply, _) = host.driver.try_publish(host.session, "t", &[("s", 1)]);
+        assert_eq!(common::reason(&reply), Some(Reason::BacklogFull));
+        assert_ne!(host.offer("t", 1).refused, []);
+
+        host.run(ShardOp::Purge { queue: queue_name("full"), before: Some(1) });
+        assert_eq!(host.offer("t", 2).refused, []);
+    }
+}
+
+#[test]
+fn auto_delete_topic_stays_until_its_delayed_messages_are_due() {
+    for returns in [true, false] {
+        let mut host =
+            Host::new(TopicConfig { has_delays: true, delete_when_unused: true, ..Default::default() });
+        host.queue("worker", "t", QueueConfig::default());
+        host.publish(3, MessageOptions::default(), DELAYED_BODY);
+        host.run(common::delete_queue("worker"));
+        if returns {
+            host.queue("worker", "t", QueueConfig::default());
+        }
+
+        host.wait(5_000);
+        assert_eq!(
+            host.driver.state().topic(&topic("t")).map(|_| host.routed("worker")),
+            returns.then_some(3)
+        );
+    }
+}
+
+#[test]
+fn dead_letter_returns_to_its_queue_through_a_delay() {
+    let mut host = Host::new(TopicConfig { has_delays: true, ..Default::default() });
+    host.queue("source", "t", QueueConfig { dead_letter_topic: Some(topic("t")), ..delay_queue() });
+    host.publish(1, MessageOptions::default(), BODY);
+    host.driver.advance(10);
+
+    let read = DeadLetterRun {
+        first: 0,
+        count: 1,
+        routing_key: "s".into(),
+        options: MessageOptions::default(),
+        content: Some(DELAYED_BODY.into()),
+        payload_bytes: None,
+    };
+    host.driver
+        .run_leader(ShardOp::MoveDeadLetters { queue: host.driver.queue("source").id, runs: vec![read] })
+        .0
+        .unwrap();
+    host.wait(5_000);
+    assert_eq!(host.routed("source"), 2);
+}
+
+#[test]
+fn dead_letter_for_two_busy_queues_is_not_overtaken_forever() {
+    let mut host = Host::new(TopicConfig::default());
+    host.queue("source", "t", delay_queue());
+    for name in ["first", "second"] {
+        host.run(common::create_topic(name, TopicConfig::default()));
+        host.queue(name, name, limited(1));
+        host.run(common::bind("dead", name, "#"));
+        host.offer(name, 1);
+    }
+    host.publish(10, MessageOptions::default(), BODY);
+    host.wait(10);
+
+    // The first queue fills up again, and then has no consumer. It takes only one message too many.
+    for (name, unmoved) in [("first", 10), ("second", 9), ("second", 9)] {
+        host.run(ShardOp::Purge { queue: queue_name(name), before: None });
+        host.wait(0);
+        host.offer(name, 1);
+        assert_eq!(host.driver.queue("source").dead_letters.unmoved, unmoved);
+    }
+}
+
+#[test]
+fn waiting_dead_letters_slow_publishers_only_while_the_queue_asks_for_that() {
+    let mut host = Host::new(TopicConfig::default());
+    host.queue("source", "t", QueueConfig { backlog: limited(2).backlog, ..delay_queue() });
+    host.publish(2, MessageOptions::default(), BODY);
+    host.wait(10);
+    assert_ne!(host.offer("t", 1).refused, []);
+
+    host.run(common::configure_queue("source", Settings::new().dead_letter_strategy("at-most-once")));
+    assert_eq!(host.offer("t", 1).refused, []);
+}
+
+#[test]
+fn dead_letter_enters_no_delay_that_leads_nowhere() {
+    let mut host = Host::new(TopicConfig::default());
+    host.run(common::create_topic("later", TopicConfig { has_delays: true, ..Default::default() }));
+    host.queue("source", "t", QueueConfig { dead_letter_topic: Some(topic("later")), ..delay_queue() });
+    host.publish(1, MessageOptions::default(), DELAYED_BODY);
+    host.driver.advance(10);
+
+    // Without the headers, the move must not decide anything.
+    for (content, stall) in [(None, None), (Some(DELAYED_BODY.into()), Some(Stall::Unrouted(topic("later"))))]
+    {
+        let read = DeadLetterRun {
+            first: 0,
+            count: 1,
+            routing_key: "s".into(),
+            options: MessageOptions::default(),
+            content,
+            payload_bytes: None,
+        };
+        let queue = host.driver.queue("source").id;
+
+        host.driver.run_leader(ShardOp::MoveDeadLetters { queue, runs: vec![read] }).0.unwrap();
+        assert_eq!(host.driver.queue("source").dead_letters.stall, stall);
+    }
+}
+
+#[test]
+fn dead_letters_continue_when_the_full_queue_is_unbound() {
+    let mut host = Host::new(TopicConfig::default());
+    host.queue("source", "t", delay_queue());
+    host.queue("small", "dead", limited(1));
+    host.queue("large", "dead", limited(100));
+    host.publish(3, MessageOptions::default(), BODY);
+    host.wait(10);
+
+    host.run(ShardOp::Unbind {
+        topic: topic("dead"),
+        queue: queue_name("small"),
+        selector: common::selector("#"),
+    });
+    host.wait(0);
+    assert_eq!(host.routed("large"), 3);
+}
+
+#[test]
+fn waiting_dead_letters_name_their_obstacle_and_need_no_work() {
+    let mut host = Host::new(TopicConfig::default());
+    host.queue("source", "t", delay_queue());
+    host.run(common::configure_queue("source", Settings::new().expires(Duration::from_millis(50))));
+    host.publish(1_000, MessageOptions::default(), BODY);
+    host.wait(10);
+    assert_eq!(host.driver.queue("source").dead_letters.stall, Some(Stall::Unrouted(topic("dead"))));
+
+    host.queue("small", "dead", limited(2));
+    host.wait(100);
+    assert_eq!(host.driver.queue("source").dead_letters.stall, Some(Stall::Full(queue_name("small"))));
+
+    host.queue("unrelated", "dead", QueueConfig::default());
+    assert_eq!(
+        (host.driver.machine.next_due(), host.driver.state().has_pending_dead_letters()),
+        (None, false)
+    );
+
+    host.run(ShardOp::Purge { queue: queue_name("small"), before: None });
+    let next = host.driver.state().pending_dead_letters(None, 10_000).unwrap();
+    assert!(next.runs.iter().map(|run| run.count).sum::<u64>() < 100, "the leader reads far more than fits");
+}
+
+#[test]
+fn proposal_from_before_a_change_lets_no_dead_letter_overtake() {
+    for is_unrouted in [true, false] {
+        let mut host = Host::new(TopicConfig::default());
+        host.queue("source", "t", delay_queue());
+        host.queue("small", if is_unrouted { "t" } else { "dead" }, limited(if is_unrouted { 9 } else { 1 }));
+        host.publish(2, MessageOptions::default(), BODY);
+        host.wait(10);
+
+        host.publish(1, MessageOptions::default(), BODY);
+        host.driver.advance(10);
+        let only_third =
+            common::move_dead_letters(host.driver.state(), 9, |_, _| ("s".into(), MessageOptions::default()))
+                .unwrap();
+        let change = if is_unrouted {
+            common::bind("dead", "small", "#")
+        } else {
+            ShardOp::Purge { queue: queue_name("small"), before: None }.into()
+        };
+
+        let before = host.routed("small");
+        let steps = [change, only_third].map(|op| host.driver.step(host.session, op));
+        assert!(host.driver.apply(&steps).replies.iter().all(Result::is_ok));
+        assert_eq!(host.routed("small"), before);
+    }
+}
+
+#[test]
+fn constant_changes_of_the_bindings_block_no_dead_letter() {
+    let mut host = Host::new(TopicConfig::default());
+    host.queue("source", "t", delay_queue());
+    host.run(common::create_queue("late", QueueConfig::default()));
+    host.publish(5, MessageOptions::default(), BODY);
+    host.wait(10);
+
+    // The leader tries one message after each change. The first gets its route after its last turn in the pass.
+    for number in 0..50 {
+        host.run(common::bind(
+            "dead",
+            "late",
+            &match number {
+                0 => "4".to_owned(),
+                18 => "0".to_owned(),
+                _ => format!("other{number}"),
+            },
+        ));
+        let op = common::move_dead_letters(host.driver.state(), 1, |_, offset| {
+            (offset.to_string(), MessageOptions::default())
+        });
+        host.driver.run_leader(op.unwrap()).0.unwrap();
+    }
+    assert_eq!(host.routed("late"), 2);
+}
+
+#[test]
+fn message_can_shorten_the_window_for_its_id() {
+    let mut host = Host::new(TopicConfig { message_id_window: Some(HOUR), ..Default::default() });
+    host.queue("q", "t", QueueConfig::default());
+
+    for (millis, expected) in [(0, 1), (99, 1), (1, 2)] {
+        host.wait(millis);
+        host.publish(1, MessageOptions { id_ttl_ms: 100, ..with_id(b"a") }, BODY);
+        assert_eq!(host.routed("q"), expected);
+    }
 }
 
 /// A queue behind the dead-letter topic: the number of its topic, and its limit. The topics with odd numbers retain messages.

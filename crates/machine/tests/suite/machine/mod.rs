@@ -6,6 +6,7 @@ mod annotations;
 mod backlog_memory;
 mod compaction;
 mod costs;
+mod counted_work;
 mod dead_letters;
 mod definitions;
 mod destinations;

@@ -41,7 +41,7 @@ fn retained_messages(driver: &Driver, name: &str) -> Vec<(u64, Bytes, Millis)> {
     let mut found = Vec::new();
     for slice in driver.state().locate(driver.topic_view(name).id, 0, u64::MAX) {
         let (_, batch) = &driver.log[usize::try_from(slice.index).unwrap()];
-        let bodies = block::bodies(&batch.block, slice.fragment, slice.slot, slice.count).unwrap();
+        let bodies = block::bodies(&batch.block, slice.start, slice.count).unwrap();
         found.extend((slice.offset..).zip(bodies).map(|(offset, body)| (offset, body, slice.timestamp)));
     }
     found

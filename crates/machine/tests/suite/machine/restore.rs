@@ -224,8 +224,7 @@ fn block_with_lost_payloads_can_be_restored() {
     step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header.clone())).unwrap();
     step(&mut target, TOKEN, 1, RestoreStep::Rows(backup.rows.clone())).unwrap();
 
-    // The placeholder is shorter than the lost messages.
-    let lost = backup.next_entry().unwrap().extract_lost(b"?").remove(0);
+    let lost = backup.next_entry().unwrap().extract_lost().remove(0);
     let entry = quorate_machine::RestoreEntry {
         rows: lost.rows,
         fragment_bytes: lost.payload.len().try_into().unwrap(),

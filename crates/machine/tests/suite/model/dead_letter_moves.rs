@@ -71,12 +71,11 @@ impl Model {
             panic!("not a dead letter: {message:?}")
         };
         let kept = MessageState::Dead { number, attempts, reason, dead_lettered_at, is_pending: false };
-        let is_deleted = self.deleted_queues.iter().any(|deleted| deleted.id == queue.id);
-        let can_keep = queue.config.dead_letters.messages_max > 0 && !is_deleted;
+        let can_keep = queue.config.dead_letters.messages_max > 0;
 
         let target = queue.config.dead_letter_topic.as_ref().unwrap().as_str();
         let Some((target_id, _)) = self.topics.get(target) else {
-            return if can_keep { kept } else { dropped(reason) };
+            return if can_keep { kept } else { MessageState::Dropped };
         };
         let target_id = *target_id;
 
@@ -94,7 +93,8 @@ impl Model {
             is_dead_letter: true,
             excluded: provenance.excluded_queues(),
         };
-        if can_keep && !self.would_store(target, &stored.routing_key, false, &stored.excluded) {
+        let is_taken = self.would_store(target, &stored.routing_key, false, &stored.excluded);
+        if can_keep && !is_taken {
             return kept;
         }
 
@@ -103,7 +103,7 @@ impl Model {
         let size = message.size.filter(|_| queue.config.backlog.bytes_max.is_some()).unwrap_or(MESSAGE_BYTES);
         self.before_death.insert((target_id, offset), (queue.ordering_options(message), size));
 
-        MessageState::DeadLettered
+        if is_taken { MessageState::DeadLettered } else { MessageState::Dropped }
     }
 
     fn provenance_after_death(

@@ -94,7 +94,7 @@ impl Model {
 
             match s.verdict {
                 Verdict::Ack => self.set_state(queue, position, MessageState::Acked),
-                Verdict::Reject => {
+                Verdict::Reject | Verdict::Skip => {
                     self.dead_letter_or_drop(queue, position, s.attempt, DeathReason::Rejected)
                 }
                 Verdict::Return if self.queues[queue].config.retry_type.is_some() => {

@@ -19,6 +19,11 @@ pub(crate) fn backup_and_restore(
 ) -> (Driver, Option<ContentHash>) {
     let mut target = Driver::with_limits(SHARD, limits(transitions_max));
     target.open_node_session(1, 1);
+    let place = source.state().place();
+    if place.shards.is_sharded() {
+        target.run_leader(ShardOp::OpenShard { revision: 1, place }).0.unwrap();
+    }
+
     let mut backup = source.machine.clone().into_backup().unwrap();
     let mut steps = vec![(RestoreStep::Begin(backup.header.clone()), Bytes::new())];
     steps.extend(backup.rows.chunks(rows_max).map(rows));

@@ -32,6 +32,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                 let (key, deliver_at) = (KeyHash::of(&key.to_le_bytes()), Millis::new(at));
                 let message_id = KeyHash::of(&[priority]);
                 MessageOptions {
+                    id_ttl_ms: 0,
                     key,
                     message_id,
                     tombstone: priority % 3 == 1,

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from suites.amqp.clients import drain, length, next_message, publish_numbers
+from suites.amqp.clients import drain, length, next_message, publish_numbers, wait_for_lengths
 from support.user import User
 from support.waiting import eventually
 
@@ -66,10 +66,13 @@ def test_dead_letters_that_wait_for_room_arrive_after_a_change(admin, amqp, open
     assert drain(amqp, f"{name}.failed") == ["0", "1", "2", "3"]
 
 
-def test_end_of_at_least_once_asks_before_it_drops_unrouted_dead_letters(admin, amqp):
+def test_unrouted_dead_letters_outlast_the_end_of_at_least_once(admin, amqp):
     create_with_dead_letters(admin, amqp, "unrouted", f"{AT_LEAST_ONCE} --dead-letter-messages-max=1")
 
-    assert_command_fails(admin.try_command("queue configure unrouted --overflow=drop-head"), "delete 3 messages")
+    admin.command("queue configure unrouted --overflow=drop-head")
+    admin.command("queue create unrouted.failed")
+
+    wait_for_lengths(amqp, {"unrouted.failed": 4})
 
 
 def test_import_counts_what_a_policy_and_a_setting_remove_together(admin, amqp):

@@ -161,7 +161,7 @@ impl Fixture {
         let mut numbers = Vec::new();
 
         for will in due {
-            numbers.push(number_in(&will.fragment, 0, 0));
+            numbers.push(number_in(&will.fragment, 0));
             let envelope = Envelope { origin: Origin::Unnumbered, op: Op::Shard(will.op) };
             let step = Step { envelope, fragment: will.fragment };
 
@@ -286,12 +286,12 @@ impl Fixture {
         let slice = self.driver.state().locate(topic, offset, 1).remove(0);
         assert!(!self.driver.dropped.contains(&slice.index), "the payload was dropped");
 
-        number_in(&self.driver.log[usize::try_from(slice.index).unwrap()].1.block, slice.fragment, slice.slot)
+        number_in(&self.driver.log[usize::try_from(slice.index).unwrap()].1.block, slice.start)
     }
 }
 
-fn number_in(block: &Bytes, fragment: u32, slot: u32) -> u64 {
-    let body = block::bodies(block, fragment, slot, 1).unwrap().remove(0);
+fn number_in(block: &Bytes, start: u32) -> u64 {
+    let body = block::bodies(block, start, 1).unwrap().remove(0);
 
     u64::from_le_bytes(body[PAYLOAD_PREFIX.len()..].try_into().unwrap())
 }

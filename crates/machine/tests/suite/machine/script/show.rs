@@ -229,7 +229,7 @@ pub(super) fn blocks(shard: &Shard, name: &TopicName) -> Vec<String> {
     let slices = shard.locate(topic.id, topic.first_offset, topic.next_offset);
     let line = |slice: &BlockSlice| {
         let (offsets, at) = (span(slice.offset, u64::from(slice.count)), slice.timestamp.get());
-        let location = format!("entry {} fragment {} slot {}", slice.index, slice.fragment, slice.slot);
+        let location = format!("entry {} byte {}", slice.index, slice.start);
         let origin = slice.provenance.as_ref().map_or("published here".to_owned(), |from| {
             let (origin_offsets, stored) = (span(from.offset, u64::from(slice.count)), from.stored.get());
             let death = |(nth, death): (usize, &Death)| {
@@ -330,7 +330,9 @@ fn outcome(shard: &Shard, finished: &FinishedRun) -> String {
         Outcome::Expired => "expired".to_owned(),
         Outcome::Purged => "purged".to_owned(),
         Outcome::Redriven { reason, .. } => format!("redriven: {}", reason.code()),
-        Outcome::Dropped { reason } => format!("dropped: {}", reason.code()),
+        Outcome::Dropped { reason } => {
+            format!("dropped: {}", reason.map_or(finished.cause.code(), |reason| reason.code()))
+        }
         Outcome::DeadLettered { reason, topic, offset } => {
             let topic = shard.topic_name(topic).map_or("a deleted topic".to_owned(), ToString::to_string);
             format!("dead-lettered to {topic} {offset}: {}", reason.code())

@@ -1,0 +1,456 @@
+//! The random actions of applications, devices, links and operators.
+
+use super::host::Host;
+use super::message::Message;
+use super::oracle::{Published, Requests};
+use crate::common::{self, queue_name, topic};
+use crate::properties::backup::backup_and_restore;
+use bytes::Bytes;
+use quorate_machine::{
+    Answer, Commit, CommitSettle, ConfigureMode, ConsumerIdentity, ConsumerMode, ConsumerToken, ConsumerView,
+    DeadLetterRange, Declare, DeleteConditions, Entity, KeyHash, MessageOptions, MqttConnect, MqttOp,
+    MqttOptions, NewMessage, PublishBatch, QueueView, SeekTo, Settlement, ShardOp, Start, Verdict,
+};
+use quorate_topology::generate::{SettingsGenerator, payload_bytes};
+use quorate_topology::{
+    AppliedPolicies, Declaration, Family, ObjectType, QueueType, Routing, Settings, TopicConfig,
+};
+use quorate_types::mqtt::{
+    self, ClientId, Qos, RetainHandling, Subscription, SubscriptionOptions, TopicFilter,
+};
+use quorate_types::{ConsumerId, QueueName, ShardPlace, Shards};
+
+/// The topic that routes by the names of queues.
+pub(super) const BY_NAME: &str = "names";
+const TOPICS: [&str; 5] = ["t", "u", "v", mqtt::TOPIC, BY_NAME];
+const QUEUES: [&str; 4] = ["a", "b", "c", "d"];
+const STREAM: &str = "s";
+const STREAM_TOPIC: &str = "amq.stream.s";
+const ROUTING_KEYS: [&str; 4] = ["a", "b", "c", STREAM];
+const GENERATOR: SettingsGenerator<'_> = SettingsGenerator { topics: &TOPICS, routing_keys: &ROUTING_KEYS };
+
+/// The device that subscribes with QoS 0.
+pub(super) const CARELESS_DEVICE: &str = "careless";
+pub(super) const DEVICES: [&str; 2] = ["careful", CARELESS_DEVICE];
+
+impl Host {
+    pub(super) fn set_up(&mut self) {
+        if self.is_sharded {
+            self.run(ShardOp::OpenShard {
+                revision: 1,
+                place: ShardPlace { shard: 0, shards: Shards::new(2).unwrap() },
+            });
+        }
+
+        let plain = Declaration::new(&Settings::new().spread(self.is_sharded));
+        assert!(self.run(Declare::topic(topic(mqtt::TOPIC), plain.clone())));
+        assert!(self.run(Declare::topic(topic(BY_NAME), plain.or_type(TopicConfig::BY_NAME_TYPE))));
+
+        self.declare_missing();
+        (0..8).for_each(|_| self.bind());
+    }
+
+    pub(super) fn act(&mut self) {
+        let queues = Vec::from_iter(self.snapshot.queues.iter().map(|queue| queue.view.clone()));
+        let Some(queue) = self.pick_if_any(&queues) else { return self.declare_missing() };
+
+        match self.below(100) {
+            0..20 => self.publish(None),
+            20..40 => self.consume(),
+            40..48 => {
+                let mode = self.pick(&[
+                    ConsumerMode::Normal,
+                    ConsumerMode::Normal,
+                    ConsumerMode::Link,
+                    ConsumerMode::Mover,
+                ]);
+                let credit = self.pick(&[1, 3, 20]);
+                self.attach(&queue, credit, mode);
+            }
+            48..70 => self.lead(),
+            70..77 => self.configure(Entity::Queue(queue.name)),
+            77..79 => {
+                let name = self.pick(&["t", "u", "v", STREAM_TOPIC]);
+                self.configure(if name == STREAM_TOPIC {
+                    Entity::Queue(queue_name(STREAM))
+                } else {
+                    Entity::Topic(topic(name))
+                });
+            }
+            79..83 => self.bind(),
+            83..85 => self.declare_missing(),
+            85..87 => {
+                let device = self.pick(&DEVICES);
+                self.connect(device, 3);
+            }
+            87..98 => self.operate(queue),
+            98 => self.driver.machine = self.driver.reloaded(),
+            _ => self.restore(),
+        }
+    }
+
+    pub(super) fn attach(&mut self, queue: &QueueView, credit: u32, mode: ConsumerMode) {
+        let consumer = self.new_consumer();
+        let identity = Some(ConsumerIdentity { token: token_of(consumer), epoch: 1 });
+
+        self.run(ShardOp::Attach {
+            consumer,
+            queue: queue.name.clone(),
+            credit,
+            priority: 0,
+            identity,
+            mode,
+            held: Vec::new(),
+        });
+    }
+
+    pub(super) fn connect(&mut self, device: &str, credit: u32) {
+        let consumer = self.new_consumer();
+        let client_id = ClientId::parse(device).unwrap();
+        self.run(MqttOp::Connect(MqttConnect {
+            consumer,
+            client_id,
+            user: None,
+            clean_start: false,
+            expiry_secs: u32::MAX,
+            will: None,
+            credit,
+        }));
+
+        let qos = if device == CARELESS_DEVICE { Qos::AtMostOnce } else { Qos::AtLeastOnce };
+        let subscription = Subscription {
+            filter: TopicFilter::parse(self.pick(&["#", "a"])).unwrap(),
+            options: SubscriptionOptions { qos, ..SubscriptionOptions::default() },
+            retain_handling: RetainHandling::Always,
+        };
+        self.run(MqttOp::Subscribe { consumer, subscription });
+    }
+
+    pub(super) fn settle(&mut self, consumer: &ConsumerView, settlement: Settlement) {
+        let requests = settling(consumer, &settlement);
+
+        self.request(
+            ShardOp::Settle { consumer: consumer.consumer, settlements: vec![settlement] },
+            requests,
+        );
+    }
+
+    fn new_consumer(&self) -> ConsumerId {
+        ConsumerId { session: self.session, number: self.driver.log.len() as u64 }
+    }
+
+    fn lead(&mut self) {
+        let millis = self.pick(&[1, 60, 200, 600, 4_000]);
+
+        match self.below(10) {
+            0..3 => self.wait(millis),
+            3..6 => {
+                self.driver.time += millis;
+                self.tick();
+            }
+            6 => drop(self.move_messages(3)),
+            7 => drop(self.measure() | self.scan()),
+            8 => drop(self.rewrite()),
+            _ => {
+                if let Some(step) = common::move_proposal(&self.driver, 100) {
+                    self.apply_for_leader(&step, &Requests::default());
+                }
+            }
+        }
+    }
+
+    fn declare_missing(&mut self) {
+        for name in TOPICS {
+            if self.snapshot.topic_named(name).is_none() {
+                let settings = GENERATOR.declaration(ObjectType::Topic, &mut |end| self.below(end));
+                let settings = if self.is_sharded { settings.spread(true) } else { settings };
+                self.run_with(&settings, Declare::topic(topic(name), Declaration::new(&settings)).into());
+            }
+        }
+
+        for name in QUEUES.into_iter().chain([STREAM]) {
+            if self.snapshot.queue_named(name).is_none() {
+                let object =
+                    if name == STREAM { ObjectType::Stream } else { self.pick(&ObjectType::ALL[..3]) };
+                let settings = GENERATOR.declaration(object, &mut |end| self.below(end));
+                self.run_with(
+                    &settings,
+                    Declare::queue(queue_name(name), Declaration::new(&settings)).into(),
+                );
+            }
+        }
+
+        let mut reader = Declare::queue(
+            queue_name("reader"),
+            Declaration::internal(QueueType::StreamReader, Settings::new()),
+        );
+        reader.bindings.insert(topic(STREAM_TOPIC), vec![common::selector("#")]);
+        self.run(reader);
+    }
+
+    fn run_with(&mut self, settings: &Settings, op: ShardOp) {
+        if self.run(op) {
+            self.probes.extend(settings.iter().map(|(key, _)| key.to_owned()));
+        }
+    }
+
+    /// Changes the settings or the policy.
+    fn configure(&mut self, object: Entity) {
+        let (object_type, queue_type) = match &object {
+            Entity::Topic(_) => (ObjectType::Topic, QueueType::Standard),
+            Entity::Queue(name) => match self.driver.state().queue_declaration(name.as_str()) {
+                Some(declared) => (declared.object_type(Family::Queue), declared.queue_type()),
+                None => (ObjectType::Stream, QueueType::Standard),
+            },
+        };
+        let mode =
+            self.pick(&[ConfigureMode::AllowDeletion, ConfigureMode::AllowDeletion, ConfigureMode::DryRun]);
+
+        if !queue_type.is_internal() && self.below(2) == 0 {
+            let changes = GENERATOR.changes(object_type, &mut |end| self.below(end));
+            self.run(ShardOp::Configure { object, changes, policies: None, mode });
+        } else if !queue_type.is_internal() || queue_type.is_mqtt() {
+            let definition = GENERATOR.policy(object_type, &mut |end| self.below(end));
+            let policies = Some(Box::new(AppliedPolicies {
+                definition: definition.clone(),
+                ..AppliedPolicies::default()
+            }));
+            self.run_with(
+                &definition,
+                ShardOp::Configure { object, changes: Settings::new(), policies, mode },
+            );
+        }
+    }
+
+    fn bind(&mut self) {
+        let from = self.pick(&TOPICS[..4]);
+        let by_hash =
+            self.snapshot.topic_named(from).is_some_and(|view| view.config.routing == Routing::Hash);
+        let filter = if by_hash { "all:1" } else { self.pick(&["#", "#", "a", "b", "#{all:x-delay=0}"]) };
+
+        if self.below(4) == 0 {
+            let to = topic(self.pick(&["t", "u", mqtt::TOPIC, STREAM_TOPIC]));
+            self.run(ShardOp::BindTopic { from: topic(from), to, selectors: vec![common::selector(filter)] });
+        } else {
+            let start = self.pick(&[Start::Latest, Start::Latest, Start::Offset(0)]);
+            let op = common::bind_from(from, self.pick(&QUEUES), &[filter], start);
+            self.request(op, Requests { starts_replay: start != Start::Latest, ..Requests::default() });
+        }
+    }
+
+    /// Does one of the things that an operator can do to a queue.
+    fn operate(&mut self, view: QueueView) {
+        let queue: QueueName = view.name.clone();
+        let all = vec![DeadLetterRange::ALL];
+        let mut requests = Requests::default();
+
+        let op = match self.below(12) {
+            0 => {
+                self.ledger.purges.insert(view.id, view.next_position);
+                ShardOp::Purge { queue, before: None }.into()
+            }
+            1 => {
+                self.ledger.purges.insert(view.id, view.next_position);
+                requests.sought = Some(view.id);
+                requests.starts_replay = true;
+                ShardOp::Seek {
+                    queue,
+                    to: SeekTo::Start(self.pick(&[Start::Latest, Start::Time(Default::default())])),
+                }
+                .into()
+            }
+            2..5 => {
+                requests.redriven = Some(view.id);
+                if self.below(2) == 0 {
+                    common::redrive(queue, all)
+                } else {
+                    common::redrive_to_origin(queue, all)
+                }
+            }
+            5 => {
+                requests.discarded = Some(view.id);
+                if self.below(2) == 0 {
+                    common::discard(queue, all)
+                } else {
+                    common::discard_queued(queue, all)
+                }
+            }
+            6 => {
+                requests.deleted = Some(queue.to_string());
+                ShardOp::DeleteQueue { queue, conditions: DeleteConditions::default() }.into()
+            }
+            7 => {
+                let name = self.pick(&["t", "u", STREAM_TOPIC]);
+                requests.deleted = Some(name.to_owned());
+                ShardOp::DeleteTopic { topic: topic(name), if_unused: false }.into()
+            }
+            8 => {
+                let copies = Vec::from_iter(self.snapshot.copies().map(|copy| copy.stored.place()));
+                let Some((id, offset)) = self.pick_if_any(&copies) else { return };
+                let Some(source) = self.snapshot.topic(id) else { return };
+                requests.cancelled = Some((id, offset));
+                ShardOp::Cancel { topic: source.view.name.clone(), offset }.into()
+            }
+            9 => ShardOp::SetPaused { queue, paused: view.pause.is_none(), user: None }.into(),
+            _ => {
+                let Some(binding) = self.pick_if_any(&view.bindings) else { return };
+                ShardOp::Unbind { topic: binding.topic, queue, selector: binding.selector }.into()
+            }
+        };
+        self.request(op, requests);
+    }
+
+    fn restore(&mut self) {
+        let (mut target, _) = backup_and_restore(&self.driver, 50, 1_000);
+        target.time = self.driver.time;
+
+        self.driver = target;
+        self.session = self.driver.open_node_session(1, 2);
+        self.check(&Requests::default());
+    }
+
+    fn consume(&mut self) {
+        let Some(consumer) = self.pick_if_any(&self.driver.consumers()) else { return };
+        if self.below(6) == 0 {
+            self.run(ShardOp::Detach { consumer: consumer.consumer, written: u64::MAX });
+            return;
+        }
+
+        let Some(lease) = self.pick_if_any(&self.driver.state().leases_of(consumer.consumer)) else { return };
+        let last = lease.position + self.pick(&[0, lease.count - 1]);
+        let ack = Settlement {
+            first: lease.position,
+            last,
+            attempt: lease.attempt,
+            verdict: Verdict::Ack,
+            failure: None,
+        };
+
+        if consumer.mode.only_forwards() {
+            self.publish(Some((consumer, ack)));
+        } else if self.driver.state().queue_config(consumer.queue).unwrap().queue_type.is_mqtt() {
+            self.settle(&consumer, ack);
+        } else {
+            let verdict = self.pick(&[
+                Verdict::Ack,
+                Verdict::Reject,
+                Verdict::Reject,
+                Verdict::Nack,
+                Verdict::Return,
+                Verdict::Release,
+            ]);
+
+            // Some messages fail again and again.
+            let repeats = if verdict == Verdict::Nack { 3 } else { 1 };
+            for attempt in (ack.attempt..).take(repeats) {
+                self.settle(&consumer, Settlement { verdict, attempt, ..ack.clone() });
+            }
+        }
+    }
+
+    /// Publishes as AMQP does. A link publishes in a transaction with its ack.
+    fn publish(&mut self, link: Option<(ConsumerView, Settlement)>) {
+        let name = self.pick(&TOPICS);
+        let first = self.ledger.messages.len();
+        let (publishes, fragment) = self.new_batch(name);
+
+        let mut requests =
+            link.as_ref().map_or_else(Requests::default, |(consumer, ack)| settling(consumer, ack));
+        let op = match link {
+            None => ShardOp::Publish(publishes.clone()),
+            Some((consumer, ack)) => {
+                let settle = CommitSettle {
+                    queue: consumer.queue_name,
+                    token: token_of(consumer.consumer),
+                    epoch: 0,
+                    settlements: vec![ack],
+                };
+                ShardOp::Commit(Box::new(Commit {
+                    settles: vec![settle],
+                    publishes: publishes.clone(),
+                    must_store: self.below(2) == 0,
+                }))
+            }
+        };
+
+        let outcomes = match self.apply_unchecked(op, fragment) {
+            Ok(Answer::Published { outcomes, .. }) => outcomes,
+            Ok(Answer::Committed { appended, .. }) => appended.into_iter().map(Ok).collect(),
+            _ => return self.check(&Requests::default()),
+        };
+
+        let mut numbers = first..;
+        for (publish, outcome) in publishes.iter().zip(&outcomes) {
+            for (index, number) in (0..u32::try_from(publish.count()).unwrap()).zip(&mut numbers) {
+                let Ok(appended) = outcome else { continue };
+                let is_refused = appended
+                    .refused
+                    .iter()
+                    .any(|range| (range.first..range.first + range.count).contains(&index));
+                requests.published.push(Published { number, topic: name, is_refused });
+            }
+        }
+        self.check(&requests);
+    }
+
+    fn new_batch(&mut self, name: &str) -> (quorate_machine::Publishes, Bytes) {
+        let count = if self.below(30) == 0 { 70 } else { self.pick(&[1, 2, 4, 12]) };
+        let mut batch = PublishBatch::default();
+
+        // Neighbours that are alike share runs and blocks.
+        let variety = self.pick(&[1, 3, 100]);
+        let mut kind = None;
+
+        for _ in 0..count {
+            if kind.is_none() || self.below(variety) == 0 {
+                kind = Some((
+                    self.pick(&ROUTING_KEYS),
+                    self.new_options(),
+                    self.pick(&[0, 100, 700]),
+                    payload_bytes(&mut |end| self.below(end)),
+                ));
+            }
+            let (routing_key, options, delay_ms, size) = kind.unwrap();
+            kind.take_if(|_| size > 100_000);
+
+            let message = Message::new(self.ledger.messages.len(), routing_key, options, delay_ms, size);
+            batch.push(&NewMessage {
+                topic: &topic(name),
+                stored: &message.body,
+                routing_key: 0..0,
+                further_routing_keys: routing_key,
+                options,
+                may_share_outcome: true,
+            });
+            self.ledger.messages.push(message);
+        }
+        batch.encode()
+    }
+
+    fn new_options(&mut self) -> MessageOptions {
+        if self.below(2) == 0 {
+            return MessageOptions::default();
+        }
+
+        MessageOptions {
+            key: KeyHash::of(self.pick(&["", "k", "l"]).as_bytes()),
+            message_id: KeyHash::of(self.pick(&["", "", "", "i", "j"]).as_bytes()),
+            priority: self.pick(&[0, 1, 7]),
+            ttl_ms: self.pick(&[0, 0, 1, 300]),
+            delay_ms: self.pick(&[0, 0, 2_000]),
+            mqtt: self.pick(&[None, None, Some(MqttOptions::default())]),
+            ..MessageOptions::default()
+        }
+    }
+}
+
+fn settling(consumer: &ConsumerView, settlement: &Settlement) -> Requests {
+    Requests {
+        settled: Some((consumer.queue, settlement.first..settlement.last + 1, settlement.verdict)),
+        ..Requests::default()
+    }
+}
+
+fn token_of(consumer: ConsumerId) -> ConsumerToken {
+    u128::from(consumer.number).to_le_bytes()
+}

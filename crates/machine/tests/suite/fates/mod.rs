@@ -1,0 +1,59 @@
+//! Uses all features together, and checks the fate of every copy of every message.
+//!
+//! After each log entry, the test reads the content of all queues and topics. It must be able to justify each copy that has
+//! left or has not arrived, from its own requests and from the settings. It does not ask the state machine for the cause.
+
+mod actions;
+mod drain;
+mod host;
+mod message;
+mod oracle;
+mod routes;
+mod snapshot;
+
+use host::Host;
+use quorate_machine::Cause;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+const ACTIONS: usize = 100;
+
+/// A loop through a delay can multiply messages without end, so a case stops at this many copies.
+const COPIES_MAX: usize = 500;
+
+/// Returns the names of the settings and causes that have occurred.
+fn run(seed: u64) -> BTreeSet<String> {
+    let mut host = Host::new(seed);
+    host.set_up();
+
+    for _ in 0..ACTIONS {
+        if host.snapshot.copy_count() < COPIES_MAX {
+            host.act();
+        }
+    }
+
+    host.drain();
+    std::mem::take(&mut host.probes)
+}
+
+#[test]
+fn rule_1_every_message_arrives_or_has_a_cause_that_its_user_chose() {
+    let probes = BTreeSet::from_iter((0..100).flat_map(run));
+
+    let expected =
+        quorate_topology::table::ALL.iter().map(|setting| setting.key).chain(Cause::ALL.map(Cause::code));
+    assert_eq!(Vec::from_iter(expected.filter(|name| !probes.contains(*name))), [""; 0], "never occurred");
+}
+
+/// `SEED` chooses the first seed.
+#[test]
+#[ignore = "takes ten minutes"]
+#[expect(clippy::disallowed_methods, reason = "the clock only decides how many seeds run")]
+fn fresh_seeds() {
+    let first =
+        std::env::var("SEED").map_or_else(|_| rand::random::<u32>().into(), |seed| seed.parse().unwrap());
+    let started = Instant::now();
+
+    let count = (first..).take_while(|_| started.elapsed() < Duration::from_secs(600)).map(run).count();
+    println!("{count} seeds from {first} have passed");
+}

@@ -1,0 +1,508 @@
+//! Justifies the differences between the snapshots before and after one log entry.
+
+use super::message::Message;
+use super::routes::{Routes, Sending};
+use super::snapshot::{QueueContent, QueuedCopy, Snapshot, Stored, TopicContent};
+use quorate_machine::{DeathReason, PeekedState, Verdict, delayed_topic};
+use quorate_topology::{QueueConfig, QueueType, WhenFull, is_stream_topic};
+use quorate_types::mqtt::Qos;
+use quorate_types::{Millis, QueueId, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+/// The things that the test has asked for in one log entry, and that the state machine has accepted.
+#[derive(Default)]
+pub(super) struct Requests {
+    pub(super) published: Vec<Published>,
+    pub(super) settled: Option<(QueueId, Range<u64>, Verdict)>,
+    pub(super) sought: Option<QueueId>,
+    pub(super) discarded: Option<QueueId>,
+    pub(super) redriven: Option<QueueId>,
+    pub(super) moved: Option<QueueId>,
+    pub(super) cancelled: Option<(TopicId, u64)>,
+    /// The name of a queue or a topic.
+    pub(super) deleted: Option<String>,
+    pub(super) starts_replay: bool,
+}
+
+pub(super) struct Published {
+    pub(super) number: usize,
+    pub(super) topic: &'static str,
+    /// Whether the publisher was told that a queue has refused the message.
+    pub(super) is_refused: bool,
+}
+
+/// The memory of the test.
+#[derive(Default)]
+pub(super) struct Ledger {
+    pub(super) messages: Vec<Message>,
+    /// The position below which an unfinished purge removes messages.
+    pub(super) purges: BTreeMap<QueueId, u64>,
+    /// The earliest time at which a queue may let the message at an offset of a topic expire.
+    expiries: BTreeMap<(QueueId, (TopicId, u64)), Millis>,
+    /// The settings at the death of each dead letter, by its number. Those that its queue has had since then follow.
+    deaths: BTreeMap<(QueueId, u64), Vec<QueueConfig>>,
+}
+
+/// One log entry.
+pub(super) struct Change<'a> {
+    pub(super) ledger: &'a Ledger,
+    pub(super) requests: &'a Requests,
+    pub(super) before: &'a Snapshot,
+    pub(super) after: &'a Snapshot,
+    pub(super) now: Millis,
+}
+
+/// A message that is routed in this entry.
+struct Arrival<'a> {
+    number: usize,
+    may_be_refused: bool,
+    /// The queues that it must not enter, because it has died there and no consumer has rejected it since.
+    cycle: &'a [&'a str],
+}
+
+impl Ledger {
+    /// Records the copies that an entry has added or changed.
+    pub(super) fn record(&mut self, before: &Snapshot, after: &Snapshot) {
+        for queue in &after.queues {
+            let id = queue.view.id;
+            let config = &queue.view.config;
+            let earlier = before.queue(id);
+            let first_new = earlier.map_or(0, |earlier| earlier.view.next_position);
+
+            for copy in &queue.copies {
+                if copy.awaits_move() {
+                    let configs = self.deaths.entry((id, copy.position)).or_default();
+                    configs.extend((configs.last() != Some(config)).then(|| config.clone()));
+                } else if copy.is_dead() {
+                    self.deaths.remove(&(id, copy.position));
+                } else if copy.position >= first_new {
+                    let topic = before.topic(copy.stored.topic);
+                    let ttl = config.ttl_with(topic.and_then(|topic| topic.view.config.ttl));
+                    let expiry = self.expiry(copy.stored.number, copy.stored.at, ttl);
+
+                    let known = self.expiries.entry((id, copy.stored.place())).or_insert(expiry);
+                    *known = expiry.min(*known);
+                }
+            }
+        }
+    }
+
+    /// The settings with which a dead letter may move, oldest first.
+    pub(super) fn settings_of(&self, queue: &QueueContent, copy: &QueuedCopy) -> &[QueueConfig] {
+        &self.deaths[&(queue.view.id, copy.position)]
+    }
+
+    /// The possible destinations of a dead letter or a due message with these settings.
+    pub(super) fn routes_of(
+        &self,
+        snapshot: &Snapshot,
+        copy: &QueuedCopy,
+        config: &QueueConfig,
+    ) -> Vec<Routes> {
+        let Some(topic) = &config.dead_letter_topic else { return Vec::new() };
+        let message = &self.messages[copy.stored.number];
+        let replaced = config.dead_letter_routing_key.as_ref().map(|key| key.as_str());
+        let is_after_delay = config.queue_type == QueueType::Delay;
+
+        let sending = Sending {
+            message,
+            topic: topic.as_str(),
+            routing_key: replaced.or(copy.stored.new_routing_key()).unwrap_or(message.routing_key),
+            is_after_delay,
+            may_be_duplicate: is_after_delay
+                && message.options.message_id.is_some()
+                && copy.stored.deaths.is_empty(),
+        };
+
+        let later = snapshot.routes(Sending { is_after_delay: true, ..sending });
+        let dead_ends = BTreeSet::from_iter(later.iter().map(|routes| leads_nowhere(snapshot, routes, &[])));
+        let routes = snapshot.routes(sending);
+
+        dead_ends
+            .into_iter()
+            .flat_map(|is_dead_end| routes.iter().map(move |routes| Routes { is_dead_end, ..routes.clone() }))
+            .collect()
+    }
+
+    pub(super) fn size_of(&self, stored: &Stored) -> u64 {
+        self.messages[stored.number].size()
+    }
+
+    fn expiry(&self, number: usize, stored_at: Millis, ttl: Option<Duration>) -> Millis {
+        let own = Some(self.messages[number].options.ttl_ms).filter(|ms| *ms > 0).map(Duration::from_millis);
+
+        own.into_iter().chain(ttl).min().map_or(Millis::new(u64::MAX), |ttl| stored_at.after(ttl))
+    }
+
+    fn has_repeated_id(&self, number: usize) -> bool {
+        let id = self.messages[number].options.message_id;
+
+        id.is_some() && self.messages.iter().filter(|other| other.options.message_id == id).count() > 1
+    }
+}
+
+impl Change<'_> {
+    /// Panics at the first difference that the test cannot justify.
+    pub(super) fn check(&self) {
+        for queue in &self.before.queues {
+            match self.after.queue(queue.view.id) {
+                Some(later) => self.check_queue(queue, later),
+                None => self.check_deletion(queue),
+            }
+        }
+        self.before.topics.iter().for_each(|topic| self.check_retention(topic));
+
+        for &Published { number, topic, is_refused } in &self.requests.published {
+            let message = &self.ledger.messages[number];
+            let may_be_duplicate = self.ledger.has_repeated_id(number);
+            let sending = Sending {
+                message,
+                topic,
+                routing_key: message.routing_key,
+                is_after_delay: false,
+                may_be_duplicate,
+            };
+            let arrival = Arrival { number, may_be_refused: is_refused, cycle: &[] };
+
+            let routes = self.before.routes(sending);
+            assert!(
+                routes.iter().any(|routes| self.has_arrived(&arrival, routes)),
+                "a published message is missing: {number}, {routes:?}"
+            );
+
+            for queue in &self.after.queues {
+                assert!(self.new_copies(queue, number) <= 1, "a published message is doubled: {number}");
+            }
+        }
+    }
+
+    fn check_deletion(&self, queue: &QueueContent) {
+        let name = queue.view.name.as_str();
+        let config = &queue.view.config;
+        let owes_a_move = queue.copies.iter().any(|copy| {
+            copy.awaits_move() && self.ledger.settings_of(queue, copy)[0].dead_letter_at_least_once
+        });
+
+        let is_justified = queue.copies.is_empty()
+            || self.requests.deleted.as_deref() == Some(delayed_topic(name).unwrap_or(name))
+            || config.lifetime.delete_when_unused
+            || (config.lifetime.expires_after.is_some()
+                && (!owes_a_move || self.requests.touches(queue.view.id)))
+            || (config.queue_type == QueueType::StreamReader
+                && self.requests.deleted.as_deref().is_some_and(is_stream_topic));
+        assert!(is_justified, "a queue is deleted with its messages: {name}");
+    }
+
+    fn check_queue(&self, queue: &QueueContent, later: &QueueContent) {
+        let name = &queue.view.name;
+        let by_position =
+            BTreeMap::from_iter(later.copies.iter().map(|copy| ((copy.is_dead(), copy.position), copy)));
+        let new = Vec::from_iter(later.copies.iter().filter(|copy| is_new(queue, copy)));
+
+        for copy in &queue.copies {
+            if let Some(same) = by_position.get(&(copy.is_dead(), copy.position)) {
+                assert_eq!(same.stored.number, copy.stored.number, "a message has changed: {name}");
+                let is_parked = copy.awaits_move() && !same.awaits_move();
+                assert!(
+                    !is_parked || self.may_be_parked(queue, copy),
+                    "a move has given up: {name}, {copy:?}"
+                );
+                continue;
+            }
+
+            // A death, a redrive, a replay and some requeues give a message a new position.
+            let mut successors = new.iter().filter(|other| other.stored.place() == copy.stored.place());
+            let has_successor = successors.any(|other| match other.state {
+                PeekedState::Dead { reason, .. } => {
+                    self.replays(later) || self.reasons_to_die(later, copy, None).contains(&reason)
+                }
+                _ => true,
+            });
+
+            if has_successor || self.is_requested(later, copy) {
+                continue;
+            }
+            if copy.awaits_move() {
+                assert!(self.has_moved(queue, copy), "a moving message is lost: {name}, {copy:?}");
+            } else if copy.is_dead() {
+                assert!(
+                    self.is_beyond_dead_letter_limits(later, copy),
+                    "a dead letter is lost: {name}, {copy:?}"
+                );
+            } else {
+                assert!(self.may_be_dropped(later, copy, None), "a queued message is lost: {name}, {copy:?}");
+            }
+        }
+    }
+
+    /// Whether the test has asked for the removal.
+    fn is_requested(&self, queue: &QueueContent, copy: &QueuedCopy) -> bool {
+        let Requests { sought, discarded, redriven, cancelled, .. } = *self.requests;
+        let id = queue.view.id;
+        if copy.is_dead() {
+            // A replay replaces the dead letter with a message, which the length limit can then drop.
+            return discarded == Some(id)
+                || (self.replays(queue) && queue.view.config.backlog.evicts_oldest());
+        }
+
+        let origin =
+            copy.stored.deaths.first().and_then(|death| self.after.queue_named(death.queue.as_str()));
+        self.verdict_on(id, copy) == Some(Verdict::Ack)
+            || sought == Some(id)
+            || cancelled == Some(copy.stored.place())
+            || self.ledger.purges.get(&id).is_some_and(|end| copy.position < *end)
+            || (discarded == Some(id) && !copy.stored.deaths.is_empty())
+            || (redriven == Some(id)
+                && origin.is_some_and(|origin| self.new_copies(origin, copy.stored.number) > 0))
+    }
+
+    fn verdict_on(&self, id: QueueId, copy: &QueuedCopy) -> Option<Verdict> {
+        let (queue, positions, verdict) = self.requests.settled.as_ref()?;
+
+        (*queue == id && copy.is_leased() && positions.contains(&copy.position)).then_some(*verdict)
+    }
+
+    /// `expiry` is set for a message that is too new for the ledger.
+    fn reasons_to_die(
+        &self,
+        queue: &QueueContent,
+        copy: &QueuedCopy,
+        expiry: Option<Millis>,
+    ) -> Vec<DeathReason> {
+        let config = &queue.view.config;
+        let expiry = expiry.or(self.ledger.expiries.get(&(queue.view.id, copy.stored.place())).copied());
+        let has_expired = expiry.is_some_and(|at| at.get() <= self.now.get() + 1);
+
+        let reasons = [
+            (DeathReason::Rejected, self.verdict_on(queue.view.id, copy) == Some(Verdict::Reject)),
+            (
+                DeathReason::MaxAttempts,
+                copy.is_leased() && config.max_attempts.is_some_and(|max| copy.attempts >= max),
+            ),
+            (DeathReason::Expired, has_expired || config.queue_type == QueueType::Delay),
+            (DeathReason::BacklogFull, config.backlog.evicts_oldest() && self.may_overflow(queue)),
+        ];
+        reasons.into_iter().filter_map(|(reason, applies)| applies.then_some(reason)).collect()
+    }
+
+    fn may_be_dropped(&self, queue: &QueueContent, copy: &QueuedCopy, expiry: Option<Millis>) -> bool {
+        let config = &queue.view.config;
+        if config.queue_type == QueueType::StreamReader {
+            let stream = self.after.topic(copy.stored.topic);
+            return self.verdict_on(queue.view.id, copy).is_some()
+                || stream.is_some_and(|stream| copy.stored.offset < stream.view.first_offset);
+        }
+
+        self.reasons_to_die(queue, copy, expiry).into_iter().any(|reason| {
+            let is_unwanted = match reason {
+                DeathReason::Rejected => config.drop_rejected,
+                DeathReason::MaxAttempts => false,
+                DeathReason::Expired => !config.dead_letter_expired,
+                DeathReason::BacklogFull => config.backlog.when_full == WhenFull::DropOldest,
+            };
+            let has_no_room =
+                config.dead_letters.messages_max == 0 || self.is_beyond_dead_letter_limits(queue, copy);
+
+            is_unwanted || (config.dead_letter_topic.is_none() && has_no_room)
+        })
+    }
+
+    fn replays(&self, queue: &QueueContent) -> bool {
+        self.requests.starts_replay
+            || self.before.queue(queue.view.id).is_some_and(|earlier| !earlier.view.backfills.is_empty())
+    }
+
+    /// Whether the messages that the queue had, and all that are on their way, exceed its length limit.
+    fn may_overflow(&self, queue: &QueueContent) -> bool {
+        let own = self.before.queue(queue.view.id).into_iter().flat_map(|earlier| &earlier.copies);
+        let source = self.requests.moved.map(|id| self.before.queue(id));
+        let moving =
+            source.flatten().into_iter().flat_map(|source| &source.copies).filter(|copy| copy.awaits_move());
+
+        let numbers = own.filter(|copy| !copy.is_dead()).chain(moving).map(|copy| copy.stored.number);
+        let numbers = Vec::from_iter(numbers.chain(self.requests.published.iter().map(|one| one.number)));
+        let bytes = numbers.iter().map(|number| self.ledger.messages[*number].size()).sum();
+
+        // The test cannot read the messages of a replay, of a deleted queue, or of an unfinished purge.
+        let has_unknown = self.replays(queue)
+            || matches!(source, Some(None))
+            || self.ledger.purges.contains_key(&queue.view.id);
+        let limit = queue.view.config.backlog;
+        limit.exceeded_by(numbers.len() as u64, bytes).is_some() || (has_unknown && limit.is_set())
+    }
+
+    fn is_beyond_dead_letter_limits(&self, queue: &QueueContent, copy: &QueuedCopy) -> bool {
+        let limits = queue.view.config.dead_letters;
+        let is_too_old = matches!(copy.state, PeekedState::Dead { dead_lettered_at, .. } if dead_lettered_at.after(limits.age) <= self.now);
+
+        let kept =
+            Vec::from_iter(queue.copies.iter().filter(|other| other.is_dead() && !other.awaits_move()));
+        let bytes: u64 = kept.iter().map(|other| self.ledger.size_of(&other.stored)).sum();
+        let is_full = kept.len() as u64 >= limits.messages_max || bytes >= limits.bytes_max;
+
+        is_too_old || (is_full && !limits.keeps_all && limits.messages_max > 0)
+    }
+
+    fn may_be_parked(&self, queue: &QueueContent, copy: &QueuedCopy) -> bool {
+        let config = &self.ledger.settings_of(queue, copy)[0];
+        let routes = self.ledger.routes_of(self.before, copy, config);
+
+        !config.dead_letter_at_least_once
+            && config.queue_type != QueueType::Delay
+            && routes.iter().any(|routes| leads_nowhere(self.before, routes, &cycle_of(queue, copy)))
+    }
+
+    fn has_moved(&self, queue: &QueueContent, copy: &QueuedCopy) -> bool {
+        let configs = self.ledger.settings_of(queue, copy);
+        let is_due = configs[0].queue_type == QueueType::Delay;
+        let must_stay_somewhere = !is_due && configs[0].dead_letters.messages_max > 0;
+        let cycle = cycle_of(queue, copy);
+        let arrival = Arrival {
+            number: copy.stored.number,
+            may_be_refused: !is_due && !must_stay_somewhere,
+            cycle: &cycle,
+        };
+
+        // Only a dead letter that must arrive follows later settings.
+        let usable = if configs[0].dead_letter_at_least_once { configs } else { &configs[..1] };
+        let mut routes = usable.iter().flat_map(|config| self.ledger.routes_of(self.before, copy, config));
+
+        self.requests.moved == Some(queue.view.id)
+            && routes.any(|routes| {
+                let is_stored = !leads_nowhere(self.before, &routes, &cycle);
+                self.has_arrived(&arrival, &routes) && (is_stored || !must_stay_somewhere)
+            })
+    }
+
+    fn has_arrived(&self, arrival: &Arrival<'_>, routes: &Routes) -> bool {
+        let mut topics = routes.topics.iter().filter_map(|id| self.after.topic(*id));
+        let mut queues = routes.queues.iter().filter_map(|(id, from)| Some((self.after.queue(*id)?, from)));
+
+        topics.all(|topic| self.has_stored(arrival.number, topic))
+            && queues.all(|(queue, from)| self.has_entered(arrival, queue, from))
+    }
+
+    fn has_stored(&self, number: usize, topic: &TopicContent) -> bool {
+        let stored = Stored { number, at: self.now, ..Stored::default() };
+
+        topic.messages.iter().any(|other| other.number == number) || self.is_beyond_retention(topic, &stored)
+    }
+
+    fn has_entered(&self, arrival: &Arrival<'_>, queue: &QueueContent, from: &[TopicId]) -> bool {
+        let Arrival { number, may_be_refused, cycle } = *arrival;
+        let config = &queue.view.config;
+        let message = &self.ledger.messages[number];
+
+        let topic_ttl = from.iter().filter_map(|id| self.before.topic(*id)?.view.config.ttl).min();
+        let expiry = self.ledger.expiry(number, self.now, config.ttl_with(topic_ttl));
+        let stored = Stored { number, topic: from[0], ..Stored::default() };
+        let copy = QueuedCopy { stored, position: u64::MAX, attempts: 0, state: PeekedState::Ready };
+
+        let has_qos_0 = message.options.mqtt.is_some_and(|mqtt| mqtt.qos == Qos::AtMostOnce);
+        let is_full =
+            self.requests.moved.is_none() || (config.backlog.rejects_publishes() && self.may_overflow(queue));
+
+        self.new_copies(queue, number) > 0
+            || self.replays(queue)
+            || (may_be_refused && is_full)
+            || cycle.contains(&queue.view.name.as_str())
+            || (config.message_id_window.is_some()
+                && message.options.message_id.is_some()
+                && cycle.is_empty())
+            || (is_absent(queue) && (has_qos_0 || is_careless(queue)))
+            || self.may_be_dropped(queue, &copy, Some(expiry))
+    }
+
+    fn new_copies(&self, queue: &QueueContent, number: usize) -> usize {
+        let earlier = self.before.queue(queue.view.id);
+
+        queue
+            .copies
+            .iter()
+            .filter(|copy| {
+                copy.stored.number == number && earlier.is_none_or(|earlier| is_new(earlier, copy))
+            })
+            .count()
+    }
+
+    fn check_retention(&self, topic: &TopicContent) {
+        let Some(later) = self.after.topic(topic.view.id) else {
+            let name = topic.view.name.as_str();
+            return assert!(
+                topic.view.config.delete_when_unused || self.requests.deleted.as_deref() == Some(name),
+                "a topic is deleted: {name}"
+            );
+        };
+
+        let offsets = BTreeSet::from_iter(later.messages.iter().map(|stored| stored.offset));
+        for stored in topic.messages.iter().filter(|stored| !offsets.contains(&stored.offset)) {
+            assert!(
+                self.is_beyond_retention(later, stored),
+                "a retained message is lost: {}, {stored:?}",
+                later.view.name
+            );
+        }
+    }
+
+    fn is_beyond_retention(&self, topic: &TopicContent, stored: &Stored) -> bool {
+        let config = &topic.view.config;
+        let newer = Vec::from_iter(topic.messages.iter().filter(|other| other.offset > stored.offset));
+        let bytes: u64 = newer.iter().chain([&stored]).map(|one| self.ledger.size_of(one)).sum();
+
+        // Messages that were settled under earlier settings leave gaps, and still count as newer.
+        let had_gaps = self.before.topic(topic.view.id).is_some_and(|earlier| {
+            (earlier.messages.len() as u64) < earlier.view.next_offset - earlier.view.first_offset
+        });
+
+        !config.has_retention()
+            || config.retention_age.is_some_and(|age| stored.at.after(age) <= self.now)
+            || config.retention_bytes.is_some_and(|max| bytes > max || had_gaps)
+    }
+}
+
+impl Requests {
+    /// Whether the entry takes dead letters out of the queue.
+    fn touches(&self, id: QueueId) -> bool {
+        [self.moved, self.discarded, self.redriven, self.sought].contains(&Some(id))
+    }
+}
+
+fn is_new(earlier: &QueueContent, copy: &QueuedCopy) -> bool {
+    copy.position >= if copy.is_dead() { earlier.view.next_dead_letter } else { earlier.view.next_position }
+}
+
+fn is_absent(queue: &QueueContent) -> bool {
+    queue.view.config.queue_type.is_mqtt() && queue.view.consumers == 0
+}
+
+/// Whether this is the session that subscribes with QoS 0.
+fn is_careless(queue: &QueueContent) -> bool {
+    queue.view.name.as_str().contains(super::actions::CARELESS_DEVICE)
+}
+
+/// The queues in which a dead letter has died since a consumer last rejected it.
+pub(super) fn cycle_of<'a>(queue: &'a QueueContent, copy: &'a QueuedCopy) -> Vec<&'a str> {
+    let is_rejected = matches!(copy.state, PeekedState::Dead { reason: DeathReason::Rejected, .. });
+    if is_rejected || queue.view.config.queue_type == QueueType::Delay {
+        return Vec::new();
+    }
+
+    let earlier = copy
+        .stored
+        .deaths
+        .iter()
+        .take_while(|death| death.reason != DeathReason::Rejected && !death.was_delayed);
+    earlier.map(|death| death.queue.as_str()).chain([queue.view.name.as_str()]).collect()
+}
+
+/// Whether no queue and no topic would store a dead letter.
+pub(super) fn leads_nowhere(snapshot: &Snapshot, routes: &Routes, cycle: &[&str]) -> bool {
+    let mut topics = routes.topics.iter().filter_map(|id| snapshot.topic(*id));
+    let mut queues = routes.queues.keys().filter_map(|id| snapshot.queue(*id));
+
+    routes.is_dead_end
+        || (topics.all(|topic| !topic.view.config.has_retention())
+            && queues.all(|queue| cycle.contains(&queue.view.name.as_str())))
+}
