@@ -1,0 +1,119 @@
+"""Each message ends with a counted cause, and the status names the obstacle of a dead letter that waits."""
+
+import re
+import secrets
+import urllib.request
+from collections import Counter
+
+import pika
+import pytest
+
+from suites.amqp.clients import drain, next_message, publish_numbers, wait_for_lengths
+from support.waiting import eventually
+
+REFUSING = {"x-overflow": "reject-publish"}
+AT_LEAST_ONCE = REFUSING | {"x-queue-type": "quorum", "x-dead-letter-strategy": "at-least-once"}
+
+
+@pytest.fixture
+def vhost(cluster, cleanup):
+    name = f"causes-{secrets.token_hex(4)}"
+    cluster.run(f"vhost add {name}")
+    cleanup.callback(cluster.run, f"vhost delete {name} --yes")
+    return name
+
+
+@pytest.fixture
+def amqp(admin, open_channel, vhost):
+    return open_channel(admin, vhost)
+
+
+def wait_for_causes(cluster, vhost, **expected):
+    def check():
+        page = urllib.request.urlopen(f"http://{cluster.nodes[0].addresses['http']}/metrics").read().decode()
+        series = re.findall(rf'quorate_messages_removed_total{{.*vhost="{vhost}",cause="(\w+)"}} (\d+)', page)
+        assert Counter({cause: int(count) for cause, count in series}) == Counter(expected)
+
+    eventually(check)
+
+
+def wait_for_problem(cluster, text):
+    def check():
+        assert text in str(cluster.status()["problems"])
+
+    eventually(check)
+
+
+def test_metrics_count_each_copy_once(cluster, vhost, amqp):
+    amqp.queue_declare("short", arguments={"x-max-length": 6})
+    publish_numbers(amqp, "", "short", 9)
+    publish_numbers(amqp, "amq.direct", "nowhere", 2)
+
+    amqp.basic_ack(next_message(amqp, "short")[0].delivery_tag)
+    amqp.basic_reject(next_message(amqp, "short")[0].delivery_tag, requeue=False)
+    amqp.queue_purge("short")
+
+    wait_for_causes(cluster, vhost, over_limit=3, unrouted=2, acked=1, rejected=1, purged=4)
+
+
+def test_status_names_the_obstacle_of_waiting_dead_letters(cluster, vhost, amqp):
+    amqp.queue_declare("jobs", durable=True, arguments=AT_LEAST_ONCE | {"x-dead-letter-exchange": "amq.fanout", "x-message-ttl": 0})
+    publish_numbers(amqp, "", "jobs", 3)
+    wait_for_problem(cluster, "dead letters of jobs wait for a route from amq.fanout")
+
+    amqp.queue_declare("failed", arguments=REFUSING | {"x-max-length": 1})
+    amqp.queue_bind("failed", "amq.fanout")
+    wait_for_problem(cluster, "dead letters of jobs wait for room in failed")
+
+    assert [next_message(amqp, "failed")[2] for _ in range(3)] == [b"0", b"1", b"2"]
+    wait_for_causes(cluster, vhost, moved=3)
+
+
+@pytest.mark.parametrize("delay_ms", [0, 10])
+def test_header_shortens_the_memory_of_one_id(amqp, delay_ms):
+    amqp.exchange_declare("later", "x-delayed-message", arguments={"x-delayed-type": "fanout"})
+    amqp.exchange_declare("once", "x-message-deduplication", arguments={"x-cache-size": 100, "x-cache-ttl": 600_000})
+    amqp.exchange_bind("once", "later")
+    amqp.queue_declare("unique")
+    amqp.queue_bind("unique", "once")
+    received = Counter()
+
+    def publish_again():
+        for name, ttl in {"long": {}, "short": {"x-cache-ttl": 50}}.items():
+            headers = ttl | {"x-deduplication-header": name, "x-delay": delay_ms}
+            amqp.basic_publish("later", "", name, pika.BasicProperties(headers=headers))
+        received.update(drain(amqp, "unique"))
+        assert received["short"] > 2
+
+    eventually(publish_again)
+    assert received["long"] == 1
+
+
+def test_transaction_publishes_thousands_to_many_queues_with_byte_limits(amqp):
+    queues = [f"limited-{number}" for number in range(50)]
+    for queue in queues:
+        amqp.queue_declare(queue, arguments={"x-max-length-bytes": 1 << 30})
+        amqp.queue_bind(queue, "amq.fanout")
+
+    transaction = amqp.connection.channel()
+    transaction.tx_select()
+    for _ in range(8_100):
+        transaction.basic_publish("amq.fanout", "", b"same size")
+    transaction.tx_commit()
+
+    wait_for_lengths(amqp, dict.fromkeys(queues, 8_100))
+
+
+def test_transaction_acks_thousands_of_separately_stored_messages(cluster, vhost, amqp):
+    count = 21_000
+    amqp.queue_declare("spaced")
+    channel = amqp.connection.channel()
+    for number in range(count):
+        channel.basic_publish("", "spaced", b"", pika.BasicProperties(expiration=str(600_000 + number % 2 * 600_000)))
+
+    channel.tx_select()
+    next(method for method, _, _ in channel.consume("spaced") if method.delivery_tag == count)
+    channel.basic_ack(count, multiple=True)
+    channel.tx_commit()
+
+    wait_for_causes(cluster, vhost, acked=count)
