@@ -98,6 +98,8 @@ pub(crate) struct Workload {
     pub(crate) links: bool,
     /// MQTT clients run next to the others.
     pub(crate) mqtt: bool,
+    /// Further topics and queues have settings from the whole table.
+    pub(crate) mixture: bool,
 }
 
 impl Plan {
@@ -113,6 +115,7 @@ impl Plan {
             amqp: Rng::new(seed, "amqp").percent(50),
             links: Rng::new(seed, "links").percent(40),
             mqtt: Rng::new(seed, "mqtt").percent(40),
+            mixture: true,
             ..choose_workload(&mut rng)
         };
         let (shortage, dns_outage) = (choose_shortage(seed), Rng::new(seed, "names").percent(25));
@@ -147,8 +150,8 @@ impl Plan {
         }
     }
 
-    /// Replaces the plan's faults, and makes the cluster one of three nodes. Each kind is given with the mean time between two
-    /// injections.
+    /// Replaces the plan's faults, and makes the cluster one of three nodes without the mixture. Each kind is given with the mean time
+    /// between two injections.
     #[must_use]
     pub fn with_faults(self, faults: &[(FaultKind, Duration)]) -> Self {
         Self {
@@ -158,6 +161,7 @@ impl Plan {
             voters: NODES,
             has_standby: false,
             promotion: None,
+            workload: Workload { mixture: false, ..self.workload },
             ..self
         }
     }
@@ -317,6 +321,7 @@ fn choose_workload(rng: &mut Rng) -> Workload {
         amqp: false,
         links: false,
         mqtt: false,
+        mixture: false,
     }
 }
 

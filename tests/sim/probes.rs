@@ -1,6 +1,8 @@
 //! The list of probes: rare code paths, marked with [`quorate_types::simulation::reached`], that a run of many seeds must
 //! reach.
 
+use quorate_machine::Cause;
+use quorate_topology::table;
 use std::collections::BTreeMap;
 
 /// Names of the probes that must be reached.
@@ -36,11 +38,14 @@ pub const PROBES: &[&str] = &[
     "damaged entry found",
     "damaged entry repaired",
     "dead letter stored",
+    "dead letter waits for room",
+    "dead-letter topic stores nothing",
     "dead letters redriven and checked",
     "duplicate detected by message ID",
     "election retried in the next term",
     "election started because the leader exited",
     "entry relocated out of an old segment",
+    "fates of the mixture checked",
     "fenced producer session refused",
     "identity file copy damaged",
     "key window full",
@@ -69,6 +74,7 @@ pub const PROBES: &[&str] = &[
     "message scheduled",
     "message superseded",
     "messages of removed bindings routed",
+    "messages read without their block",
     "messages selected by their headers",
     "node expired",
     "oldest message dead-lettered",
@@ -112,8 +118,11 @@ pub const PROBES: &[&str] = &[
     "will published",
 ];
 
-/// Returns the required probes that have no hits in `reached`.
+/// Returns the required probes that have no hits in `reached`. Each cause and each setting is one too.
 #[must_use]
 pub fn missing_probes(reached: &BTreeMap<String, u64>) -> Vec<&'static str> {
-    PROBES.iter().filter(|probe| reached.get(**probe).is_none_or(|count| *count == 0)).copied().collect()
+    let settings = table::ALL.iter().map(|setting| setting.key);
+    let required = PROBES.iter().copied().chain(Cause::ALL.map(Cause::code)).chain(settings);
+
+    required.filter(|probe| reached.get(*probe).is_none_or(|count| *count == 0)).collect()
 }

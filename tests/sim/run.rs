@@ -9,6 +9,7 @@ use crate::plan::{NODES, Plan};
 use crate::promotion::{self, StoppedStandby};
 use crate::rng::Rng;
 use crate::workload::Phase;
+use crate::workload::mixture;
 use crate::world::World;
 use crate::{determinism, net, trace};
 use quorate_types::simulation;
@@ -28,6 +29,17 @@ const PUBLISH_AFTER_FAULTS: Duration = Duration::from_secs(1);
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time in which nodes replace the idle connections that earlier faults have broken.
 const SETTLING_TIME: Duration = Duration::from_secs(5);
+/// The probes of the log entries that a leader proposes after it has read messages.
+const BACKGROUND_WORK: [&str; 6] = [
+    "backfill scan completed",
+    "block compacted",
+    "block moved",
+    "dead letter stored",
+    "dead letter waits for room",
+    "dead-letter topic stores nothing",
+];
+/// Longer than the pause of each task that proposes those.
+const REST_MIN: Duration = Duration::from_millis(1_100);
 /// How often a condition is checked while waiting for it.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -152,6 +164,9 @@ fn simulate(options: RunOptions) -> Report {
 }
 
 fn run_phases(world: &mut World<'_>) {
+    if world.plan.workload.mixture {
+        world.spawn_client("mixer", mixture::run(Rc::clone(&world.shared)));
+    }
     if world.plan.voters > NODES {
         set_replica_count(world);
     }
@@ -179,6 +194,9 @@ fn run_phases(world: &mut World<'_>) {
     }
     trace::line(format_args!("the cluster is idle"));
     end_of_run::check(&world.cluster, &mut world.shared.oracle.borrow_mut());
+    if !check_rest(world) {
+        return;
+    }
     if world.plan.restore && !check_restore(world) {
         return;
     }
@@ -194,6 +212,25 @@ fn run_phases(world: &mut World<'_>) {
         let any = rng.index(voter_count(world));
         check_progress(world, sickness, corrupted.or(leader).unwrap_or(any));
     }
+}
+
+/// Checks that no task of a leader keeps moving or copying messages. Returns `false` after a violation.
+fn check_rest(world: &mut World<'_>) -> bool {
+    let last_change = Cell::new((0, world.now()));
+
+    wait_for(world, RECOVERY_TIMEOUT, "the leaders did not come to rest", |world| {
+        let hits = simulation::probe_hits();
+        let work: u64 = hits
+            .into_iter()
+            .filter(|(probe, _)| BACKGROUND_WORK.contains(probe))
+            .map(|(_, count)| count)
+            .sum();
+        if work != last_change.get().0 {
+            last_change.set((work, world.now()));
+        }
+
+        (world.now() < last_change.get().1 + REST_MIN).then(|| "a task still writes".to_owned())
+    })
 }
 
 fn voter_count(world: &World<'_>) -> usize {

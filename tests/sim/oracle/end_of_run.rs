@@ -21,6 +21,9 @@ pub(crate) fn pending_work(cluster: &Cluster, oracle: &Oracle) -> Option<String>
             return Some(format!("{}: {why}", node.host));
         }
     }
+    if let Some(step) = &oracle.mixture_step {
+        return Some(format!("the mixture {step}"));
+    }
     let pending = oracle.history.messages.iter().find(|(_, m)| m.outcome.is_none());
     if let Some((uid, _)) = pending {
         return Some(format!("message {} has no outcome yet", uid.0));
@@ -39,6 +42,12 @@ pub(crate) fn pending_work(cluster: &Cluster, oracle: &Oracle) -> Option<String>
         .flatten()
         .next()
         .or_else(|| replicas::check_converged(&replicas_by_node(cluster)).err())
+        .or_else(|| {
+            let mut groups = replicas_by_node(cluster).into_iter().flat_map(|(_, groups)| groups);
+            groups.find_map(|group| {
+                group.read(|machine| super::fates::pending_work(machine.shard()?, &machine.live_blocks()))
+            })
+        })
 }
 
 /// Checks the invariants that must hold in an idle cluster.

@@ -12,6 +12,7 @@ mod dead_letters;
 mod duplicates;
 pub(crate) mod end_of_run;
 mod expiry;
+pub(crate) mod fates;
 mod forwarding;
 mod history;
 mod leases;
@@ -73,6 +74,8 @@ pub(crate) struct Oracle {
     pub(crate) queues: queues::QueueChecker,
     pub(crate) links: links::LinkChecker,
     pub(crate) mqtt: mqtt::MqttChecker,
+    /// The present step of the mixture's operator, until it has finished.
+    pub(crate) mixture_step: Option<String>,
     violation: Option<Violation>,
 }
 

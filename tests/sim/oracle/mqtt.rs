@@ -4,6 +4,7 @@
 //! that order, and shows which retained message is the last one.
 
 use super::Violation;
+use crate::workload::mixture;
 use quorate_machine::Shard;
 use quorate_mqtt::codec::{Publish, Qos};
 use quorate_types::simulation::reached;
@@ -175,7 +176,7 @@ impl MqttChecker {
 
         if unsettled + stats.wills > 0
             || stats.connected != PAIRS as u64
-            || stats.sessions != 2 * PAIRS as u64
+            || stats.sessions != 2 * PAIRS as u64 + u64::from(shard.queue_state(mixture::SESSION).is_some())
         {
             return Some(format!("MQTT has {unsettled} unsettled messages, and {stats:?}"));
         }

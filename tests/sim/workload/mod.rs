@@ -6,6 +6,7 @@ mod admin;
 mod amqp;
 mod compacted;
 mod consumer;
+pub(crate) mod mixture;
 mod mqtt;
 mod pauser;
 mod producer;

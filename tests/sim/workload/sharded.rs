@@ -20,7 +20,7 @@ use quorate_client::{
 use std::rc::Rc;
 use std::time::Duration;
 
-const VHOST: &str = "sharded";
+pub(super) const VHOST: &str = "sharded";
 /// The topic that is spread over the shards by key.
 const SPREAD: &str = "many";
 /// The topic that is stored entirely on its home shard.

@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// The only channel of each connection.
-pub(super) const CHANNEL: u16 = 1;
+pub(crate) const CHANNEL: u16 = 1;
 
 /// The reply code with which a node closes a connection that it cannot serve.
 const CONNECTION_FORCED: u16 = 320;
@@ -37,7 +37,7 @@ const DIAL_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// Why a client stops using a connection before it has finished.
 #[derive(Debug)]
-pub(super) enum Interruption {
+pub(crate) enum Interruption {
     TimedOut,
     Failed(ClientError),
     /// The server broke a rule. The text says how.
@@ -45,15 +45,15 @@ pub(super) enum Interruption {
 }
 
 /// A connection on which [`CHANNEL`] is open.
-pub(super) struct Connection {
-    pub(super) client: Client<TracedStream>,
+pub(crate) struct Connection {
+    pub(crate) client: Client<TracedStream>,
     last_received: Instant,
     next_heartbeat: Instant,
 }
 
 impl Connection {
     /// Connects to a random node and calls `session`. Then drops the socket, checks why the session ended, and pauses.
-    pub(super) async fn run(
+    pub(crate) async fn run(
         shared: &Shared,
         role: &str,
         rng: &mut Rng,
@@ -85,7 +85,7 @@ impl Connection {
     }
 
     /// Makes a request that waits for a reply.
-    pub(super) async fn request<T>(
+    pub(crate) async fn request<T>(
         &mut self,
         request: impl AsyncFnOnce(&mut Client<TracedStream>) -> Result<T, ClientError>,
     ) -> Result<T, Interruption> {
@@ -96,12 +96,12 @@ impl Connection {
     }
 
     /// Sends a method on [`CHANNEL`] and waits for its `-ok`.
-    pub(super) async fn call<'a>(&mut self, method: impl Into<Method<'a>>) -> Result<(), Interruption> {
+    pub(crate) async fn call<'a>(&mut self, method: impl Into<Method<'a>>) -> Result<(), Interruption> {
         self.request(async |client| client.call(CHANNEL, method).await).await
     }
 
     /// Declares and binds a permanent queue, as an application does on each new connection.
-    pub(super) async fn set_up(&mut self, shared: &Shared, queue: Queue) -> Result<(), Interruption> {
+    pub(crate) async fn set_up(&mut self, shared: &Shared, queue: Queue) -> Result<(), Interruption> {
         self.call(QueueDeclare { queue: queue.name.as_bytes(), durable: true, ..Default::default() }).await?;
 
         let first_topic = shared.topics.borrow().first().cloned();
@@ -113,7 +113,7 @@ impl Connection {
     }
 
     /// Waits for a delivery, a confirm or a return. Returns `None` if none has arrived by `deadline`.
-    pub(super) async fn next_event(&mut self, deadline: Instant) -> Result<Option<Event>, Interruption> {
+    pub(crate) async fn next_event(&mut self, deadline: Instant) -> Result<Option<Event>, Interruption> {
         loop {
             if Instant::now() >= self.next_heartbeat {
                 self.client.send_heartbeat();

@@ -8,7 +8,7 @@
 //!                                                                    └─► amqp-delay ─ expired ─┘
 //! ```
 
-mod connection;
+pub(super) mod connection;
 mod consumer;
 pub(super) mod links;
 mod policies;

@@ -37,28 +37,28 @@ const FAULT_CODES: [ReasonCode; 6] = [
 
 /// Why a client stops using a connection before it has finished.
 #[derive(Debug)]
-pub(super) enum Interruption {
+pub(crate) enum Interruption {
     TimedOut,
     Failed(ClientError),
     /// The server broke a rule. The text says how.
     Misbehaved(String),
 }
 
-pub(super) struct Connection {
-    pub(super) client: Client<TracedStream>,
+pub(crate) struct Connection {
+    pub(crate) client: Client<TracedStream>,
     last_received: Instant,
     next_ping: Instant,
 }
 
 /// The options of a client whose session never ends.
-pub(super) fn persistent(client_id: &str, version: Version) -> ConnectOptions<'_> {
+pub(crate) fn persistent(client_id: &str, version: Version) -> ConnectOptions<'_> {
     let session_expiry_s = if version == Version::V5 { u32::MAX } else { 0 };
 
     ConnectOptions { version, client_id, clean_start: false, session_expiry_s, ..ConnectOptions::default() }
 }
 
 /// Checks why a connection has ended, and pauses before the next one.
-pub(super) async fn finish(
+pub(crate) async fn finish(
     shared: &Shared,
     client_id: &str,
     result: Result<(), Interruption>,
@@ -76,7 +76,7 @@ pub(super) async fn finish(
 
 impl Connection {
     /// Connects to a random node. `has_session` says whether the server must have the client's session.
-    pub(super) async fn open(
+    pub(crate) async fn open(
         options: ConnectOptions<'_>,
         has_session: bool,
         rng: &mut Rng,
@@ -94,7 +94,7 @@ impl Connection {
         Ok(Self { client, last_received: Instant::now(), next_ping: Instant::now() + PING_INTERVAL })
     }
 
-    pub(super) async fn subscribe(&mut self, filter: &str, qos: Qos) -> Result<(), Interruption> {
+    pub(crate) async fn subscribe(&mut self, filter: &str, qos: Qos) -> Result<(), Interruption> {
         match within(SILENCE_MAX, self.client.subscribe(filter, qos)).await {
             // MQTT 3.1.1 has only this code for a refused filter, even in a shortage.
             Err(Interruption::Failed(ClientError::Refused(ReasonCode::UNSPECIFIED_ERROR))) => {
@@ -104,12 +104,12 @@ impl Connection {
         }
     }
 
-    pub(super) async fn disconnect(self) -> Result<(), Interruption> {
+    pub(crate) async fn disconnect(self) -> Result<(), Interruption> {
         within(SILENCE_MAX, self.client.disconnect()).await
     }
 
     /// Waits for a message or an acknowledgement. Returns `None` if none has arrived by `deadline`.
-    pub(super) async fn next_event(&mut self, deadline: Instant) -> Result<Option<Event>, Interruption> {
+    pub(crate) async fn next_event(&mut self, deadline: Instant) -> Result<Option<Event>, Interruption> {
         loop {
             if Instant::now() >= self.next_ping {
                 self.client.ping();
@@ -133,7 +133,7 @@ impl Connection {
 }
 
 impl Interruption {
-    pub(super) fn unexpected(event: &Event) -> Self {
+    pub(crate) fn unexpected(event: &Event) -> Self {
         Self::Misbehaved(format!("the server sent {event:?}"))
     }
 

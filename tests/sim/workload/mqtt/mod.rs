@@ -6,7 +6,7 @@
 //!           └─► jobs ─ shared subscription ──► one watcher
 //! ```
 
-mod connection;
+pub(super) mod connection;
 mod device;
 mod visitor;
 mod watcher;

@@ -1,0 +1,99 @@
+//! The *mixture*: topics and queues whose settings are drawn from the table, and change under traffic.
+//!
+//! ```text
+//! gRPC and AMQP ─► mix-front ─┬─► mix-a, mix-b ─► consumers        dead letters go to either topic, or nowhere
+//!                             ├─► mix-stream ─► AMQP reader
+//!                             ├─► amq.topic ─► MQTT session
+//!                             └─► mix-linked ─ shovel ─► mix-sink
+//!                  mix-back ────► mix-c ─► consumer
+//! ```
+//!
+//! With several shards, only gRPC clients take part. [`crate::oracle::fates`] checks the result.
+
+mod consumers;
+mod operator;
+mod publisher;
+
+use super::{Phase, Shared};
+use crate::oracle::fates::Ledger;
+use crate::rng::Rng;
+use quorate_client::Client;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+const FRONT: &str = "mix-front";
+const BACK: &str = "mix-back";
+/// The dead-letter topic of all queues after the faults. Each of the three topics has a witness with its own name.
+const LAST: &str = "mix-last";
+
+const CONSUMED: [(&str, &str); 3] = [("mix-a", FRONT), ("mix-b", FRONT), ("mix-c", BACK)];
+const STREAM: &str = "mix-stream";
+const LINKED: &str = "mix-linked";
+const SINK: &str = "mix-sink";
+const DEVICE: &str = "mix";
+pub(crate) const SESSION: &str = "mqtt-subscription-mixqos1";
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Even if faults have delayed the setup until their end, the mixture has this many messages.
+const MESSAGES_MIN: usize = 30;
+
+/// A loop through a delay can multiply messages without end, so the traffic stops at this many deliveries.
+const DELIVERIES_MAX: u64 = 1_500;
+
+struct Mixture {
+    shared: Rc<Shared>,
+    client: Client,
+    vhost: &'static str,
+    ledger: RefCell<Ledger>,
+    deliveries: Cell<u64>,
+}
+
+/// Runs on a host that does not crash.
+pub(crate) async fn run(shared: Rc<Shared>) {
+    let mut rng = Rng::new(shared.seed, "mixture");
+    let Some(client) = shared.client(&mut rng, None) else { return };
+    let vhost = if shared.workload.shards > 0 { super::sharded::VHOST } else { "/" };
+    let mixture = Rc::new(Mixture {
+        client: client.vhost(vhost),
+        shared,
+        vhost,
+        ledger: RefCell::default(),
+        deliveries: Cell::new(0),
+    });
+
+    mixture.set_up(&mut rng).await;
+    let mut consumers = JoinSet::new();
+    mixture.start_consumers(&mut consumers, &mut rng);
+
+    mixture.announce("publishes");
+    let mut publisher_rng = Rng::new(rng.next(), "publisher");
+    futures::join!(mixture.publish(&mut publisher_rng), mixture.operate(&mut rng));
+
+    mixture.drain().await;
+    mixture.finish_stream(&mut rng).await;
+    consumers.shutdown().await;
+
+    let mut oracle = mixture.shared.oracle.borrow_mut();
+    oracle.check(mixture.ledger.borrow().check());
+    oracle.mixture_step = None;
+}
+
+impl Mixture {
+    fn has_one_shard(&self) -> bool {
+        self.shared.workload.shards == 0
+    }
+
+    /// Whether messages are published, and clients misbehave.
+    fn has_traffic(&self) -> bool {
+        (self.shared.phase.get() == Phase::Faults || self.ledger.borrow().messages.len() < MESSAGES_MIN)
+            && self.deliveries.get() < DELIVERIES_MAX
+    }
+
+    /// Explains a run that does not end.
+    fn announce(&self, step: impl Into<String>) {
+        self.shared.oracle.borrow_mut().mixture_step = Some(step.into());
+    }
+}
