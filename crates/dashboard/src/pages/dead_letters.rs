@@ -106,6 +106,9 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         .collect();
     let names = list.queues.iter().map(|queue| queue.name.as_str());
     let expiries = list.queues.iter().filter_map(|queue| queue.dead_letters?.oldest_expires_at_ms);
+    let mut stalls = list.queues.iter().filter_map(|queue| Some(queue.dead_letters?.stall()));
+    let awaits_destination =
+        stalls.any(|stall| matches!(stall, v1::StallKind::Full | v1::StallKind::Unrouted));
     let body = DeadLetters {
         visit,
         searchable: names.clone().filter(|name| visit.may(Consume, name)).collect(),
@@ -114,12 +117,15 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         pager: Pager::new(visit.url.clone(), names, (list.skipped, list.total), "queue"),
         first_expiry: expiries.min().map(|at| visit.now().time(at)),
     };
-    Ok(Page { is_live: !is_scan(visit), ..Page::new(verdict(visit, &counts, list.total), &body)? })
+    Ok(Page {
+        is_live: !is_scan(visit),
+        ..Page::new(verdict(visit, &counts, list.total, awaits_destination), &body)?
+    })
 }
 
 /// `counts` has the number of dead letters in each queue or topic on this page. `queues` is the number of
 /// queues with dead letters on all pages.
-fn verdict(visit: &Visit, counts: &[(u64, &str)], queues: u64) -> Verdict {
+fn verdict(visit: &Visit, counts: &[(u64, &str)], queues: u64, awaits_destination: bool) -> Verdict {
     let question = "What failed, and how do I get it going again?";
     let listed: u64 = counts.iter().map(|(count, _)| count).sum();
     let answer = match counts {
@@ -150,7 +156,9 @@ fn verdict(visit: &Visit, counts: &[(u64, &str)], queues: u64) -> Verdict {
         }
         _ => format!("{} failed.", listed.counted("message")),
     };
-    let evidence = if counts.iter().any(|(_, name)| visit.may(Configure, name)) {
+    let evidence = if awaits_destination {
+        "Some wait for a full or missing destination, and then continue by themselves. The overview names it."
+    } else if counts.iter().any(|(_, name)| visit.may(Configure, name)) {
         "Repair the consumer first, then retry. A retried message goes only to the queue where it failed."
     } else if visit.viewer.is_node_out_of_service {
         "To retry or discard them, open the dashboard of another node."

@@ -245,7 +245,7 @@ fn stalled(stall: &Stall, group: &str) -> Problem {
         StallKind::Unrouted => (
             "DEAD_LETTERS_WAITING",
             format!("dead letters of {queue} wait for a route from {destination}"),
-            "bind another queue to that topic, correct dead-letter-exchange and dead-letter-routing-key, or run `quorate redrive QUEUE`",
+            "create or bind the missing queue, correct dead-letter-exchange and dead-letter-routing-key, or run `quorate redrive QUEUE`",
         ),
         StallKind::Withheld | StallKind::Unspecified => (
             "MESSAGES_WITHHELD",

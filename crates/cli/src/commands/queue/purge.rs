@@ -25,7 +25,7 @@ pub(super) async fn refuse_deletion(client: &Client, name: &str, before: Option<
     let kept = if kept.is_empty() { String::new() } else { format!(", and keep {}", kept.join(" and ")) };
 
     // The command fails even if the queue is empty, because messages can arrive before the purge.
-    Err(Failure::Usage(format!("this would delete {deleted} from {name}{kept}: add --yes to delete them")))
+    Err(Failure::Usage(format!("this would delete {deleted} from {name}{kept}: add --yes to purge it")))
 }
 
 pub(super) async fn run(
