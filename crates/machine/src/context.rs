@@ -100,8 +100,6 @@ pub(crate) struct Receipt {
     pub(crate) offset: u64,
     /// At least one queue or topic has taken this many of the first messages.
     pub(crate) taken: u64,
-    /// Whether an MQTT subscription has matched the messages, but does not want them now.
-    pub(crate) was_skipped: bool,
 }
 
 impl Receipt {

@@ -117,7 +117,7 @@ impl Shard {
             // The queues before the awaited one had room at the last attempt.
             let awaited = first.routing.queues().position(|id| part.dead.state == MoveState::Blocked(id));
             for (index, id) in first.routing.queues().enumerate() {
-                if !self.is_cycle(Some(&first.block), id) {
+                if !self.is_cycle(&first.block, id) {
                     count = self.room_for(&part, id, count, Some(index) < awaited, ctx)?;
                 }
                 if count == 0 {
@@ -147,16 +147,26 @@ impl Shard {
         self.finish(&part, count, ctx)
     }
 
-    /// Whether a queue or a topic would store the messages. A delay counts only if they have a route after it.
+    /// Whether a queue or a topic would store the messages. A delay counts only if they have a route after it, and an MQTT
+    /// subscription only if it acknowledges them.
     fn has_route(&self, part: &Part<'_>, plan: &Plan, ctx: &mut Context) -> bool {
         let mut configs = plan.routing.queues().filter_map(|id| self.queue_config(id));
         let is_delayed = configs.any(|config| config.queue_type == QueueType::Delay);
 
-        let stored = match is_delayed.then(|| self.plan(part, 1, true, ctx)).flatten() {
-            Some(later) => self.retained_messages(&later.routing, Runs::Listed(&[]), None),
-            None => self.retained_messages(&plan.routing, Runs::Listed(&[]), Some(&plan.block)),
-        };
-        !stored.is_empty()
+        let later = is_delayed.then(|| self.plan(part, 1, true, ctx)).flatten();
+        let routing = &later.as_ref().unwrap_or(plan).routing;
+
+        let RunView { routing_key, options, .. } = run_of(&plan.block, part.read);
+        let mut queues = routing
+            .queues()
+            .filter(|id| is_delayed || !self.is_cycle(&plan.block, *id))
+            .filter_map(|id| self.queues.get(&id));
+
+        self.reaches_retention(routing)
+            || queues.any(|queue| {
+                !queue.config.queue_type.is_mqtt()
+                    || self.mqtt.keeps_while_absent(queue, routing_key, options)
+            })
     }
 
     /// Routes the first `count` messages of a part. `None` if their topic does not exist.

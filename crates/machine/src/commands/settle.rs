@@ -40,7 +40,7 @@ impl Shard {
 
         consumer.available_credit() > 0
             && is_unanswered
-            && settlements.iter().all(|settlement| settlement.verdict == Verdict::Ack)
+            && settlements.iter().all(|settlement| matches!(settlement.verdict, Verdict::Ack | Verdict::Skip))
     }
 
     pub(crate) fn settle(

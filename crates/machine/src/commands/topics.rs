@@ -262,8 +262,8 @@ impl Topic {
     /// Messages that the current settings retain and `new_config` does not. Unsettled messages count too: they are
     /// deleted once settled.
     fn deleted_by(&self, new_config: &TopicConfig, now: Millis) -> Deletion {
-        let retained = |config: &TopicConfig, block: &Block| {
-            if self.retains(config, block, now) {
+        let retained = |config: &TopicConfig, first: u64, block: &Block| {
+            if self.retains(config, first, block, now) {
                 (block.count, u64::from(block.bytes))
             } else if config.compacted {
                 (block.newest_count, block.newest_bytes())
@@ -272,9 +272,9 @@ impl Topic {
             }
         };
         let mut deletion = Deletion::default();
-        for (_, block) in self.blocks.iter() {
+        for (first, block) in self.blocks.iter() {
             let ((messages, bytes), (messages_left, bytes_left)) =
-                (retained(&self.config, &block), retained(new_config, &block));
+                (retained(&self.config, first, &block), retained(new_config, first, &block));
             deletion.add(messages.saturating_sub(messages_left).into(), bytes.saturating_sub(bytes_left));
         }
         deletion

@@ -111,7 +111,9 @@ impl Shard {
             ShardOp::Attach { queue, .. } if self.find_queue(queue.as_str())?.mqtt.is_some() => queue,
             ShardOp::MakePassive { consumer } => self.session_queue_of(*consumer)?,
             ShardOp::Settle { consumer, settlements }
-                if settlements.iter().any(|settlement| settlement.verdict != Verdict::Ack) =>
+                if settlements
+                    .iter()
+                    .any(|settlement| !matches!(settlement.verdict, Verdict::Ack | Verdict::Skip)) =>
             {
                 self.session_queue_of(*consumer)?
             }

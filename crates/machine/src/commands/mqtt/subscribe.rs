@@ -79,6 +79,9 @@ impl Shard {
         let number = self.last_binding;
         self.session_of_connection(consumer)?.filters_mut().insert(number, stored);
         ctx.touch(RowKey::MqttFilter(id, number));
+
+        // A higher QoS can give waiting dead letters a route without a new binding.
+        ctx.rerouted_topics.extend(self.topic_names.get(mqtt::TOPIC).map(|topic| (topic, Some(id))));
         Ok(Answer::Done)
     }
 

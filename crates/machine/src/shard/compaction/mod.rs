@@ -105,7 +105,7 @@ impl CompactionIndex {
 impl Topic {
     /// Whether all messages of a block must be retained, for retention or for a backfill.
     pub(crate) fn must_retain_all(&self, first: u64, block: &Block, now: Millis) -> bool {
-        self.retains(&self.config, block, now)
+        self.retains(&self.config, first, block, now)
             || block.is_needed_by_backfill(first, self.lowest_backfill_cursor())
     }
 

@@ -37,7 +37,7 @@ pub(super) fn allows(cause: Cause, holder: Holder<'_>, ctx: &Context) -> bool {
             In(_, _, Unleased(_, run)) => request == Request::Redrive && run.count <= ctx.receipt.taken,
             _ => false,
         },
-        Cause::NotTaken => matches!(holder, In(_, _, Dead(dead)) if may_go_nowhere(dead, ctx)),
+        Cause::NotTaken => matches!(holder, In(_, _, Dead(dead)) if may_go_nowhere(dead)),
 
         // The settings of a queue.
         Cause::Expired => {
@@ -145,11 +145,8 @@ fn is_below_purge(queue: &Queue, removed: &Removed<'_>) -> bool {
     matches!(removed, Unleased(position, _) | Leased(position, _) if position + removed.messages().count <= queue.purge_below)
 }
 
-/// A subscription with QoS 0 is a destination even while it skips messages.
-fn may_go_nowhere(dead: &DeadRun, ctx: &Context) -> bool {
-    dead.destination
-        .as_ref()
-        .is_some_and(|destination| !destination.guarantee.waits_for_room() || ctx.receipt.was_skipped)
+fn may_go_nowhere(dead: &DeadRun) -> bool {
+    dead.destination.as_ref().is_some_and(|destination| !destination.guarantee.waits_for_room())
 }
 
 fn may_refuse(queue: &Queue, admission: Admission) -> bool {

@@ -111,7 +111,7 @@ impl Shard {
     fn cycles_among(&self, routes: &[Route], block: &Block) -> Vec<QueueId> {
         let queues = routes.iter().take_while(|_| block.is_dead_letter()).map(|route| route.queue);
 
-        queues.filter(|id| self.is_cycle(Some(block), *id)).collect()
+        queues.filter(|id| self.is_cycle(block, *id)).collect()
     }
 
     /// Offers newly stored messages to their queues, in the order of `routes`. Returns the messages that any has refused.
@@ -159,7 +159,6 @@ impl Shard {
                 let skipped =
                     if cause.is_some() { run.count } else { start.saturating_sub(offset).min(run.count) };
                 if skipped > 0 {
-                    ctx.receipt.was_skipped |= cause == Some(Cause::Skipped);
                     self.remove(
                         queue_id,
                         Removed::Arriving(run.part(0, skipped), admission),

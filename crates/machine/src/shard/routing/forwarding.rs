@@ -189,13 +189,7 @@ impl Shard {
 
     /// The messages of a publish that at least one topic retains: for retention, as the newest of their
     /// key, or for a queue.
-    /// `dead_letters` is the block if the messages are dead letters.
-    pub(crate) fn retained_messages(
-        &self,
-        routing: &RoutingPlan,
-        runs: Runs<'_>,
-        dead_letters: Option<&Block>,
-    ) -> Vec<MessageRange> {
+    fn retained_messages(&self, routing: &RoutingPlan, runs: Runs<'_>) -> Vec<MessageRange> {
         let mut retained = Vec::new();
         for reached in &routing.topics {
             let Some(topic) = self.topics.get(&reached.topic).expected() else { continue };
@@ -204,9 +198,8 @@ impl Shard {
                 retained.extend_from_slice(received);
                 continue;
             }
-            let routes = reached.routes.iter().filter(|route| !self.is_cycle(dead_letters, route.queue));
-            retained.extend(routes.map(|route| route.messages));
-            if topic.is_compacted() && dead_letters.is_none() {
+            retained.extend(reached.routes.iter().map(|route| route.messages));
+            if topic.is_compacted() {
                 retained.extend(intersection(received, &union(keyed_ranges(runs))));
             }
         }
@@ -214,8 +207,13 @@ impl Shard {
     }
 
     /// Whether routing these dead letters to the queue would form a dead-letter cycle.
-    pub(crate) fn is_cycle(&self, dead_letters: Option<&Block>, id: QueueId) -> bool {
-        dead_letters.is_some_and(|block| self.queues.get(&id).is_some_and(|s| block.is_cycle(&s.name)))
+    pub(crate) fn is_cycle(&self, dead_letters: &Block, id: QueueId) -> bool {
+        self.queues.get(&id).is_some_and(|queue| dead_letters.is_cycle(&queue.name))
+    }
+
+    /// Whether a topic on the routes has retention.
+    pub(crate) fn reaches_retention(&self, routing: &RoutingPlan) -> bool {
+        routing.topics.iter().filter_map(|reached| self.topics.get(&reached.topic)).any(Topic::has_retention)
     }
 
     /// Refuses a publish unless each of its messages is retained. `routing` is `None` if the topic does
@@ -225,7 +223,7 @@ impl Shard {
         publish: &PublishView<'_>,
         routing: Option<&RoutingPlan>,
     ) -> Result<(), OpError> {
-        let retained = routing.map(|routing| self.retained_messages(routing, publish.runs, None));
+        let retained = routing.map(|routing| self.retained_messages(routing, publish.runs));
         let Some((index, routing_key)) = first_message_outside(publish, retained) else { return Ok(()) };
         Err(OpError::WouldDiscard { topic: publish.topic.to_owned(), index, routing_key })
     }

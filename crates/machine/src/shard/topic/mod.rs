@@ -241,9 +241,10 @@ impl Topic {
             let Block { index, unsettled, newest_count, .. } = *part.block;
             let unsettled = unsettled.saturating_sub(released);
 
-            // A deleted topic is pruned at the end of the entry, which also removes it after its last block.
-            if unsettled == 0 && newest_count == 0 && !self.retains_settled() && !self.is_deleted {
+            if unsettled == 0 && newest_count == 0 && !self.retains_settled() {
                 self.remove_messages(first, permit, ctx);
+                // The end of the entry removes a deleted topic that has no block left.
+                ctx.changed_topics.extend(self.is_deleted.then_some(self.id));
                 continue;
             }
 
@@ -321,17 +322,20 @@ impl Topic {
     }
 
     /// Whether a block is within the retention limits of `config` at `now`.
-    pub(crate) fn retains(&self, config: &TopicConfig, block: &Block, now: Millis) -> bool {
-        self.retention_end(config, block).is_none_or(|end| end > now)
+    pub(crate) fn retains(&self, config: &TopicConfig, first: u64, block: &Block, now: Millis) -> bool {
+        self.retention_end(config, first, block).is_none_or(|end| end > now)
     }
 
     /// When retention stops keeping a block; 0 if it does not keep it. `None` if only further publishes end its retention.
-    fn retention_end(&self, config: &TopicConfig, block: &Block) -> Option<Millis> {
+    fn retention_end(&self, config: &TopicConfig, first: u64, block: &Block) -> Option<Millis> {
         // A block stays until the newer blocks alone reach the limit. Otherwise, a message would leave because of an older neighbour.
         let bytes_since =
             self.appended_bytes.saturating_sub(block.bytes_before).saturating_sub(block.bytes.into());
 
-        if config.retention_bytes.is_some_and(|max| bytes_since >= max.max(1)) || !config.has_retention() {
+        let is_beyond_size = config.retention_bytes.is_some_and(|max| bytes_since >= max.max(1));
+
+        // A higher limit does not bring back a block that a stream has passed.
+        if is_beyond_size || first < self.retained_from || !config.has_retention() {
             return Some(Millis::new(0));
         }
 
@@ -352,7 +356,7 @@ impl Topic {
     pub(crate) fn next_prunable(&self, backfill_from: Option<u64>) -> Option<(u64, Millis)> {
         let first = self.oldest_settled_block()?;
         let block = self.blocks.get(first)?;
-        let due = self.retention_end(&self.config, &block)?;
+        let due = self.retention_end(&self.config, first, &block)?;
         (!block.is_needed_by_backfill(first, backfill_from)).then_some((first, due))
     }
 

@@ -29,7 +29,7 @@ impl Topic {
 
         Some(OldestRetained {
             end: first + u64::from(block.count),
-            until: self.retention_end(&self.config, &block)?,
+            until: self.retention_end(&self.config, first, &block)?,
         })
     }
 }

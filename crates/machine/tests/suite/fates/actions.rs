@@ -126,13 +126,10 @@ impl Host {
         self.run(MqttOp::Subscribe { consumer, subscription });
     }
 
-    pub(super) fn settle(&mut self, consumer: &ConsumerView, settlement: Settlement) {
+    pub(super) fn settle(&mut self, consumer: &ConsumerView, settlement: Settlement) -> bool {
         let requests = settling(consumer, &settlement);
 
-        self.request(
-            ShardOp::Settle { consumer: consumer.consumer, settlements: vec![settlement] },
-            requests,
-        );
+        self.request(ShardOp::Settle { consumer: consumer.consumer, settlements: vec![settlement] }, requests)
     }
 
     fn new_consumer(&self) -> ConsumerId {
@@ -329,7 +326,8 @@ impl Host {
         if consumer.mode.only_forwards() {
             self.publish(Some((consumer, ack)));
         } else if self.driver.state().queue_config(consumer.queue).unwrap().queue_type.is_mqtt() {
-            self.settle(&consumer, ack);
+            let verdict = self.pick(&[Verdict::Ack, Verdict::Skip]);
+            assert!(self.settle(&consumer, Settlement { verdict, ..ack }), "a device cannot settle");
         } else {
             let verdict = self.pick(&[
                 Verdict::Ack,

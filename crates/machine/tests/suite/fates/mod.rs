@@ -45,6 +45,11 @@ fn rule_1_every_message_arrives_or_has_a_cause_that_its_user_chose() {
     assert_eq!(Vec::from_iter(expected.filter(|name| !probes.contains(*name))), [""; 0], "never occurred");
 }
 
+#[test]
+fn higher_limit_of_a_stream_keeps_no_trimmed_message_on_disk() {
+    run(1_349_799_070);
+}
+
 /// `SEED` chooses the first seed.
 #[test]
 #[ignore = "takes ten minutes"]

@@ -185,7 +185,7 @@ impl Change<'_> {
             copy.awaits_move() && self.ledger.settings_of(queue, copy)[0].dead_letter_at_least_once
         });
 
-        let is_justified = queue.copies.is_empty()
+        let is_justified = queue.copies.iter().all(|copy| copy.awaits_move() && self.has_moved(queue, copy))
             || self.requests.deleted.as_deref() == Some(delayed_topic(name).unwrap_or(name))
             || config.lifetime.delete_when_unused
             || (config.lifetime.expires_after.is_some()
@@ -249,7 +249,7 @@ impl Change<'_> {
 
         let origin =
             copy.stored.deaths.first().and_then(|death| self.after.queue_named(death.queue.as_str()));
-        self.verdict_on(id, copy) == Some(Verdict::Ack)
+        matches!(self.verdict_on(id, copy), Some(Verdict::Ack | Verdict::Skip))
             || sought == Some(id)
             || cancelled == Some(copy.stored.place())
             || self.ledger.purges.get(&id).is_some_and(|end| copy.position < *end)
@@ -504,5 +504,5 @@ pub(super) fn leads_nowhere(snapshot: &Snapshot, routes: &Routes, cycle: &[&str]
 
     routes.is_dead_end
         || (topics.all(|topic| !topic.view.config.has_retention())
-            && queues.all(|queue| cycle.contains(&queue.view.name.as_str())))
+            && queues.all(|queue| is_careless(queue) || cycle.contains(&queue.view.name.as_str())))
 }

@@ -397,9 +397,23 @@ fn delayed_duplicate_does_not_pass_a_topic_that_deduplicates() {
     ));
     host.queue("q", "once", QueueConfig::default());
 
-    host.publish(2, with_id(b"a"), DELAYED_BODY);
-    host.wait(5_000);
-    assert_eq!(host.routed("q"), 1);
+    host.publish(3, with_id(b"a"), DELAYED_BODY);
+    host.driver.advance(5_000);
+
+    let queue = host.driver.queue("amq.delayed.t").id;
+    let first_two = DeadLetterRun {
+        first: 0,
+        count: 2,
+        routing_key: "s".into(),
+        options: with_id(b"a"),
+        content: Some(DELAYED_BODY.into()),
+        payload_bytes: None,
+    };
+    host.driver.run_leader(ShardOp::MoveDeadLetters { queue, runs: vec![first_two] }).0.unwrap();
+    host.wait(0);
+
+    let removals = host.driver.state().stats(0).removals;
+    assert_eq!([host.routed("q"), removals.of(Cause::Moved), removals.of(Cause::Duplicate)], [1, 1, 2]);
 }
 
 #[test]
@@ -419,6 +433,9 @@ fn due_messages_enter_a_full_queue_until_it_is_far_over_its_limit() {
         let (reply, _) = host.driver.try_publish(host.session, "t", &[("s", 1)]);
         assert_eq!(common::reason(&reply), Some(Reason::BacklogFull));
         assert_ne!(host.offer("t", 1).refused, []);
+
+        host.run(common::create_topic("other", TopicConfig { has_delays: true, ..Default::default() }));
+        assert_eq!(host.offer("other", 1).refused, []);
 
         host.run(ShardOp::Purge { queue: queue_name("full"), before: Some(1) });
         assert_eq!(host.offer("t", 2).refused, []);
@@ -544,6 +561,24 @@ fn dead_letters_continue_when_the_full_queue_is_unbound() {
     });
     host.wait(0);
     assert_eq!(host.routed("large"), 3);
+}
+
+#[test]
+fn waiting_dead_letters_count_towards_the_limit_in_bytes_and_their_own_limit() {
+    let backlog = BacklogLimit { bytes_max: Some(20), ..Default::default() };
+    let mut few_dead_letters = delay_queue();
+    few_dead_letters.dead_letters.messages_max = 2;
+
+    for config in [QueueConfig { backlog, ..delay_queue() }, few_dead_letters] {
+        let mut host = Host::new(TopicConfig::default());
+        host.queue("source", "t", config);
+
+        let accepted = [1, 2, 3].map(|id| {
+            host.wait(10);
+            host.offer("t", id).refused.is_empty()
+        });
+        assert_eq!(accepted, [true, true, false]);
+    }
 }
 
 #[test]

@@ -56,6 +56,18 @@ def test_metrics_count_each_copy_once(cluster, vhost, amqp):
     wait_for_causes(cluster, vhost, over_limit=3, unrouted=2, acked=1, rejected=1, purged=4)
 
 
+def test_deleted_exchange_has_no_copies_of_its_own(cluster, vhost, amqp):
+    amqp.exchange_declare("gone", "fanout")
+    amqp.queue_declare("left")
+    amqp.queue_bind("left", "gone")
+    publish_numbers(amqp, "gone", "", 5)
+
+    amqp.exchange_delete("gone")
+    amqp.queue_purge("left")
+
+    wait_for_causes(cluster, vhost, purged=5)
+
+
 def test_status_names_the_obstacle_of_waiting_dead_letters(cluster, vhost, amqp):
     amqp.queue_declare("jobs", durable=True, arguments=AT_LEAST_ONCE | {"x-dead-letter-exchange": "amq.fanout", "x-message-ttl": 0})
     publish_numbers(amqp, "", "jobs", 3)
