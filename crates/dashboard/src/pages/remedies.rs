@@ -107,15 +107,19 @@ pub(super) fn remedies(
     if let count @ 1.. = Backlog::dead_letters(&backlog.stats) {
         let advice = Advice::new(
             format!("Review its {}.", count.counted("dead letter")),
-            if config.dead_letter_topic.is_some() {
-                "Those that wait for a full or missing destination continue by themselves. The overview names it."
-            } else {
-                "They wait until you retry or discard them."
-            },
+            outlook_of_dead_letters(config),
         );
         remedies.push(advice.button(Button::link("Review them", visit.link_to("/dead-letters", name))));
     }
     remedies
+}
+
+fn outlook_of_dead_letters(config: &QueueConfig) -> &'static str {
+    if config.dead_letter_topic.is_some() {
+        "Those that wait for a full or missing destination continue by themselves. The overview names it."
+    } else {
+        "They wait until you retry or discard them."
+    }
 }
 
 fn for_stopped_link(visit: &Visit) -> Advice {
