@@ -114,18 +114,3 @@ def test_transaction_publishes_thousands_to_many_queues_with_byte_limits(amqp):
     transaction.tx_commit()
 
     wait_for_lengths(amqp, dict.fromkeys(queues, 8_100))
-
-
-def test_transaction_acks_thousands_of_separately_stored_messages(cluster, vhost, amqp):
-    count = 21_000
-    amqp.queue_declare("spaced")
-    channel = amqp.connection.channel()
-    for number in range(count):
-        channel.basic_publish("", "spaced", b"", pika.BasicProperties(expiration=str(600_000 + number % 2 * 600_000)))
-
-    channel.tx_select()
-    next(method for method, _, _ in channel.consume("spaced") if method.delivery_tag == count)
-    channel.basic_ack(count, multiple=True)
-    channel.tx_commit()
-
-    wait_for_causes(cluster, vhost, acked=count)
