@@ -37,7 +37,7 @@ fn block(criterion: &mut Criterion) {
         let apart: Bytes = fragment(&body, 1).repeat(MESSAGES as usize).into();
         for (name, block) in [("decode together", together), ("decode apart", apart)] {
             group.bench_function(BenchmarkId::new(name, bytes), |bencher| {
-                bencher.iter(|| bodies(black_box(&block), 0, 0, MESSAGES).unwrap());
+                bencher.iter(|| bodies(black_box(&block), 0, MESSAGES).unwrap());
             });
         }
     }
