@@ -288,7 +288,7 @@ mod tests {
     fn oversized_or_invalid_settle_is_refused() {
         let range =
             |first, last| Settlement { first, last, attempt: 1, verdict: Verdict::Ack, failure: None };
-        assert_eq!(refusal_reason(&[range(0, u64::MAX)], 10_000), None);
+        assert_eq!(refusal_reason(&[range(0, u64::MAX)], 65_535), None);
         assert_eq!(refusal_reason(&vec![range(5, 5); 10_000], 10_000), None);
         assert_eq!(refusal_reason(&vec![range(5, 5); 10_001], 1), Some(Reason::LimitReached));
         assert_eq!(refusal_reason(&vec![range(0, u64::MAX); 100], 10_000), Some(Reason::LimitReached));
