@@ -9,13 +9,9 @@ use quorate_topology::{QueueConfig, WhenFull};
 use quorate_types::Reason;
 use std::collections::BTreeMap;
 
-/// The bodies of the first and of the other messages of a publish. The first is shorter by the size of the fragment
-/// header, so that every message takes the same number of bytes. Both have the header `k=v`.
-pub(crate) const BODIES: [&[u8]; 2] = [
-    b"\x1a\x06\x0a\x01k\x12\x01v\x22\x08abcdefgh",
-    b"\x1a\x06\x0a\x01k\x12\x01v\x22\x08abcdefgh\x12\x06filler",
-];
-/// The size of every message. A message's byte share therefore does not depend on the other messages in its block.
+/// The bodies of the first and of the other messages of a publish. Both have the header `k=v`.
+pub(crate) const BODIES: [&[u8]; 2] = [b"\x1a\x06\x0a\x01k\x12\x01v\x22\x08abcdefgh\x12\x06filler"; 2];
+/// The stored size of every message.
 pub(crate) const MESSAGE_BYTES: u64 = 30;
 
 impl ModelQueue {
