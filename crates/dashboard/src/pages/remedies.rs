@@ -116,7 +116,7 @@ pub(super) fn remedies(
 
 fn outlook_of_dead_letters(config: &QueueConfig) -> &'static str {
     if config.dead_letter_topic.is_some() {
-        "Those that wait for a full or missing destination continue by themselves. The overview names it."
+        "A dead letter that waits for a full or missing destination continues by itself. The overview names the destination."
     } else {
         "They wait until you retry or discard them."
     }

@@ -35,7 +35,7 @@ pub enum Cause {
     QueueDeleted,
     /// It matched no binding of a topic that does not retain it.
     Unrouted,
-    /// A full queue did not take it. Its publisher was told so, or it was an `at-most-once` dead letter.
+    /// A full queue did not take it. Its publisher received a refusal, or it was an `at-most-once` dead letter.
     Refused,
     /// It was a dead letter that would have returned to a queue without a rejection or a delay in between.
     Cycle,

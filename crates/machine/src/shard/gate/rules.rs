@@ -120,7 +120,7 @@ fn has_expired(run: &ReadyRun, ctx: &Context) -> bool {
     (Millis::new(1)..=ctx.now.after(TTL_MIN)).contains(&run.label.expires)
 }
 
-/// Whether even the last of the messages does not fit beside those that stay.
+/// Whether the queue would exceed its limit if it kept even one of the messages.
 fn is_over_limit(queue: &Queue, removed: &Removed<'_>) -> bool {
     let limit = queue.config.backlog;
     let is_counted =

@@ -147,7 +147,7 @@ impl Filters {
     }
 
     /// Whether a filter with QoS 1 or 2 may match a name. Every replica asks this for every absent session, so the search gives up
-    /// after [`PREFIXES_MAX`]. The connection later skips a message that has waited in vain.
+    /// after [`PREFIXES_MAX`]. The connection later skips a message that no such filter matches.
     pub(crate) fn may_keep(&self, name: &TopicPath) -> bool {
         let mut found = Vec::new();
         let mut prefixes_left = PREFIXES_MAX;

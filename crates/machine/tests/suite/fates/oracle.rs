@@ -29,7 +29,7 @@ pub(super) struct Requests {
 pub(super) struct Published {
     pub(super) number: usize,
     pub(super) topic: &'static str,
-    /// Whether the publisher was told that a queue has refused the message.
+    /// Whether the reply says that a queue has refused the message.
     pub(super) is_refused: bool,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct Ledger {
     pub(super) purges: BTreeMap<QueueId, u64>,
     /// The earliest time at which a queue may let the message at an offset of a topic expire.
     expiries: BTreeMap<(QueueId, (TopicId, u64)), Millis>,
-    /// The settings at the death of each dead letter, by its number. Those that its queue has had since then follow.
+    /// The settings at the death of each dead letter, by its number. The later settings of its queue follow.
     deaths: BTreeMap<(QueueId, u64), Vec<QueueConfig>>,
 }
 
