@@ -216,9 +216,7 @@ impl Ledger {
         let topic = self.topics.get(name.as_str()).map(|topic| &topic.config);
         let may_lack_route =
             config.dead_letter_routing_key.as_ref().is_some_and(|key| key.as_str() != ROUTING_KEY);
-        let takes_unrouted = |topic: &TopicConfig| {
-            topic.has_retention() || topic.has_delays || topic.alternate_topic.is_some()
-        };
+        let takes_unrouted = |topic: &TopicConfig| topic.has_retention() || topic.alternate_topic.is_some();
 
         is_unwanted
             || topic.is_some_and(|topic| {

@@ -83,9 +83,8 @@ impl Shard {
         let oldest = dead_letters.in_state(dead.state).next().filter(|_| can_continue);
         dead_letters.untried_runs().next().or(oldest).filter(|(next, _)| *next == number)?;
 
-        // Of two messages with one ID, only the first may pass a topic.
-        let count = if read.options.message_id.is_some() { 1 } else { dead.run.count };
-        let in_block = self.topics.get(&dead.run.topic)?.split_by_block(dead.run.offset, count).next()?;
+        let in_block =
+            self.topics.get(&dead.run.topic)?.split_by_block(dead.run.offset, dead.run.count).next()?;
         Some(Part {
             source,
             number,
@@ -106,14 +105,20 @@ impl Shard {
             return None;
         }
 
+        let must_arrive = guarantee.waits_for_room() || first.block.needs_route();
+        let needs_route = must_arrive && !self.is_stored_by(&first, part.read);
+        if needs_route && !self.is_stored_after_delay(&part, &first, ctx) {
+            return if guarantee == Guarantee::Due {
+                self.hold(part, MoveState::Unrouted, ctx)
+            } else {
+                self.handle_unrouted(part, ctx)
+            };
+        }
+
         // A single message has no limit on its work, as in a publish.
         let mut count = part.dead.run.count.min(ctx.steps_left() / first.steps).max(1);
 
         if guarantee.waits_for_room() {
-            if !self.has_route(&part, &first, ctx) {
-                return self.handle_unrouted(part, ctx);
-            }
-
             // The queues before the awaited one had room at the last attempt.
             let awaited = first.routing.queues().position(|id| part.dead.state == MoveState::Blocked(id));
             for (index, id) in first.routing.queues().enumerate() {
@@ -127,8 +132,9 @@ impl Shard {
             }
         }
 
-        let Plan { topic, block, routing, .. } =
+        let Plan { topic, mut block, routing, .. } =
             if count == 1 { first } else { self.plan(&part, count, guarantee == Guarantee::Due, ctx)? };
+        block.update_death(|death| death.needs_route = needs_route);
         ctx.receipt = Receipt { topic, offset: self.topics.get(&topic)?.next_offset, ..Receipt::default() };
         if simulation::bug_enabled("a dead letter is lost") {
             ctx.receipt.record_taken(count);
@@ -147,26 +153,27 @@ impl Shard {
         self.finish(&part, count, ctx)
     }
 
-    /// Whether a queue or a topic would store the messages. A delay counts only if they have a route after it, and an MQTT
-    /// subscription only if it acknowledges them.
-    fn has_route(&self, part: &Part<'_>, plan: &Plan, ctx: &mut Context) -> bool {
-        let mut configs = plan.routing.queues().filter_map(|id| self.queue_config(id));
-        let is_delayed = configs.any(|config| config.queue_type == QueueType::Delay);
+    /// Whether a queue or a topic would store the messages. A delay does not count, and an MQTT subscription only if it
+    /// acknowledges them.
+    fn is_stored_by(&self, plan: &Plan, read: &DeadLetterRun) -> bool {
+        let RunView { routing_key, options, .. } = run_of(&plan.block, read);
+        let queues = plan.routing.queues().filter_map(|id| self.queues.get(&id));
+        let mut queues = queues
+            .filter(|queue| queue.config.queue_type != QueueType::Delay && !plan.block.is_cycle(&queue.name));
 
-        let later = is_delayed.then(|| self.plan(part, 1, true, ctx)).flatten();
-        let routing = &later.as_ref().unwrap_or(plan).routing;
-
-        let RunView { routing_key, options, .. } = run_of(&plan.block, part.read);
-        let mut queues = routing
-            .queues()
-            .filter(|id| is_delayed || !self.is_cycle(&plan.block, *id))
-            .filter_map(|id| self.queues.get(&id));
-
-        self.reaches_retention(routing)
+        self.reaches_retention(&plan.routing)
             || queues.any(|queue| {
                 !queue.config.queue_type.is_mqtt()
                     || self.mqtt.keeps_while_absent(queue, routing_key, options)
             })
+    }
+
+    /// Whether the plan delays the messages, and the present bindings would store them afterwards.
+    fn is_stored_after_delay(&self, part: &Part<'_>, plan: &Plan, ctx: &mut Context) -> bool {
+        let mut configs = plan.routing.queues().filter_map(|id| self.queue_config(id));
+
+        configs.any(|config| config.queue_type == QueueType::Delay)
+            && self.plan(part, 1, true, ctx).is_some_and(|later| self.is_stored_by(&later, part.read))
     }
 
     /// Routes the first `count` messages of a part. `None` if their topic does not exist.
@@ -178,12 +185,11 @@ impl Shard {
 
         let mut block =
             stored_in.split_by_block(dead.run.offset, count).next()?.reference(&stored_in.name, ctx.now)?;
-        if is_due {
-            block.add_delay();
-        } else {
+        if !is_due {
             let death = self.death_of(self.queues.get(&part.source)?, dead, &destination.address)?;
             block.add_death(Death { at: ctx.now, ..death }, dead.run.label);
         }
+        block.update_death(|death| death.was_delayed = skips_delays);
 
         let runs = [run_of(&block, read)];
         let content = Content::Shared {

@@ -44,6 +44,8 @@ pub struct Death {
     pub is_first: bool,
     /// Whether a topic has delayed the message after the most recent death.
     pub was_delayed: bool,
+    /// Whether the message must wait for a route when its delay ends, because it must not be lost and is stored nowhere else.
+    pub needs_route: bool,
     /// The consumer's explanation. Only the newest death keeps it, so that a message stores at most one text.
     pub failure: Option<FailureText>,
 }
@@ -79,7 +81,22 @@ impl Death {
             next_address: Address { topic: dead_letter_topic, routing_key: None },
             is_first: true,
             was_delayed: false,
+            needs_route: false,
             failure: None,
+        }
+    }
+
+    /// Whether the message may return to the queues in which it has died so far.
+    ///
+    /// RabbitMQ allows that after a rejection. Applications also retry through a delay. Without a consumer, that works only for
+    /// the first death, or a message could multiply forever. RabbitMQ's plugin also delays a message only once.
+    fn allows_return(&self) -> bool {
+        match self.reason {
+            DeathReason::Rejected => true,
+            DeathReason::MaxAttempts => self.was_delayed,
+            DeathReason::Expired | DeathReason::BacklogFull => {
+                self.was_delayed && self.is_first && self.count == 1
+            }
         }
     }
 }
@@ -131,14 +148,11 @@ impl Provenance {
     }
 
     /// Whether routing the message to `queue` would continue an automatic dead-letter cycle: the message died
-    /// there before, and neither that death nor a later one was a rejection by a consumer. RabbitMQ ends cycles by the
-    /// same rule. A delay ends a cycle too, because applications use it for retries.
+    /// there before, and neither that death nor a later one [allows a return](Death::allows_return).
     pub(crate) fn is_cycle(&self, queue: &QueueName) -> bool {
         let index = self.deaths.iter().position(|death| death.queue == *queue);
         let recent = index.and_then(|index| self.deaths.get(..=index));
-        recent.is_some_and(|recent| {
-            recent.iter().all(|death| death.reason != DeathReason::Rejected && !death.was_delayed)
-        })
+        recent.is_some_and(|recent| !recent.iter().any(Death::allows_return))
     }
 }
 

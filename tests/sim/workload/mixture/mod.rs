@@ -40,7 +40,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Even if faults have delayed the setup until their end, the mixture has this many messages.
 const MESSAGES_MIN: usize = 30;
 
-/// A loop through a delay can multiply messages without end, so the traffic stops at this many deliveries.
+/// Each rejection can copy a message to several queues, so the traffic stops at this many deliveries.
 const DELIVERIES_MAX: u64 = 1_500;
 
 struct Mixture {

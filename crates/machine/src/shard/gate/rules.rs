@@ -37,7 +37,9 @@ pub(super) fn allows(cause: Cause, holder: Holder<'_>, ctx: &Context) -> bool {
             In(_, _, Unleased(_, run)) => request == Request::Redrive && run.count <= ctx.receipt.taken,
             _ => false,
         },
-        Cause::NotTaken => matches!(holder, In(_, _, Dead(dead)) if may_go_nowhere(dead)),
+        Cause::NotTaken => {
+            matches!(holder, In(queue, topic, Dead(dead)) if may_go_nowhere(queue, topic, dead))
+        }
 
         // The settings of a queue.
         Cause::Expired => {
@@ -84,9 +86,8 @@ pub(super) fn allows(cause: Cause, holder: Holder<'_>, ctx: &Context) -> bool {
             matches!(holder, In(queue, _, Arriving(_, admission)) if may_refuse(queue, *admission))
         }
         Cause::Cycle => match holder {
-            In(queue, topic, Arriving(run, Admission::Move(guarantee))) => {
-                *guarantee != Guarantee::Due
-                    && topic.block_at(run.offset).is_some_and(|(_, block)| block.is_cycle(&queue.name))
+            In(queue, topic, Arriving(run, Admission::Move(_))) => {
+                topic.block_at(run.offset).is_some_and(|(_, block)| block.is_cycle(&queue.name))
             }
             _ => false,
         },
@@ -145,8 +146,14 @@ fn is_below_purge(queue: &Queue, removed: &Removed<'_>) -> bool {
     matches!(removed, Unleased(position, _) | Leased(position, _) if position + removed.messages().count <= queue.purge_below)
 }
 
-fn may_go_nowhere(dead: &DeadRun) -> bool {
-    dead.destination.as_ref().is_some_and(|destination| !destination.guarantee.waits_for_room())
+fn may_go_nowhere(queue: &Queue, topic: &Topic, dead: &DeadRun) -> bool {
+    dead.destination.as_ref().is_some_and(|destination| match destination.guarantee {
+        Guarantee::AtMostOnce => true,
+        Guarantee::KeptIfUnrouted | Guarantee::AtLeastOnce => false,
+        Guarantee::Due => {
+            queue.deleting || topic.block_at(dead.run.offset).is_none_or(|(_, block)| !block.needs_route())
+        }
+    })
 }
 
 fn may_refuse(queue: &Queue, admission: Admission) -> bool {

@@ -59,7 +59,8 @@ pub(crate) enum Guarantee {
     KeptIfUnrouted,
     /// It waits for a full queue, and for a route.
     AtLeastOnce,
-    /// Its delay has ended. It enters a full queue, and is dropped without a route, like a published message.
+    /// Its delay has ended. It enters a full queue, and is dropped without a route, unless it
+    /// [needs one](crate::Death::needs_route).
     Due,
 }
 

@@ -120,10 +120,15 @@ impl Block {
         })
     }
 
-    /// Records that a topic has delayed the messages since their last death, if they have one.
-    pub(crate) fn add_delay(&mut self) {
+    /// See [`Death::needs_route`].
+    pub(crate) fn needs_route(&self) -> bool {
+        self.death().is_some_and(|death| death.needs_route)
+    }
+
+    /// Changes the record of the most recent dead-lettering, if any.
+    pub(crate) fn update_death(&mut self, update: impl FnOnce(&mut Death)) {
         if let Some(death) = self.origin.as_mut().and_then(|origin| origin.provenance.deaths.first_mut()) {
-            death.was_delayed = true;
+            update(death);
         }
     }
 

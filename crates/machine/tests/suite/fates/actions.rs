@@ -430,9 +430,16 @@ impl Host {
             return MessageOptions::default();
         }
 
+        let key = KeyHash::of(self.pick(&["", "k", "l"]).as_bytes());
+        let message_id = KeyHash::of(self.pick(&["", "", "", "i", "j"]).as_bytes());
         MessageOptions {
-            key: KeyHash::of(self.pick(&["", "k", "l"]).as_bytes()),
-            message_id: KeyHash::of(self.pick(&["", "", "", "i", "j"]).as_bytes()),
+            key,
+            message_id,
+            id_ttl_ms: if message_id.is_some() && self.ledger.messages.len().is_multiple_of(3) {
+                100
+            } else {
+                0
+            },
             priority: self.pick(&[0, 1, 7]),
             ttl_ms: self.pick(&[0, 0, 1, 300]),
             delay_ms: self.pick(&[0, 0, 2_000]),

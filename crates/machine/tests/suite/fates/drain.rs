@@ -2,10 +2,12 @@
 
 use super::actions::{BY_NAME, DEVICES};
 use super::host::Host;
-use super::oracle::{cycle_of, leads_nowhere};
+use super::oracle::{cycle_of, leads_nowhere, needs_route};
 use super::snapshot::{QueueContent, QueuedCopy};
 use crate::common::{self, queue_name};
-use quorate_machine::{ConfigureMode, ConsumerMode, Declare, Entity, Settlement, ShardOp, Verdict};
+use quorate_machine::{
+    ConfigureMode, ConsumerMode, Declare, Entity, Settlement, ShardOp, Verdict, delayed_topic,
+};
 use quorate_topology::{AppliedPolicies, Declaration, QueueType, Settings, table};
 
 /// Longer than every delay and backoff of the test.
@@ -66,7 +68,7 @@ impl Host {
         } else {
             configs
         };
-        let routes_with = |config| self.ledger.routes_of(&self.snapshot, copy, config);
+        let routes_with = |config| self.ledger.routes_of(&self.snapshot, queue, copy, config);
 
         let has_no_route = candidates
             .iter()
@@ -75,9 +77,11 @@ impl Host {
         let mut destinations =
             configs.iter().flat_map(routes_with).flat_map(|routes| routes.queues.into_keys());
 
-        configs[0].queue_type != QueueType::Delay
-            && ((has_no_route && configs[0].dead_letter_at_least_once)
-                || destinations.any(|id| self.is_full(self.snapshot.queue(id).unwrap())))
+        if configs[0].queue_type == QueueType::Delay {
+            return has_no_route && needs_route(copy);
+        }
+        (has_no_route && configs[0].dead_letter_at_least_once)
+            || destinations.any(|id| self.is_full(self.snapshot.queue(id).unwrap()))
     }
 
     fn is_full(&self, queue: &QueueContent) -> bool {
@@ -146,6 +150,12 @@ impl Host {
             }
             if !queue_type.is_internal() {
                 self.run(common::configure_queue(view.name.as_str(), changes));
+            }
+            if let Some(topic) = delayed_topic(view.name.as_str()) {
+                // One of these fits the topic's routing.
+                for filter in ["#", "all:1"] {
+                    self.run(common::bind(topic, LAST_STOP, filter));
+                }
             }
         }
     }

@@ -18,18 +18,13 @@ use std::time::{Duration, Instant};
 
 const ACTIONS: usize = 100;
 
-/// A loop through a delay can multiply messages without end, so a case stops at this many copies.
-const COPIES_MAX: usize = 500;
-
 /// Returns the names of the settings and causes that have occurred.
 fn run(seed: u64) -> BTreeSet<String> {
     let mut host = Host::new(seed);
     host.set_up();
 
     for _ in 0..ACTIONS {
-        if host.snapshot.copy_count() < COPIES_MAX {
-            host.act();
-        }
+        host.act();
     }
 
     host.drain();

@@ -98,6 +98,7 @@ impl Ledger {
     pub(super) fn routes_of(
         &self,
         snapshot: &Snapshot,
+        queue: &QueueContent,
         copy: &QueuedCopy,
         config: &QueueConfig,
     ) -> Vec<Routes> {
@@ -117,7 +118,9 @@ impl Ledger {
         };
 
         let later = snapshot.routes(Sending { is_after_delay: true, ..sending });
-        let dead_ends = BTreeSet::from_iter(later.iter().map(|routes| leads_nowhere(snapshot, routes, &[])));
+        let cycle = cycle_with(queue, copy, true);
+        let dead_ends =
+            BTreeSet::from_iter(later.iter().map(|routes| leads_nowhere(snapshot, routes, &cycle)));
         let routes = snapshot.routes(sending);
 
         dead_ends
@@ -347,7 +350,7 @@ impl Change<'_> {
 
     fn may_be_parked(&self, queue: &QueueContent, copy: &QueuedCopy) -> bool {
         let config = &self.ledger.settings_of(queue, copy)[0];
-        let routes = self.ledger.routes_of(self.before, copy, config);
+        let routes = self.ledger.routes_of(self.before, queue, copy, config);
 
         !config.dead_letter_at_least_once
             && config.queue_type != QueueType::Delay
@@ -357,7 +360,8 @@ impl Change<'_> {
     fn has_moved(&self, queue: &QueueContent, copy: &QueuedCopy) -> bool {
         let configs = self.ledger.settings_of(queue, copy);
         let is_due = configs[0].queue_type == QueueType::Delay;
-        let must_stay_somewhere = !is_due && configs[0].dead_letters.messages_max > 0;
+        let must_stay_somewhere =
+            if is_due { needs_route(copy) } else { configs[0].dead_letters.messages_max > 0 };
         let cycle = cycle_of(queue, copy);
         let arrival = Arrival {
             number: copy.stored.number,
@@ -367,13 +371,21 @@ impl Change<'_> {
 
         // Only a dead letter that must arrive follows later settings.
         let usable = if configs[0].dead_letter_at_least_once { configs } else { &configs[..1] };
-        let mut routes = usable.iter().flat_map(|config| self.ledger.routes_of(self.before, copy, config));
+        let mut routes =
+            usable.iter().flat_map(|config| self.ledger.routes_of(self.before, queue, copy, config));
 
         self.requests.moved == Some(queue.view.id)
             && routes.any(|routes| {
                 let is_stored = !leads_nowhere(self.before, &routes, &cycle);
-                self.has_arrived(&arrival, &routes) && (is_stored || !must_stay_somewhere)
+                let is_only_delayed =
+                    leads_nowhere(self.before, &Routes { is_dead_end: true, ..routes.clone() }, &cycle);
+                let is_safe = is_stored && (!is_only_delayed || self.will_wait_for_route(arrival.number));
+                self.has_arrived(&arrival, &routes) && (is_safe || !must_stay_somewhere)
             })
+    }
+
+    fn will_wait_for_route(&self, number: usize) -> bool {
+        self.after.copies().any(|copy| copy.stored.number == number && needs_route(copy))
     }
 
     fn has_arrived(&self, arrival: &Arrival<'_>, routes: &Routes) -> bool {
@@ -482,19 +494,35 @@ fn is_careless(queue: &QueueContent) -> bool {
     queue.view.name.as_str().contains(super::actions::CARELESS_DEVICE)
 }
 
-/// The queues in which a dead letter has died since a consumer last rejected it.
+pub(super) fn needs_route(copy: &QueuedCopy) -> bool {
+    copy.stored.deaths.first().is_some_and(|death| death.needs_route)
+}
+
+/// The queues in which a dead letter has died since its last rejection or delayed retry.
 pub(super) fn cycle_of<'a>(queue: &'a QueueContent, copy: &'a QueuedCopy) -> Vec<&'a str> {
-    let is_rejected = matches!(copy.state, PeekedState::Dead { reason: DeathReason::Rejected, .. });
-    if is_rejected || queue.view.config.queue_type == QueueType::Delay {
-        return Vec::new();
+    cycle_with(queue, copy, queue.view.config.queue_type == QueueType::Delay)
+}
+
+fn cycle_with<'a>(queue: &'a QueueContent, copy: &'a QueuedCopy, is_delayed: bool) -> Vec<&'a str> {
+    let earlier = &copy.stored.deaths;
+    let mut deaths = Vec::from_iter(earlier.iter().map(|death| {
+        (death.queue.as_str(), death.reason, death.was_delayed, death.is_first && death.count == 1)
+    }));
+    if let PeekedState::Dead { reason, .. } = copy.state
+        && queue.view.config.queue_type != QueueType::Delay
+    {
+        deaths.retain(|other| (other.0, other.1) != (queue.view.name.as_str(), reason));
+        deaths.insert(0, (queue.view.name.as_str(), reason, false, earlier.is_empty()));
     }
 
-    let earlier = copy
-        .stored
-        .deaths
-        .iter()
-        .take_while(|death| death.reason != DeathReason::Rejected && !death.was_delayed);
-    earlier.map(|death| death.queue.as_str()).chain([queue.view.name.as_str()]).collect()
+    let automatic =
+        deaths.into_iter().enumerate().map_while(|(index, (name, reason, was_delayed, is_first))| {
+            let has_delay = was_delayed || (index == 0 && is_delayed);
+            let is_retry = reason == DeathReason::Rejected
+                || (has_delay && (is_first || reason == DeathReason::MaxAttempts));
+            (!is_retry).then_some(name)
+        });
+    automatic.collect()
 }
 
 /// Whether no queue and no topic would store a dead letter.
@@ -502,7 +530,9 @@ pub(super) fn leads_nowhere(snapshot: &Snapshot, routes: &Routes, cycle: &[&str]
     let mut topics = routes.topics.iter().filter_map(|id| snapshot.topic(*id));
     let mut queues = routes.queues.keys().filter_map(|id| snapshot.queue(*id));
 
-    routes.is_dead_end
-        || (topics.all(|topic| !topic.view.config.has_retention())
-            && queues.all(|queue| is_careless(queue) || cycle.contains(&queue.view.name.as_str())))
+    topics.all(|topic| !topic.view.config.has_retention())
+        && queues.all(|queue| {
+            let is_dead_end = routes.is_dead_end && queue.view.config.queue_type == QueueType::Delay;
+            is_dead_end || is_careless(queue) || cycle.contains(&queue.view.name.as_str())
+        })
 }

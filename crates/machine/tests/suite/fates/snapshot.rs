@@ -71,10 +71,6 @@ impl Snapshot {
     pub(super) fn copies(&self) -> impl Iterator<Item = &QueuedCopy> {
         self.queues.iter().flat_map(|queue| &queue.copies)
     }
-
-    pub(super) fn copy_count(&self) -> usize {
-        self.copies().count()
-    }
 }
 
 impl QueueContent {

@@ -85,6 +85,28 @@ impl Host {
         self.driver.check();
     }
 
+    /// Like [`Self::wait`], if all messages ask for a delay.
+    fn wait_with_delays(&mut self, millis: u64) {
+        self.driver.machine = self.driver.reloaded();
+        self.driver.advance(millis);
+
+        while let Some(pending) = self.driver.state().pending_dead_letters(None, 100) {
+            let runs = pending.runs.iter().map(|run| DeadLetterRun {
+                first: run.number,
+                count: run.count,
+                routing_key: "s".into(),
+                options: MessageOptions::default(),
+                content: Some(DELAYED_BODY.into()),
+                payload_bytes: None,
+            });
+            self.driver
+                .run_leader(ShardOp::MoveDeadLetters { queue: pending.queue, runs: runs.collect() })
+                .0
+                .unwrap();
+        }
+        self.driver.check();
+    }
+
     fn routed(&self, name: &str) -> u64 {
         self.driver.queue(name).counters.routed
     }
@@ -463,26 +485,47 @@ fn auto_delete_topic_stays_until_its_delayed_messages_are_due() {
 }
 
 #[test]
-fn dead_letter_returns_to_its_queue_through_a_delay() {
+fn expired_message_returns_through_a_delay_but_does_not_multiply_forever() {
     let mut host = Host::new(TopicConfig { has_delays: true, ..Default::default() });
-    host.queue("source", "t", QueueConfig { dead_letter_topic: Some(topic("t")), ..delay_queue() });
+    for name in ["first", "second"] {
+        host.queue(name, "t", QueueConfig { dead_letter_topic: Some(topic("t")), ..delay_queue() });
+    }
     host.publish(1, MessageOptions::default(), BODY);
-    host.driver.advance(10);
 
-    let read = DeadLetterRun {
-        first: 0,
-        count: 1,
-        routing_key: "s".into(),
-        options: MessageOptions::default(),
-        content: Some(DELAYED_BODY.into()),
-        payload_bytes: None,
-    };
-    host.driver
-        .run_leader(ShardOp::MoveDeadLetters { queue: host.driver.queue("source").id, runs: vec![read] })
-        .0
-        .unwrap();
-    host.wait(5_000);
-    assert_eq!(host.routed("source"), 2);
+    for expected in [3, 5, 5] {
+        host.wait_with_delays(10);
+        host.wait_with_delays(5_000);
+        assert_eq!(host.routed("first"), expected);
+    }
+}
+
+#[test]
+fn dead_letter_waits_after_its_delay_unless_another_queue_has_it() {
+    for has_other_queue in [false, true] {
+        let mut host = Host::new(TopicConfig::default());
+        host.run(common::create_topic("later", TopicConfig { has_delays: true, ..Default::default() }));
+        host.run(ShardOp::BindTopic {
+            from: topic("dead"),
+            to: topic("later"),
+            selectors: vec![common::selector("#")],
+        });
+        host.queue("source", "t", delay_queue());
+        host.queue("work", "later", QueueConfig::default());
+        if has_other_queue {
+            host.queue("other", "dead", QueueConfig::default());
+        }
+        host.publish(3, MessageOptions::default(), DELAYED_BODY);
+        host.wait_with_delays(10);
+
+        host.run(common::delete_queue("work"));
+        host.wait_with_delays(5_000);
+        let stall = host.driver.queue("amq.delayed.later").dead_letters.stall;
+        assert_eq!(stall, (!has_other_queue).then(|| Stall::Unrouted(topic("later"))));
+
+        host.queue("work", "later", limited(1));
+        host.wait_with_delays(0);
+        assert_eq!(host.routed("work"), if has_other_queue { 0 } else { 3 });
+    }
 }
 
 #[test]
