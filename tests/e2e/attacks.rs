@@ -162,8 +162,8 @@ async fn read_backup_and_reply_streams_end_when_their_user_loses_access() -> Res
 async fn huge_name_is_not_echoed_to_the_client_or_the_log() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
     cluster.create_clerk(&[(&["publish"], "orders")]).await?;
-    let request = as_clerk(v1::DeleteTopicRequest { topic: "x".repeat(1 << 20), ..Default::default() });
-    let refused = AdminClient::new(channel(&cluster)?).delete_topic(request).await;
+    let request = as_clerk(v1::DescribeTopicRequest { topic: "x".repeat(1 << 20), ..Default::default() });
+    let refused = AdminClient::new(channel(&cluster)?).describe_topic(request).await;
     ensure!(matches!(&refused, Err(status) if status.code() == Code::PermissionDenied), "{refused:?}");
     ensure!(cluster.nodes[0].log().len() < 1 << 20);
     cluster.finish().await

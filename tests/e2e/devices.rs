@@ -161,16 +161,6 @@ async fn device_cannot_reach_the_messages_or_the_session_of_another() -> Result<
     publish(&mut admin, "down/a/x", false).await?;
     assert_eq!(receive(&mut own).await?, "down/a/x");
 
-    // A stored subscription ends with its permission.
-    let mut role = cluster.client(0)?.roles().await?.pop().context("no role")?;
-    role.topic_permissions[0].read.clear();
-    cluster.client(0)?.put_role_from(role).await?;
-    wait_until("the subscription to end", async || {
-        ensure!(cluster.client(0)?.describe_mqtt_session("a").await?.subscriptions.is_empty());
-        Ok(())
-    })
-    .await?;
-
     cluster.finish().await
 }
 
@@ -248,7 +238,8 @@ async fn sleeping_devices_do_not_bury_the_queues() -> Result<()> {
     let definitions = admin.export_definitions(v1::ExportDefinitionsRequest::default()).await?;
     let (_, metrics) = get(cluster.nodes[0].ports.http, "/metrics").await?;
     for text in [std::str::from_utf8(&definitions)?, &metrics] {
-        ensure!(text.contains("work") && !text.contains("mqtt-subscription"));
+        let mut named = text.lines().filter(|line| line.contains("mqtt-subscription"));
+        ensure!(text.contains("work") && named.all(|line| line.starts_with("quorate_largest_backlog")));
     }
     for line in ["quorate_group_queues{group=\"1\"} 1\n", "quorate_mqtt_waiting_messages{group=\"1\"} 1100\n"]
     {

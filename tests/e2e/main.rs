@@ -39,6 +39,7 @@ mod monitoring;
 mod mqtt_connections;
 mod network;
 mod operations;
+mod permissions;
 mod pods;
 mod prefetch;
 mod quorum;

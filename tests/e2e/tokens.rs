@@ -74,10 +74,6 @@ async fn token_of_16_kib_with_colons_in_its_subject_is_accepted() -> Result<()> 
     let client = connect(cluster.nodes[0].address(), Credentials::token(&token)?)?;
     assert_eq!(client.who_am_i().await?.user, SUBJECT);
 
-    expect_refusal(
-        Reason::InvalidArgument,
-        client.create_user(SUBJECT, Some("an-unusable-password"), &[]).await,
-    )?;
     client.create_user(SUBJECT, None, &[]).await?;
     cluster.finish().await
 }

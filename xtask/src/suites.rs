@@ -271,6 +271,14 @@ pub(crate) const SUITES: &[Suite] = &[
         program: Pytest(Build::Test, "suites/mqtt/test_failover.py -m slow -s"),
     },
     Suite {
+        name: "mqtt-differ",
+        checks: "Random MQTT programs, compared with Mosquitto",
+        due: Due::Release,
+        minutes: 6,
+        tools: &[PYTHON, OPENSSL, MOSQUITTO],
+        program: Pytest(Build::Release, "suites/mqtt/test_random_programs.py -m slow --seeds=1..1000"),
+    },
+    Suite {
         name: "mqtt-crowd",
         checks: "The limits for 7,000 devices",
         due: Due::Release,

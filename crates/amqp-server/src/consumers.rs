@@ -212,6 +212,12 @@ impl Consumers {
 
         if self.virtual_host.is_queue_deletion(refusal) {
             protocol.queue_deleted(slot.channel, id);
+        } else if let Err(exception) = self.virtual_host.check_access() {
+            protocol.abort(exception);
+        } else if let Some(Err(exception)) =
+            slot.attachment.consumer.permission_name().map(|queue| self.virtual_host.check_may_consume(queue))
+        {
+            protocol.close_channel(slot.channel, exception);
         } else if self.virtual_host.shard.is_draining() {
             protocol.drain(unavailable(refusal));
         } else {
@@ -219,9 +225,10 @@ impl Consumers {
         }
     }
 
-    /// Closes each channel that consumes from a queue which its user may no longer read.
+    /// Closes each channel that consumes from a queue which its user may no longer read. A consumer that waits for room would notice that
+    /// only later.
     pub(crate) fn check_permissions(&self, protocol: &mut Connection) {
-        for slot in self.slots.values().filter(|slot| slot.is_consuming()) {
+        for slot in self.slots.values() {
             if let Some(queue) = slot.attachment.consumer.permission_name()
                 && let Err(exception) = self.virtual_host.check_may_consume(queue)
             {

@@ -260,10 +260,8 @@ impl OpenConnection {
         let changed = self.virtual_host.shard.access_changed();
 
         // There must be no further wait in this case: with an expired token it would end at once, again and again.
-        if let Err(refusal) = self.virtual_host.shard.check_access() {
-            return protocol.abort(
-                closed_because("the user may no longer access the virtual host").with_reason(refusal.reason),
-            );
+        if let Err(exception) = self.virtual_host.check_access() {
+            return protocol.abort(exception);
         }
         self.access_change = Wait::new(events, changed.map(|()| OpenEvent::AccessChanged));
 

@@ -30,9 +30,9 @@ pub use api::{
 };
 pub use auth::tags::shown_tags;
 pub use auth::{
-    AccessControl, AsNode, AuthLayer, Authenticated, CALLER_HEADER, CachedCaller, Caller, LastLogin, Login,
-    LoginCredentials, NameMatcher, Requirement, TokenKeys, TokenKeysError, VisibleNames, is_health_check,
-    vhost_or_default,
+    AccessControl, AsNode, AuthLayer, Authenticated, CALLER_HEADER, CachedCaller, Caller, Dialect, LastLogin,
+    Login, LoginCredentials, NameMatcher, Requirement, Rules, TokenKeys, TokenKeysError, VisibleNames,
+    is_health_check, vhost_or_default,
 };
 pub use cluster::drain_wait::WAITING_TO_DRAIN;
 pub use cluster::identity::IdentityError;
@@ -57,14 +57,15 @@ pub use environment::{Environment, OpenFiles};
 pub use leader::{LinkTerm, RunLinks};
 pub use lifecycle::{Failure, RebuildError, RunningBroker, StartError, cancel_rebuild, request_rebuild};
 pub use messaging::{
-    AttachRequest, Consumer, DeliveryRun, EncodedPublish, Holders, MqttSession, OpenOptions, PendingPublish,
-    PendingSettle, Published, PullRequest, Pulled, ReadLimits, Sequence, ShardClient, Shortage, Vhost,
+    AttachRequest, Consumer, DeliveryRun, Denial, EncodedPublish, Holders, MqttSession, OpenOptions,
+    PendingPublish, PendingSettle, Published, PullRequest, Pulled, ReadLimits, Sequence, ShardClient,
+    Shortage, Vhost,
 };
 pub use net::{
     Admission, BoundPort, Charge, Chunk, Client, ConnectionDetails, ConnectionTable, Origin, Port,
     SEND_TIMEOUT, Server, Socket, spawn_for_client,
 };
-pub use net::{ConnectError, LinkTls, check_secret, check_secret_name};
+pub use net::{ConnectError, LinkTls, check_secret, check_secret_name, is_secret};
 pub use observe::metrics::AmqpMeter;
 pub use peers::forward::check_forwarded;
 pub use peers::port::Protocols;

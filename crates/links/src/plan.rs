@@ -14,6 +14,8 @@ pub(crate) struct Plan {
     pub(crate) id: LinkId,
     /// The user whose permissions apply. `None` for all permissions.
     pub(crate) owner: Option<UserName>,
+    /// The owner of an upstream set that lists another owner's upstream.
+    pub(crate) borrower: Option<UserName>,
     pub(crate) is_paused: bool,
     /// Whether the link may be the copy of one that runs elsewhere.
     pub(crate) is_restored: bool,
@@ -29,6 +31,14 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// The users that must administer the virtual host while the link runs, each with the reason.
+    pub(crate) fn administrators(&self) -> Vec<(&UserName, &'static str)> {
+        let uses_secrets = self.definition.as_ref().is_ok_and(|definition| definition.summary().uses_secrets);
+
+        let owner = self.owner.iter().filter(|_| uses_secrets).map(|user| (user, "uses a stored secret"));
+        owner.chain(self.borrower.iter().map(|user| (user, "uses the upstream of another user"))).collect()
+    }
+
     pub(crate) fn of_row(row: &Arc<Link>) -> Self {
         let json = row.definition.parse().unwrap_or_default();
 
@@ -36,6 +46,7 @@ impl Plan {
             key: row.key.clone(),
             id: row.id,
             owner: row.owner.clone().filter(|_| row.key.kind != LinkKind::Move),
+            borrower: None,
             is_paused: row.is_paused(),
             is_restored: row.is_restored,
             restarts: row.restarts,

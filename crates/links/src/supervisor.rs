@@ -1,11 +1,14 @@
 //! Runs one task for each link of a shard, and follows the changes of the links.
 
 use crate::context::{Ending, LinkContext, Node};
+use crate::definition::Definition;
 use crate::federation::{self, FederatedObject};
 use crate::plan::Plan;
 use futures::future::join_all;
+use quorate_broker::Requirement;
 use quorate_broker::{LinkState, LinkTerm};
 use quorate_machine::{Link, LinkChange, LinkId, LinkKey, LinkKind, Links};
+use quorate_types::Permission;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +23,9 @@ const PAUSE_FACTOR: u32 = 100;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The time in which a link can finish its messages in flight. It loses none if it is dropped earlier.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A link that needs an administrator stops within this time after that user was demoted.
+const PERMISSION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The time in which a deleted link can delete its queues.
 const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the status of a finished link stays in the list, so that a command can read its counters.
@@ -237,7 +243,7 @@ async fn run_plan(plan: &Plan, context: &LinkContext) {
     };
     let ending = tokio::select! {
         biased;
-        ending = Box::pin(definition.run(context)) => ending,
+        ending = Box::pin(run_while_permitted(plan, definition, context)) => ending,
         () = too_late => Ending::Stopped,
     };
     context.monitor.update(|status| status.runs_for = None);
@@ -251,4 +257,36 @@ async fn run_plan(plan: &Plan, context: &LinkContext) {
             sleep(CHECK_INTERVAL).await;
         }
     }
+}
+
+/// A link that lacks a permission is blocked, and continues when the permission returns.
+async fn run_while_permitted(plan: &Plan, definition: &Definition, context: &LinkContext) -> Ending {
+    let administrators = plan.administrators();
+    let denial = || {
+        administrators.iter().find_map(|(user, reason)| {
+            let required = Requirement::OnAllNames(Permission::Administer, context.term.vhost().as_str());
+            let refusal = context.term.client_of(Some(user)).caller.check(required).err()?;
+            Some(format!("the link {reason}, so {user} needs {required} ({})", refusal.reason))
+        })
+    };
+
+    while !context.stop.is_cancelled() {
+        if let Some(reason) = denial() {
+            context.monitor.set_blocked(reason);
+            context.stop.run_until_cancelled(sleep(PERMISSION_CHECK_INTERVAL)).await;
+            continue;
+        }
+
+        let revoked = async {
+            while denial().is_none() {
+                sleep(PERMISSION_CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = revoked, if !administrators.is_empty() => {}
+            ending = Box::pin(definition.run(context)) => return ending,
+        }
+    }
+    Ending::Stopped
 }

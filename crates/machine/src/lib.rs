@@ -63,7 +63,7 @@ pub use op::applied::{
 };
 pub use op::batch::{Batch, Envelope, Origin};
 pub use op::declare::{Conflict, Declare};
-pub use op::mqtt::{HandshakeStep, MqttConnect, MqttOp, MqttWill};
+pub use op::mqtt::{HandshakeStep, MqttConnect, MqttOp, MqttUser, MqttWill, Unscreened};
 pub use op::publishes::{MalformedPublishes, PublishView, Publishes, PublishesBuilder, RunView, Runs};
 pub use op::settlement::{LeaseRange, Settlement, Verdict};
 pub use op::{
@@ -80,15 +80,15 @@ pub use sessions::NodeSession;
 pub use sessions::owner::SessionOwner;
 pub use sessions::producers::ProducerView;
 pub use shard::mqtt::{
-    DueWill, MqttFilters, MqttMatch, MqttSessionView, MqttStats, RetainedView, SESSION_PACKET_IDS,
-    session_packet_id,
+    DeviceUsage, DueWill, MqttFilters, MqttMatch, MqttSessionView, MqttStats, NewArrivals, RetainedView,
+    SESSION_PACKET_IDS, session_packet_id,
 };
 pub use shard::{
-    BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, EventCounts,
-    MarkView, Pause, PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters, PendingRun,
-    QueueActivity, QueueBytes, QueueHealth, QueueLength, QueueProgress, QueuePurpose, QueueState, QueueStats,
-    QueueSummary, QueueView, Scan, Shard, ShardStats, SparseSearch, Stall, TopicBindingView, TopicStats,
-    TopicView, TraceRoute, Unmeasured, Violation, entries_in_row,
+    BackfillView, Backlog, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView,
+    EventCounts, MarkView, Pause, PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters,
+    PendingRun, QueueActivity, QueueBytes, QueueHealth, QueueLength, QueueProgress, QueuePurpose, QueueState,
+    QueueStats, QueueSummary, QueueView, Scan, Shard, ShardStats, SparseSearch, Stall, TopicBindingView,
+    TopicStats, TopicView, TraceRoute, Unmeasured, Violation, entries_in_row,
 };
 pub use system::definitions::{AppliedDefinitions, Fingerprint};
 pub use system::quota::{Quota, QuotaTarget};

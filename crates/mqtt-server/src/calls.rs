@@ -6,12 +6,12 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use quorate_broker::{
     Caller, Client, Handover, LoginCredentials, MessageForm, MqttSession, OpenOptions, Opened, Protocol,
-    ShardClient,
+    ShardClient, vhost_or_default,
 };
 use quorate_mqtt::codec::Password;
 use quorate_mqtt::{Login, PacketLimit, Request};
 use quorate_types::Refusal;
-use quorate_types::mqtt::{Connect, Delivery};
+use quorate_types::mqtt::{ClientId, Connect, Delivery};
 use quorate_wire::ConnectionInfo;
 use std::sync::Arc;
 
@@ -30,7 +30,11 @@ pub(crate) type Call = BoxFuture<'static, Result<Done, Refusal>>;
 
 /// The result of a [`Call`].
 pub(crate) enum Done {
-    LoggedIn(Caller, Box<Login>),
+    LoggedIn {
+        caller: Caller,
+        virtual_host: String,
+        client_id: ClientId,
+    },
     Opened(Opened),
     Connected(Box<MqttSession>),
     /// The session has queued an operation, and reports its result as an event.
@@ -41,16 +45,34 @@ pub(crate) enum Done {
 
 pub(crate) fn log_in(server: Arc<MqttServer>, mut login: Box<Login>, connection: ConnectionInfo) -> Call {
     Box::pin(async move {
+        let (virtual_host, user) = split_name(&server, &login.name).await?;
         let password =
             login.password.take().map(|Password(bytes)| String::from_utf8(bytes).unwrap_or_default());
         let credentials = match &password {
-            Some(password) => LoginCredentials::password_or_token(&login.user, password),
+            Some(password) => LoginCredentials::password_or_token(user, password),
             None => LoginCredentials::Connection,
         };
 
         let caller = server.broker.log_in(credentials, &connection).await?;
-        Ok(Done::LoggedIn(caller, login))
+        Ok(Done::LoggedIn { caller, virtual_host, client_id: login.client_id })
     })
+}
+
+/// Adopts a login that another node has checked.
+pub(crate) fn adopt_login(server: Arc<MqttServer>, login: Box<Login>, caller: Caller) -> Call {
+    Box::pin(async move {
+        let (virtual_host, _) = split_name(&server, &login.name).await?;
+        Ok(Done::LoggedIn { caller, virtual_host, client_id: login.client_id })
+    })
+}
+
+/// Splits a user name behind the longest existing virtual host. A name without one can be a MAC address, for example.
+async fn split_name<'a>(server: &MqttServer, name: &'a str) -> Result<(String, &'a str), Refusal> {
+    let candidates = Vec::from_iter(name.rmatch_indices(':').map(|(colon, _)| &name[..colon]));
+    let found = server.broker.first_vhost(&candidates).await?.or(name.strip_suffix(':'));
+
+    let user = found.map_or(name, |virtual_host| &name[virtual_host.len() + 1..]);
+    Ok((vhost_or_default(found.unwrap_or_default()).to_owned(), user))
 }
 
 /// Another node may take over, unless this node has taken the connection over itself.
@@ -97,7 +119,7 @@ pub(crate) fn read(mut session: Box<MqttSession>, bytes_max: usize, limit: Packe
     })
 }
 
-/// Removes the filters that the user may no longer have.
+/// Applies changed permissions.
 pub(crate) fn check_access(mut session: Box<MqttSession>) -> Call {
     Box::pin(async move { session.check_access().await.map(|()| Done::Queued(session)) })
 }

@@ -44,8 +44,7 @@ impl MqttServer {
 
         // Any page that a browser shows can open a WebSocket. It must not gain the access that the browser's host or certificate
         // has, so it needs a password or a token.
-        let config = self.broker.config();
-        let allows_foreign_pages = config.auth.enabled || config.insecure;
+        let allows_foreign_pages = self.broker.config().auth.enabled;
         let upgraded = Box::pin(websocket::accept(connection, allows_foreign_pages)).await?;
 
         if upgraded.is_from_foreign_page {

@@ -7,9 +7,9 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use quorate_broker::{Caller, Client, MqttSession, Opened, Relay, ShardClient, Socket};
 use quorate_mqtt::codec::ReasonCode;
-use quorate_mqtt::{Connection, Failure, Login, Request};
+use quorate_mqtt::{Connection, Failure, Request};
 use quorate_types::Refusal;
-use quorate_types::mqtt::Event;
+use quorate_types::mqtt::{ClientId, Event};
 use quorate_wire::{ConnectionInfo, sanitize_client_name};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -213,8 +213,7 @@ impl ConnectionTask {
                 Some(calls::log_in(Arc::clone(&self.server), login, connection.clone()))
             }
             (Request::Login(login), Source::Relay) => {
-                let done = Done::LoggedIn(self.client.caller.clone(), login);
-                Some(Box::pin(async { Ok(done) }))
+                Some(calls::adopt_login(Arc::clone(&self.server), login, self.client.caller.clone()))
             }
             (Request::Connect(connect), _) => Some(calls::connect(self.shard.as_ref()?, *connect)),
             (request, _) => self.session.take().map(|session| calls::perform(session, request)),
@@ -241,7 +240,9 @@ impl ConnectionTask {
 
     fn finish_call(&mut self, done: Done) -> Result<(), Refusal> {
         match done {
-            Done::LoggedIn(caller, login) => self.establish(&caller, *login)?,
+            Done::LoggedIn { caller, virtual_host, client_id } => {
+                self.establish(&caller, virtual_host, &client_id)?
+            }
             Done::Opened(Opened::Relayed(relay)) => self.relay = Some(relay),
             Done::Opened(Opened::Local(shard)) => {
                 self.notices = notices::watch(&shard);
@@ -267,8 +268,12 @@ impl ConnectionTask {
     }
 
     /// Records who the client is, and begins to open its virtual host.
-    fn establish(&mut self, caller: &Caller, login: Login) -> Result<(), Refusal> {
-        let Login { virtual_host, client_id, .. } = login;
+    fn establish(
+        &mut self,
+        caller: &Caller,
+        virtual_host: String,
+        client_id: &ClientId,
+    ) -> Result<(), Refusal> {
         self.client.caller = caller.with_client_id(client_id.as_str());
         self.client.name = sanitize_client_name(client_id.as_str().as_bytes()).into();
         self.socket.establish(caller.user())?;
@@ -296,7 +301,10 @@ impl ConnectionTask {
         {
             match event {
                 Ok(Event::Published(results)) => self.protocol.published(results),
-                Ok(Event::Subscribed(results)) => self.protocol.subscribed(results),
+                Ok(Event::Subscribed(results)) => {
+                    self.protocol.set_uptime(self.server.broker.uptime());
+                    self.protocol.subscribed(results);
+                }
                 Ok(Event::Unsubscribed(results)) => self.protocol.unsubscribed(results),
                 Ok(Event::Acknowledged(replies)) => self.protocol.acknowledged(&replies),
                 Ok(Event::Deliverable) => {

@@ -26,10 +26,8 @@ pub enum Request {
 /// The identity that a client claims in its `CONNECT`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Login {
-    /// The part of the user name before its last colon, as in RabbitMQ. Default `/`.
-    pub virtual_host: String,
-    /// The rest of the user name. It may be empty.
-    pub user: String,
+    /// The user name, which may be empty. As in RabbitMQ, it can begin with a virtual host and a colon.
+    pub name: String,
     /// A password or a token. Without one, the client's certificate identifies it.
     pub password: Option<Password>,
     /// The ID that the client has sent, or a generated one.

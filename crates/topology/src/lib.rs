@@ -29,6 +29,6 @@ pub use names::{
 };
 pub use policy::{AppliedPolicies, Policy, PolicyKind, Upstreams};
 pub use settings::{
-    Arguments, Combine, Compare, Family, Form, ObjectType, Problem, Setting, SettingError, SettingValue,
-    Settings, ValueKind, parse_age, parse_duration, parse_size,
+    Arguments, Combine, Compare, Family, Form, ObjectType, Problem, Reach, Setting, SettingError,
+    SettingValue, Settings, ValueKind, parse_age, parse_duration, parse_size,
 };

@@ -53,6 +53,17 @@ pub enum Upstreams {
     All,
 }
 
+impl Upstreams {
+    /// The upstreams that the definition of a policy selects.
+    pub fn of(definition: &Settings) -> Option<Self> {
+        match definition.text(FEDERATION_UPSTREAM_SET) {
+            Some("all") => Some(Self::All),
+            Some(set) => Some(Self::Set(set.to_owned())),
+            None => definition.text(FEDERATION_UPSTREAM).map(|name| Self::One(name.to_owned())),
+        }
+    }
+}
+
 impl Policy {
     /// Whether the policy can apply to objects of this type, if its pattern matches.
     pub fn fits(&self, object: ObjectType) -> bool {
@@ -145,11 +156,7 @@ impl AppliedPolicies {
 
     /// `None` if the object is not federated (<https://www.rabbitmq.com/docs/federation>).
     pub fn upstreams(&self) -> Option<Upstreams> {
-        match self.definition.text(FEDERATION_UPSTREAM_SET) {
-            Some("all") => Some(Upstreams::All),
-            Some(set) => Some(Upstreams::Set(set.to_owned())),
-            None => self.definition.text(FEDERATION_UPSTREAM).map(|name| Upstreams::One(name.to_owned())),
-        }
+        Upstreams::of(&self.definition)
     }
 
     /// Combines the policies with the settings of an existing object.

@@ -5,7 +5,7 @@
 
 use crate::ObjectType::{self, Classic, Quorum, Standard, Stream, Topic};
 use crate::ValueKind::{self, Age, Choice, Count, Flag, Name, RoutingKey, Size, Time};
-use crate::{Backoff, Combine, Compare, Form, Setting, Settings};
+use crate::{Backoff, Combine, Compare, Form, Reach, Setting, Settings};
 use std::time::Duration;
 
 /// The longest time in an argument that RabbitMQ accepts: ten years.
@@ -40,6 +40,7 @@ const USUAL: Setting = Setting {
     policy_skips: &[],
     compare: Compare::IfGiven,
     is_fixed: false,
+    reach: Reach::Object,
 };
 
 /// The keys with which a policy tunes how RabbitMQ stores and places a queue. They have no effect, except that the policy is
@@ -62,12 +63,12 @@ pub const IGNORED_POLICY_KEYS: &[(&str, &[ObjectType])] = &[
 macro_rules! settings {
     ($($name:ident, $method:ident($value:ty) {
         key: $key:literal,
-        summary: $summary:literal,
+        summary: $summary:literal, reach: $reach:ident,
         $($column:ident: $cell:expr,)*
     })*) => {
         $(
             #[doc = concat!($summary, ".")]
-            pub const $name: &Setting = &Setting { key: $key, summary: $summary, $($column: $cell,)* ..USUAL };
+            pub const $name: &Setting = &Setting { key: $key, summary: $summary, reach: Reach::$reach, $($column: $cell,)* ..USUAL };
         )*
 
         /// All rows, in the order in which they are shown.
@@ -87,6 +88,7 @@ settings! {
     QUEUE_TYPE, queue_type(&str) {
         key: "type",
         summary: "The type, which decides the defaults of the other settings",
+        reach: Object,
         kind: Choice(&["standard", "classic", "quorum", "stream"]),
         details: "A standard queue delays retries, keeps failed messages, and refuses publishes when it is full. \
             The other types behave as in RabbitMQ. Every type is replicated.",
@@ -98,6 +100,7 @@ settings! {
     TOPIC_TYPE, topic_type(&str) {
         key: "type",
         summary: "How the bindings of the topic select messages",
+        reach: Object,
         kind: Choice(TOPIC_TYPES),
         types: &[Topic],
         default: "topic",
@@ -109,6 +112,7 @@ settings! {
     DURABLE, durable(bool) {
         key: "durable",
         summary: "Set false to match applications that declare it as not durable",
+        reach: Object,
         kind: Flag,
         details: "Everything is stored durably in any case.",
         types: &[Standard, Classic, Quorum, Topic],
@@ -120,6 +124,7 @@ settings! {
     AUTO_DELETE, auto_delete(bool) {
         key: "auto-delete",
         summary: "Delete a queue without consumers, or a topic without bindings",
+        reach: Object,
         kind: Flag,
         details: "It is deleted with its messages when it loses the last one.",
         types: &[Standard, Classic, Quorum, Topic],
@@ -130,6 +135,7 @@ settings! {
     EXPIRES, expires(Duration) {
         key: "expires",
         summary: "Delete the queue after this time without consumers",
+        reach: Object,
         kind: Time(1, TIME_MS_MAX),
         policy: Some(Combine::Lower),
         policy_skips: &[Stream],
@@ -140,6 +146,7 @@ settings! {
     MESSAGE_TTL, message_ttl(Duration) {
         key: "message-ttl",
         summary: "Expire messages that wait longer",
+        reach: Object,
         kind: Time(0, TIME_MS_MAX),
         details: "A change applies to the messages that arrive afterwards.",
         policy: Some(Combine::Lower),
@@ -149,6 +156,7 @@ settings! {
     MAX_LENGTH, max_length(u64) {
         key: "max-length",
         summary: "Maximum number of messages",
+        reach: Object,
         kind: Count(0, i64::MAX),
         policy: Some(Combine::Lower),
         policy_skips: &[Stream],
@@ -157,6 +165,7 @@ settings! {
     MAX_LENGTH_BYTES, max_length_bytes(u64) {
         key: "max-length-bytes",
         summary: "Maximum size of all payloads",
+        reach: Object,
         kind: Size(0),
         types: &[Standard, Classic, Quorum, Stream],
         policy: Some(Combine::Lower),
@@ -165,6 +174,7 @@ settings! {
     OVERFLOW, overflow(&str) {
         key: "overflow",
         summary: "Action when the queue is full",
+        reach: Object,
         kind: Choice(&["reject-publish", "reject-publish-dlx", "drop-head"]),
         details: "Refuse a new message, also make it a dead letter, or remove the oldest. Needs max-length or \
             max-length-bytes.",
@@ -177,6 +187,7 @@ settings! {
     COUNT_UNACKED, count_unacked(bool) {
         key: "count-unacked",
         summary: "Count unacked messages towards the length too",
+        reach: Object,
         kind: Flag,
         details: "drop-head can then remove them. Needs max-length or max-length-bytes.",
         default: "false",
@@ -185,6 +196,7 @@ settings! {
     MAX_AGE, max_age(&str) {
         key: "max-age",
         summary: "Retain the messages of a stream up to this age",
+        reach: Object,
         kind: Age,
         types: &[Stream],
         policy: Some(Combine::Policy),
@@ -196,6 +208,7 @@ settings! {
     MAX_PRIORITY, max_priority(u64) {
         key: "max-priority",
         summary: "Deliver higher priorities first, up to this one",
+        reach: Object,
         kind: Count(0, 255),
         details: "Without it, a quorum queue has two priorities: 0 to 4, and 5 or more.",
         compare: Compare::Always,
@@ -204,6 +217,7 @@ settings! {
     SINGLE_ACTIVE_CONSUMER, single_active_consumer(bool) {
         key: "single-active-consumer",
         summary: "Deliver to one consumer at a time, while the others wait",
+        reach: Object,
         kind: Flag,
         default: "false",
         compare: Compare::Always,
@@ -212,6 +226,7 @@ settings! {
     EXCLUSIVE_CONSUMER, exclusive_consumer(bool) {
         key: "exclusive-consumer",
         summary: "Refuse a second consumer",
+        reach: Object,
         kind: Flag,
         default: "false",
         is_fixed: true,
@@ -219,6 +234,7 @@ settings! {
     KEY_ORDERED, key_ordered(bool) {
         key: "key-ordered",
         summary: "Deliver messages with the same key to one consumer, in order",
+        reach: Object,
         kind: Flag,
         details: "A policy sets this only for the queues that are created afterwards.",
         default: "false",
@@ -229,6 +245,7 @@ settings! {
     LEASE_TIMEOUT, lease_timeout(Duration) {
         key: "lease-timeout",
         summary: "Redeliver a message that is not settled in time",
+        reach: Object,
         kind: Time(0, TIME_MS_MAX),
         details: "A later ack does not count. An AMQP consumer cannot extend its lease.",
         none: Some(0),
@@ -237,6 +254,7 @@ settings! {
     CONSUMER_TIMEOUT, consumer_timeout(Duration) {
         key: "consumer-timeout",
         summary: "Close an AMQP channel that leaves a message unacked this long",
+        reach: Object,
         kind: Time(1, TIME_MS_MAX),
         default: "30m",
         policy: Some(Combine::Own),
@@ -247,6 +265,7 @@ settings! {
     DELIVERY_LIMIT, delivery_limit(i64) {
         key: "delivery-limit",
         summary: "Redeliveries after which a failing message becomes a dead letter",
+        reach: Object,
         kind: Count(i64::MIN, i64::MAX),
         details: "A quorum queue keeps the messages that reach its default limit, even without \
             dead-letter-messages-max.",
@@ -259,6 +278,7 @@ settings! {
     ISOLATE_LAST_ATTEMPT, isolate_last_attempt(bool) {
         key: "isolate-last-attempt",
         summary: "After a crash in the last attempt, retry each message alone",
+        reach: Object,
         kind: Flag,
         details: "The queue waits until a consumer holds no other message. Otherwise, the crash counts against \
             every message that the consumer held. Needs delivery-limit.",
@@ -268,6 +288,7 @@ settings! {
     BACKOFF, backoff(Backoff) {
         key: "backoff",
         summary: "Delay after a nack or a lease timeout",
+        reach: Object,
         kind: ValueKind::Backoff,
         details: "One of none, fixed:DELAY, linear:STEP:MAX and exponential:FIRST:MAX. The delayed-retry \
             settings replace it.",
@@ -276,6 +297,7 @@ settings! {
     DELAYED_RETRY_TYPE, delayed_retry_type(&str) {
         key: "delayed-retry-type",
         summary: "Count and delay requeues as RabbitMQ 4.3 does",
+        reach: Object,
         kind: Choice(&["disabled", "all", "failed", "returned"]),
         policy: Some(Combine::Own),
         compare: Compare::Always,
@@ -283,6 +305,7 @@ settings! {
     DELAYED_RETRY_MIN, delayed_retry_min(Duration) {
         key: "delayed-retry-min",
         summary: "The delay that each attempt adds",
+        reach: Object,
         kind: Time(1, RETRY_MS_MAX),
         details: "Needs a delayed-retry-type other than disabled.",
         policy: Some(Combine::Own),
@@ -291,6 +314,7 @@ settings! {
     DELAYED_RETRY_MAX, delayed_retry_max(Duration) {
         key: "delayed-retry-max",
         summary: "The longest delay of a retry",
+        reach: Object,
         kind: Time(1, RETRY_MS_MAX),
         details: "Needs delayed-retry-type and a lower delayed-retry-min.",
         policy: Some(Combine::Own),
@@ -301,6 +325,7 @@ settings! {
     DEAD_LETTER_EXCHANGE, dead_letter_exchange(&str) {
         key: "dead-letter-exchange",
         summary: "Topic that receives failed, expired and dropped messages",
+        reach: Destination,
         kind: ValueKind::Topic,
         policy: Some(Combine::Own),
         policy_skips: &[Stream],
@@ -309,6 +334,7 @@ settings! {
     DEAD_LETTER_ROUTING_KEY, dead_letter_routing_key(&str) {
         key: "dead-letter-routing-key",
         summary: "New routing key of dead letters",
+        reach: Destination,
         kind: RoutingKey,
         details: "Needs dead-letter-exchange.",
         policy: Some(Combine::Own),
@@ -318,6 +344,7 @@ settings! {
     DEAD_LETTER_STRATEGY, dead_letter_strategy(&str) {
         key: "dead-letter-strategy",
         summary: "Whether a dead letter is retried until it is routed",
+        reach: Object,
         kind: Choice(&["at-most-once", "at-least-once"]),
         details: "at-least-once needs a dead-letter exchange and the overflow reject-publish. In a queue \
             that keeps dead letters, they always wait for a destination that is only full.",
@@ -329,6 +356,7 @@ settings! {
     KEEP_DEAD_LETTERS, keep_dead_letters(bool) {
         key: "keep-dead-letters",
         summary: "Keep all dead letters, and refuse publishes at their limits",
+        reach: Object,
         kind: Flag,
         details: "That includes expired and dropped messages.",
         default: "false",
@@ -338,6 +366,7 @@ settings! {
     DEAD_LETTER_EXPIRED, dead_letter_expired(bool) {
         key: "dead-letter-expired",
         summary: "Keep expired and dropped messages as dead letters too",
+        reach: Object,
         kind: Flag,
         details: "Needs dead-letter-messages-max. dead-letter-exchange and keep-dead-letters already include \
             this.",
@@ -346,12 +375,14 @@ settings! {
     DROP_REJECTED, drop_rejected(bool) {
         key: "drop-rejected",
         summary: "Drop rejected messages instead of treating them as dead letters",
+        reach: Object,
         kind: Flag,
         default: "false",
     }
     DEAD_LETTER_MESSAGES_MAX, dead_letter_messages_max(u64) {
         key: "dead-letter-messages-max",
         summary: "Maximum number of dead letters that the queue keeps",
+        reach: Object,
         kind: Count(0, i64::MAX),
         details: "With keep-dead-letters or at-least-once, 0 counts as 100000.",
         default: "0",
@@ -360,6 +391,7 @@ settings! {
     DEAD_LETTER_BYTES_MAX, dead_letter_bytes_max(u64) {
         key: "dead-letter-bytes-max",
         summary: "Maximum size of the dead letters that the queue keeps",
+        reach: Object,
         kind: Size(1),
         details: "Needs dead-letter-messages-max.",
         default: "1GiB",
@@ -367,6 +399,7 @@ settings! {
     DEAD_LETTER_AGE, dead_letter_age(Duration) {
         key: "dead-letter-age",
         summary: "Delete a kept dead letter after this time",
+        reach: Object,
         kind: Time(1, TIME_MS_MAX),
         details: "Needs dead-letter-messages-max.",
         default: "7d",
@@ -376,12 +409,14 @@ settings! {
     RETENTION_AGE, retention_age(Duration) {
         key: "retention-age",
         summary: "Retain settled messages up to this age",
+        reach: AllMessages,
         kind: Time(0, 10 * TIME_MS_MAX),
         types: &[Topic],
     }
     RETENTION_BYTES, retention_bytes(u64) {
         key: "retention-bytes",
         summary: "Retain settled messages up to this size",
+        reach: AllMessages,
         kind: Size(1),
         details: "A settled message is deleted once the newer ones reach this size, or at retention-age. Without any \
             limit, it is not retained.",
@@ -390,6 +425,7 @@ settings! {
     COMPACT, compact(bool) {
         key: "compact",
         summary: "Retain the newest message of each key, however old",
+        reach: AllMessages,
         kind: Flag,
         details: "An empty message deletes its key.",
         types: &[Topic],
@@ -398,6 +434,7 @@ settings! {
     TTL, ttl(Duration) {
         key: "ttl",
         summary: "Expire the topic's messages that wait longer in a queue",
+        reach: AllMessages,
         kind: Time(1, TIME_MS_MAX),
         types: &[Topic],
         form: Form::ArgumentNamed("x-topic-ttl"),
@@ -405,6 +442,7 @@ settings! {
     ALTERNATE_EXCHANGE, alternate_exchange(&str) {
         key: "alternate-exchange",
         summary: "Topic that receives the messages that match no binding",
+        reach: Destination,
         kind: ValueKind::Topic,
         types: &[Topic],
         form: Form::ArgumentNamed("alternate-exchange"),
@@ -414,6 +452,7 @@ settings! {
     INTERNAL, internal(bool) {
         key: "internal",
         summary: "Accept messages only from other topics and as dead letters",
+        reach: Object,
         kind: Flag,
         types: &[Topic],
         default: "false",
@@ -424,6 +463,7 @@ settings! {
     DELAYED_TYPE, delayed_type(&str) {
         key: "delayed-type",
         summary: "How the topic routes after the delay",
+        reach: Object,
         kind: Choice(ROUTING_TYPES),
         details: "Needs the type x-delayed-message.",
         types: &[Topic],
@@ -433,6 +473,7 @@ settings! {
     HASH_HEADER, hash_header(&str) {
         key: "hash-header",
         summary: "Hash this header instead of the routing key",
+        reach: Object,
         kind: Name,
         details: "Needs the type x-consistent-hash.",
         types: &[Topic],
@@ -443,6 +484,7 @@ settings! {
     HASH_PROPERTY, hash_property(&str) {
         key: "hash-property",
         summary: "Hash this property instead of the routing key",
+        reach: Object,
         kind: Choice(&["message_id", "correlation_id", "timestamp"]),
         details: "Needs the type x-consistent-hash.",
         types: &[Topic],
@@ -453,6 +495,7 @@ settings! {
     KEY_FROM_ROUTING_KEY, key_from_routing_key(bool) {
         key: "key-from-routing-key",
         summary: "Order AMQP and HTTP messages without a key by routing key",
+        reach: Object,
         kind: Flag,
         types: &[Topic],
         default: "false",
@@ -462,6 +505,7 @@ settings! {
     SPREAD, spread(bool) {
         key: "spread",
         summary: "Spread the topic over all shards of its virtual host, by key",
+        reach: Object,
         kind: Flag,
         types: &[Topic],
         default: "false",
@@ -472,6 +516,7 @@ settings! {
     DEDUPLICATION_WINDOW, deduplication_window(Duration) {
         key: "deduplication-window",
         summary: "Skip messages that repeat a message ID within this time",
+        reach: AllMessages,
         kind: Time(1, TIME_MS_MAX),
         details: "The type x-message-deduplication uses cache-ttl instead. For a queue, an AMQP message \
             needs the header x-deduplication-header.",
@@ -482,6 +527,7 @@ settings! {
     CACHE_TTL, cache_ttl(Duration) {
         key: "cache-ttl",
         summary: "The deduplication window of the type x-message-deduplication",
+        reach: Object,
         kind: Time(1, TIME_MS_MAX),
         details: "Without it, that type remembers an ID for an hour, or until cache-size is reached if that is \
             set.",
@@ -491,6 +537,7 @@ settings! {
     CACHE_SIZE, cache_size(u64) {
         key: "cache-size",
         summary: "Forget the oldest message ID beyond this number",
+        reach: Object,
         kind: Count(1, i64::MAX),
         details: "Needs a deduplication window.",
         types: &[Standard, Classic, Quorum, Topic],
@@ -501,6 +548,7 @@ settings! {
     FEDERATION_UPSTREAM, federation_upstream(&str) {
         key: "federation-upstream",
         summary: "Receive messages from this upstream",
+        reach: AllMessages,
         kind: Name,
         types: &[Standard, Classic, Quorum, Topic],
         form: Form::Policy,
@@ -509,6 +557,7 @@ settings! {
     FEDERATION_UPSTREAM_SET, federation_upstream_set(&str) {
         key: "federation-upstream-set",
         summary: "Receive messages from this set of upstreams, or from all",
+        reach: AllMessages,
         kind: Name,
         types: &[Standard, Classic, Quorum, Topic],
         form: Form::Policy,

@@ -94,11 +94,6 @@ impl UserName {
         }
         Ok(Self(name.into()))
     }
-
-    /// Whether the user can log in with a password. A colon prevents that, because it ends the name in the header (RFC 7617).
-    pub fn allows_password(&self) -> bool {
-        !self.0.contains(':')
-    }
 }
 
 text::checked!(UserName, UserNameError);

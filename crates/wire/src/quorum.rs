@@ -2,8 +2,27 @@
 
 use crate::v1::{Group, Node, Replica, Role, StatusResponse};
 use quorate_types::LAG_MAX;
+use quorate_types::mqtt::ClientId;
+use quorate_types::units::format_rounded_size;
 
 impl StatusResponse {
+    /// A sentence that names the queue or MQTT session whose messages take the most space. `None` if no message waits.
+    pub fn describe_largest_backlog(&self) -> Option<String> {
+        let backlogs =
+            self.groups.iter().filter_map(|group| Some((&group.vhost, group.largest_backlog.as_ref()?)));
+        let (vhost, backlog) = backlogs.max_by_key(|(_, backlog)| backlog.bytes)?;
+
+        let holder = match ClientId::of_queue(&backlog.queue) {
+            Some(client_id) => format!("MQTT session {client_id}"),
+            None => format!("queue {}", backlog.queue),
+        };
+        let size = format_rounded_size(backlog.bytes);
+        Some(format!(
+            "the largest backlog is in {holder} of virtual host {vhost}: {} message(s), about {size}",
+            backlog.messages
+        ))
+    }
+
     /// Computes [`Self::failures_tolerated`]: the fewest spare voters of any group.
     pub fn fewest_spare_voters(&self) -> usize {
         self.groups.iter().map(|group| self.spare_voters(group)).min().unwrap_or_default()

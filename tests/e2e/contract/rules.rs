@@ -123,6 +123,8 @@ pub async fn forbidden_actions_are_refused_and_audited<A: Adapter>(node: &mut Fi
 }
 
 pub async fn wrong_password_and_foreign_vhost_are_refused<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    node.import(json!({ "vhosts": [{ "name": "other" }] })).await?;
+
     for login in [Login { password: "wrong", ..APP }, Login { vhost: "other", ..APP }] {
         ensure!(async { node.connect::<A>(login).await?.receive(JOBS).await }.await.is_err());
     }

@@ -1,20 +1,17 @@
 //! Adds and removes bindings.
 
-use super::permissions::Access;
 use super::queues::QueueOrStream;
 use super::{VirtualHost, refused};
 use quorate_amqp::{Exception, ReplyCode};
-use quorate_machine::ShardOp;
+use quorate_machine::{ShardOp, Start};
 use quorate_topology::{Binding, Destination, Route};
 use quorate_types::{Reason, Refusal};
 
 impl VirtualHost {
     pub(crate) async fn bind(&self, binding: &Binding) -> Result<(), Exception> {
         let route = self.check_binding("bind", binding).await?;
-        let (Route::ToQueue(_, selector) | Route::ToTopic(_, selector)) = &route;
-        self.check_may_bind(&binding.source, &selector.filter)?;
-
         let op = ShardOp::add_route(binding.source.clone(), route);
+        self.check_operation("bind", &op, self.exchange(&binding.source))?;
 
         self.call(op).await?.map(drop).map_err(|refusal| self.binding_exception(binding, &refusal))
     }
@@ -41,12 +38,25 @@ impl VirtualHost {
 
     /// Checks the permissions and both ends of a binding, and returns its route.
     async fn check_binding(&self, act: &str, binding: &Binding) -> Result<Route, Exception> {
-        let destination = match &binding.destination {
-            Destination::Queue(queue) => self.queue(queue),
-            Destination::Exchange(exchange) => self.exchange(exchange),
+        // The selector depends on the type of the exchange, so only the grants can be checked before that is looked up.
+        let source = binding.source.clone();
+        let selectors = Vec::new();
+        let (op, destination) = match &binding.destination {
+            Destination::Queue(queue) => (
+                ShardOp::Bind {
+                    topic: source,
+                    queue: queue.clone(),
+                    selectors,
+                    start: Start::Latest,
+                    create_topic: false,
+                },
+                self.queue(queue),
+            ),
+            Destination::Exchange(to) => {
+                (ShardOp::BindTopic { from: source, to: to.clone(), selectors }, self.exchange(to))
+            }
         };
-        self.check_permission(act, Access::Write, destination)?;
-        self.check_permission(act, Access::Read, self.exchange(&binding.source))?;
+        self.check_operation(act, &op, destination)?;
 
         let kind = self
             .look_up(|shard| self.find_exchange(shard, &binding.source).map(|config| config.kind))

@@ -35,8 +35,6 @@ impl VirtualHost {
         };
         attachment.names.ack_timeout = request.ack_timeout.or(attachment.names.ack_timeout);
 
-        // The connection checks its consumers when roles change, but did not know this one during the attach.
-        self.check_may_consume(queue)?;
         Ok(attachment)
     }
 
@@ -47,7 +45,7 @@ impl VirtualHost {
         link: LinkConsumer,
     ) -> Result<Attachment, Exception> {
         let ConsumeRequest { queue, credit, priority, .. } = request;
-        self.check_may_consume_as_link(queue)?;
+        self.check_may_attach(queue, link.mode)?;
 
         let mut attachment =
             self.attach_as(link.token, queue, Some(queue), *credit, *priority, link.mode).await?;

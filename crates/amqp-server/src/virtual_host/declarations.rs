@@ -1,6 +1,5 @@
 //! Declares exchanges, queues and streams.
 
-use super::permissions::Access;
 use super::queues::ExistingQueue;
 use super::{VirtualHost, refused};
 use futures::future::try_join_all;
@@ -62,14 +61,7 @@ impl VirtualHost {
     }
 
     fn check_may_declare(&self, act: &str, declare: &Declare) -> Result<(), Exception> {
-        let resource = self.resource(&declare.object);
-        self.check_permission(act, Access::Configure, resource)?;
-
-        if let Some(target) = declare.declaration.current.target() {
-            self.check_permission(act, Access::Read, resource)?;
-            self.check_permission(act, Access::Write, self.exchange(&target))?;
-        }
-        Ok(())
+        self.check_operation(act, &declare.clone().into(), self.resource(&declare.object))
     }
 
     async fn declare(&self, declare: &Declare, holders: Holders<'_>) -> Result<QueueStatus, Exception> {
@@ -106,14 +98,14 @@ impl VirtualHost {
         }
     }
 
-    /// Returns `false` if an object with this name exists.
+    /// Returns `false` if an object with this name exists. The caller checks the permissions, if any are needed.
     async fn create(&self, declare: &Declare) -> Result<bool, Exception> {
         let _creation = match &declare.object {
             Entity::Queue(name) if declare.owner.is_some() => Some(self.begin_exclusive_queue(name).await?),
             _ => None,
         };
 
-        let is_new = match self.call(declare.clone().into()).await? {
+        let is_new = match self.call_as_broker(declare.clone().into()).await? {
             Ok(answer) => answer == Answer::Created { is_new: true },
             Err(refusal) if matches!(refusal.reason, Reason::QueueExists | Reason::TopicExists) => false,
             Err(refusal) => return Err(self.creation_exception(declare.object.name(), &refusal)),

@@ -1,6 +1,5 @@
 //! Inspects and deletes exchanges, and checks publishes to them.
 
-use super::permissions::Access;
 use super::{VirtualHost, refused};
 use quorate_amqp::{Exception, PublishTarget, ReplyCode};
 use quorate_machine::{Shard, ShardOp};
@@ -9,16 +8,17 @@ use quorate_types::{DEFAULT_EXCHANGE, Reason, TopicName};
 
 impl VirtualHost {
     pub(crate) async fn inspect_exchange(&self, name: &TopicName) -> Result<(), Exception> {
-        self.check_permission("describe_topic", Access::Inspect, self.exchange(name))?;
+        self.check_may_inspect("describe_topic", self.exchange(name))?;
 
         self.read_current(|shard| self.find_exchange(shard, name).map(drop)).await
     }
 
     pub(crate) async fn delete_exchange(&self, name: &TopicName, if_unused: bool) -> Result<(), Exception> {
         let resource = self.exchange(name);
-        self.check_permission("delete_topic", Access::Configure, resource)?;
+        let op = ShardOp::DeleteTopic { topic: name.clone(), if_unused };
+        self.check_operation("delete_topic", &op, resource)?;
 
-        let Err(refusal) = self.call(ShardOp::DeleteTopic { topic: name.clone(), if_unused }).await? else {
+        let Err(refusal) = self.call(op).await? else {
             return Ok(());
         };
         match refusal.reason {

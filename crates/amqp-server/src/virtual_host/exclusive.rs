@@ -106,7 +106,7 @@ impl VirtualHost {
     async fn delete_exclusive_queue(&self, name: QueueName) {
         let conditions = DeleteConditions { owner: self.shard.owner(), ..DeleteConditions::default() };
 
-        while self.call(ShardOp::DeleteQueue { queue: name.clone(), conditions }).await.is_err() {
+        while self.call_as_broker(ShardOp::DeleteQueue { queue: name.clone(), conditions }).await.is_err() {
             sleep(RETRY_INTERVAL).await;
         }
     }

@@ -97,6 +97,11 @@ impl VirtualHost {
         final_outcome(self.shard.change(op).await)
     }
 
+    /// See [`ShardClient::change_as_broker`].
+    pub(crate) async fn call_as_broker(&self, op: ShardOp) -> Result<RenderedReply, Exception> {
+        final_outcome(self.shard.change_as_broker(op).await)
+    }
+
     /// Reads the local replica, which may lag.
     fn read<T>(&self, query: impl FnOnce(&Shard) -> Result<T, Exception>) -> Result<T, Exception> {
         self.shard.read(query).map_err(|refusal| unavailable(&refusal))?

@@ -1,38 +1,33 @@
-//! RabbitMQ's rules for permissions (<https://www.rabbitmq.com/docs/access-control#authorisation>).
+//! Puts the denials of [`quorate_broker::Rules`] into RabbitMQ's words.
 //!
-//! Its `configure`, `write` and `read` are Quorate's `Configure`, `Publish` and `Consume`. Each applies to the names of
+//! The broker checks each operation itself. These checks come earlier, so that a denial does not reveal whether an object exists.
+//!
+//! RabbitMQ's `configure`, `write` and `read` are Quorate's `Configure`, `Publish` and `Consume`. Each applies to the names of
 //! both queues and exchanges.
 
 use super::{VirtualHost, unavailable};
 use quorate_amqp::topology::Resource;
 use quorate_amqp::{Exception, KeyCheck, ReplyCode};
-use quorate_broker::{Requirement, ShardClient};
-use quorate_types::{Filter, Permission, QueueName, Reason, Refusal, TopicName};
+use quorate_broker::{Denial, ShardClient};
+use quorate_machine::{ConsumerMode, ShardOp};
+use quorate_types::{Permission, QueueName, Reason, Refusal, TopicName};
 use std::fmt::Display;
 use std::sync::Arc;
 
-/// A way to use a queue or an exchange.
-#[derive(Clone, Copy)]
-pub(super) enum Access {
-    Configure,
-    Write,
-    Read,
-    /// A passive declaration, for which any permission is enough.
-    Inspect,
-}
-
 impl VirtualHost {
+    pub(crate) fn check_access(&self) -> Result<(), Exception> {
+        let text = "the user may no longer access the virtual host";
+        self.shard
+            .check_access()
+            .map_err(|refusal| ReplyCode::ConnectionForced.because(text).with_reason(refusal.reason))
+    }
+
     pub(crate) fn check_may_consume(&self, queue: &QueueName) -> Result<(), Exception> {
         self.shard.check_consume(queue).map_err(|refusal| self.denial("read", self.queue(queue), &refusal))
     }
 
-    /// The consumer of a link has no timeout and no delivery limit. So its user must be one that could change these settings.
-    pub(super) fn check_may_consume_as_link(&self, queue: &QueueName) -> Result<(), Exception> {
-        let changes_policies = Requirement::ChangePolicies(self.shard.vhost().as_str());
-        if self.shard.client().caller.check(changes_policies).is_ok() {
-            return Ok(());
-        }
-        self.check_permission("consume", Access::Configure, self.queue(queue))
+    pub(super) fn check_may_attach(&self, queue: &QueueName, mode: ConsumerMode) -> Result<(), Exception> {
+        self.shard.check_attach(queue, mode).map_err(|denied| self.explain(&denied, self.queue(queue)))
     }
 
     /// Returns a check for each routing key, if a topic permission restricts them.
@@ -57,36 +52,41 @@ impl VirtualHost {
         }))))
     }
 
-    /// Checks the topic permission for the routing key of a new binding. The broker does that too, but in its own words.
-    pub(super) fn check_may_bind(&self, exchange: &TopicName, filter: &Filter) -> Result<(), Exception> {
-        self.shard.check_filter(exchange.as_str(), filter).map_err(|refusal| {
-            denial(
-                &self.shard,
-                "read",
-                format_args!("topic '{}' in {}", filter.as_str(), self.exchange(exchange)),
-                &refusal,
-            )
-        })
-    }
-
-    /// `act` names the action in the audit log.
-    pub(super) fn check_permission(
+    /// Checks an operation on `resource`. `act` names it in the audit log.
+    pub(super) fn check_operation(
         &self,
         act: &str,
-        access: Access,
+        op: &ShardOp,
         resource: Resource<'_>,
     ) -> Result<(), Exception> {
-        let vhost = self.shard.vhost().as_str();
-        let name = resource.name();
+        self.shard
+            .authorize(act, |rules| rules.operation(op))
+            .map_err(|denied| self.explain(&denied, resource))
+    }
 
-        let (word, required) = match access {
-            Access::Configure => ("configure", Requirement::OnName(Permission::Configure, vhost, name)),
-            Access::Write => ("write", Requirement::OnName(Permission::Publish, vhost, name)),
-            Access::Read => ("read", Requirement::OnName(Permission::Consume, vhost, name)),
-            Access::Inspect => ("configure", Requirement::OneOfOnName(&Permission::MESSAGING, vhost, name)),
+    /// Checks a passive declaration.
+    pub(super) fn check_may_inspect(&self, act: &str, resource: Resource<'_>) -> Result<(), Exception> {
+        self.shard
+            .authorize(act, |rules| rules.inspect(resource.name()))
+            .map_err(|denied| self.explain(&denied, resource))
+    }
+
+    /// Any other object of an operation on `resource` is an exchange.
+    fn explain(&self, denied: &Denial, resource: Resource<'_>) -> Exception {
+        let exchange = Resource::exchange(&denied.object, &self.name);
+        let word = match denied.permission {
+            Permission::Publish => "write",
+            Permission::Consume => "read",
+            _ => "configure",
         };
 
-        self.shard.authorize(act, name, required).map_err(|refusal| self.denial(word, resource, &refusal))
+        match &denied.routing_key {
+            Some(key) => {
+                denial(&self.shard, word, format_args!("topic '{key}' in {exchange}"), &denied.refusal)
+            }
+            None if denied.object == resource.name() => self.denial(word, resource, &denied.refusal),
+            None => self.denial(word, exchange, &denied.refusal),
+        }
     }
 
     fn denial(&self, permission: &str, resource: Resource<'_>, refusal: &Refusal) -> Exception {

@@ -1,6 +1,5 @@
 //! Inspects, purges and deletes queues.
 
-use super::permissions::Access;
 use super::streams::{find_stream, stream_status};
 use super::{VirtualHost, refused};
 use quorate_amqp::{Exception, QueueStatus, ReplyCode};
@@ -25,7 +24,7 @@ pub(super) struct ExistingQueue {
 
 impl VirtualHost {
     pub(crate) async fn inspect_queue(&self, name: &QueueName) -> Result<QueueStatus, Exception> {
-        self.check_permission("describe_queue", Access::Inspect, self.queue(name))?;
+        self.check_may_inspect("describe_queue", self.queue(name))?;
         self.shard.wait_for_failed_holders(Holders::Owner(name)).await;
 
         let existing = self.read_current(|shard| self.existing_queue(shard, name)).await?;
@@ -50,12 +49,13 @@ impl VirtualHost {
 
     /// Returns the number of purged messages.
     pub(crate) async fn purge_queue(&self, name: &QueueName) -> Result<u64, Exception> {
-        self.check_permission("purge_queue", Access::Read, self.queue(name))?;
+        let op = ShardOp::Purge { queue: name.clone(), before: None };
+        self.check_operation("purge_queue", &op, self.queue(name))?;
         if let QueueOrStream::Stream(_) = self.check_usable(name).await? {
             return Err(self.refuse_for_stream("queue.purge", name));
         }
 
-        let reply = self.call(ShardOp::Purge { queue: name.clone(), before: None }).await?;
+        let reply = self.call(op).await?;
         removed_messages(reply).map_err(|refusal| self.queue_exception(name, &refusal))
     }
 
@@ -66,15 +66,16 @@ impl VirtualHost {
         if_unused: bool,
         if_empty: bool,
     ) -> Result<u64, Exception> {
-        self.check_permission("delete_queue", Access::Configure, self.queue(name))?;
+        let conditions = DeleteConditions { if_unused, if_empty, owner: None };
+        let op = ShardOp::DeleteQueue { queue: name.clone(), conditions };
+        self.check_operation("delete_queue", &op, self.queue(name))?;
 
         let deleted = async {
             if let QueueOrStream::Stream(topic) = self.check_usable(name).await? {
                 return self.delete_stream(name, topic, if_unused, if_empty).await;
             }
 
-            let conditions = DeleteConditions { if_unused, if_empty, owner: None };
-            let reply = self.call(ShardOp::DeleteQueue { queue: name.clone(), conditions }).await?;
+            let reply = self.call(op).await?;
             removed_messages(reply).map_err(|refusal| self.queue_exception(name, &refusal))
         };
 

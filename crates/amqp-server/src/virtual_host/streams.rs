@@ -100,7 +100,7 @@ impl VirtualHost {
         let start = start_of(request.stream_start, next_offset, self.shard.log_time());
         let selectors = vec![Filter::match_all().into()];
         let bind = ShardOp::Bind { topic, queue: reader.clone(), selectors, start, create_topic: false };
-        self.call(bind).await?.map_err(|refusal| match refusal.reason {
+        self.call_as_broker(bind).await?.map_err(|refusal| match refusal.reason {
             Reason::TopicNotFound => stream.not_found(),
             _ => refused(&refusal),
         })?;
@@ -114,7 +114,9 @@ impl VirtualHost {
 
     /// Does nothing if the reader is already deleted.
     async fn delete_reader(&self, queue: QueueName) -> Result<(), Exception> {
-        self.call(ShardOp::DeleteQueue { queue, conditions: DeleteConditions::default() }).await.map(drop)
+        self.call_as_broker(ShardOp::DeleteQueue { queue, conditions: DeleteConditions::default() })
+            .await
+            .map(drop)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::admin::outdated_links;
 use crate::auth::Caller;
-use crate::auth::Requirement::{ChangePolicies, Global, MessagingIn};
+use crate::auth::Requirement::{ChangePolicies, Global, MessagingIn, OnAllNames};
 use crate::data::gateway::Gateway;
 use crate::data::links::{LinkReport, LinkState, LinkStatus, ShardLinks};
 use crate::net::ConnectError;
@@ -102,6 +102,9 @@ pub(crate) fn prepare(
 
     let summary = (services.syntax.parse)(new.key.kind, &new.definition)?;
     summary.vhosts.iter().try_for_each(|vhost| caller.check(MessagingIn(vhost)))?;
+    if summary.uses_secrets {
+        caller.check(OnAllNames(Administer, vhost))?;
+    }
     if summary.needs_own_vhost && summary.source_vhost.as_deref() != Some(vhost) {
         return Err(Refusal::invalid("src-uri must name the virtual host of the link, as amqp:///NAME"));
     }

@@ -218,6 +218,8 @@ impl NodeStatus {
                 memory_bytes: pressure.footprint_of(group.id()).bytes(),
                 shard,
                 mqtt,
+                largest_backlog: group
+                    .read(|machine| machine.shard().filter(|_| shown_max > 0)?.largest_backlog()),
                 queues: reports.remove(&group.id()).unwrap_or_default(),
             });
         }

@@ -109,6 +109,19 @@ impl Broker {
         Vhost::find(self.services()?.gateway.clone(), client.clone(), name).await
     }
 
+    /// The first of these names that belongs to a virtual host. An empty name means `/`.
+    ///
+    /// # Errors
+    /// A retryable refusal.
+    pub async fn first_vhost<'a>(&self, names: &[&'a str]) -> Result<Option<&'a str>, Refusal> {
+        self.services()?.gateway.first_vhost(names).await
+    }
+
+    /// The time since the node has started to serve.
+    pub fn uptime(&self) -> Duration {
+        self.0.services.get().map_or(Duration::ZERO, |services| services.cluster.local.uptime())
+    }
+
     /// The calls that manage and inspect the cluster.
     ///
     /// # Errors

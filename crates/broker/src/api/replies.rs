@@ -24,7 +24,7 @@ impl Broker {
 
         let name = generate_queue_name(REPLY_ADDRESS_PREFIX, &*self.0.entropy)?;
         shard
-            .change(
+            .change_as_broker(
                 Declare { owner: shard.owner(), ..Declare::queue(name.clone(), Declaration::for_replies()) }
                     .into(),
             )

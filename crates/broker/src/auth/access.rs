@@ -14,7 +14,8 @@ use super::renewal::RenewableCalls;
 use super::token::{KeyFingerprint, TokenKeys};
 use super::view::{AccessView, ViewChanges};
 use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
-use quorate_machine::{System, UserRecord};
+use quorate_machine::{MqttUser, System, UserRecord};
+use quorate_types::mqtt::ClientId;
 use quorate_types::{Clock, Entropy, Reason, Refusal, RoleName};
 use quorate_wire::{ConnectionInfo, LogLimit};
 use std::fmt::Display;
@@ -22,7 +23,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::http::{Extensions, HeaderMap, HeaderValue};
 
@@ -43,6 +44,8 @@ struct Inner {
     revision: watch::Sender<u64>,
     /// Each is incremented whenever one of its users changes.
     user_revisions: Vec<watch::Sender<u64>>,
+    /// When each of `user_revisions`, or the roles, last changed.
+    changed_at: RwLock<Vec<Instant>>,
     expressions: Expressions,
     password_logins: PasswordLogins,
     tokens: Option<TokenKeys>,
@@ -61,6 +64,7 @@ impl AccessControl {
             view: RwLock::new(None),
             revision: watch::Sender::new(0),
             user_revisions: (0..USER_REVISIONS).map(|_| watch::Sender::new(0)).collect(),
+            changed_at: RwLock::new(vec![Instant::now(); USER_REVISIONS]),
             expressions: Expressions::default(),
             password_logins: PasswordLogins::new(Arc::clone(&entropy)),
             tokens,
@@ -84,12 +88,16 @@ impl AccessControl {
 
     /// Changes the view, and wakes the callers that the changes may concern.
     pub(crate) fn update(&self, changes: &ViewChanges) {
+        // The lock makes a check that sees the new view also see the new time.
+        let mut changed_at = self.0.changed_at.write();
         self.0.view.write().get_or_insert_default().apply(changes);
 
         if changes.roles.is_some() {
+            changed_at.fill(Instant::now());
             self.0.revision.send_modify(|revision| *revision += 1);
         }
         for name in changes.user_names() {
+            changed_at[revision_index(name.as_str())] = Instant::now();
             self.0.user_revisions[revision_index(name.as_str())].send_modify(|revision| *revision += 1);
         }
     }
@@ -153,6 +161,23 @@ impl AccessControl {
             Credentials::Token(token) => self.check_token(&token, remote)?,
         };
         Ok(self.caller(user, proof, remote))
+    }
+
+    /// Checks a password that has not come in a header, so that the user's name may contain a colon.
+    pub(super) async fn log_in(
+        &self,
+        user: &str,
+        password: &str,
+        extensions: &Extensions,
+    ) -> Result<Caller, Refusal> {
+        drop(self.view()?);
+        let remote = extensions.get::<ConnectionInfo>().map(|connection| connection.remote);
+        if user.len() > credentials::USER_BYTES_MAX || password.len() > credentials::BYTES_MAX {
+            return Err(self.refuse(remote, None, &"the credentials are too long"));
+        }
+
+        let proof = self.check_password(user, password.as_bytes(), extensions).await?;
+        Ok(self.caller(user.to_owned(), proof, remote))
     }
 
     async fn check_password(
@@ -227,6 +252,23 @@ impl AccessControl {
         self.caller(user.to_string(), Proof::Certificate, None)
     }
 
+    /// A caller that has the current permissions of an MQTT client, which may have left.
+    pub(crate) fn device(&self, user: &MqttUser, client_id: &ClientId) -> Caller {
+        let proof =
+            user.roles.as_deref().map_or(Proof::Certificate, |roles| Proof::FormerToken(roles.into()));
+        self.caller_with_client_id(user.name.clone(), proof, None, Some(client_id.to_string()))
+    }
+
+    /// The time since which the permissions of a user, or of all users, have certainly not changed.
+    pub(crate) fn last_change(&self, user: Option<&str>) -> Instant {
+        let changed_at = self.0.changed_at.read();
+
+        user.map_or_else(
+            || changed_at.iter().copied().fold(changed_at[0], Instant::max),
+            |user| changed_at[revision_index(user)],
+        )
+    }
+
     /// Whether the caller has exactly the permissions of a stored user. A token can name fewer roles than its user has.
     pub(crate) fn is_stored_user(&self, caller: &Caller) -> bool {
         caller
@@ -287,6 +329,7 @@ impl AccessControl {
         let is_valid = match proof {
             Proof::Password(epoch) => user.is_some_and(|user| user.password_epoch == *epoch),
             Proof::Certificate => user.is_some(),
+            Proof::FormerToken(_) => true,
             Proof::Token { signed_by, .. } => !self.has_expired(proof) && self.has_key(signed_by),
         };
         if !is_valid {

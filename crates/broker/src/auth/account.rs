@@ -4,6 +4,7 @@
 //! routing keys that the user may use in one topic.
 
 use super::caller::Requirement;
+use super::exclusions::allows_pattern;
 use super::expressions::Expressions;
 use super::name_matcher::NameMatcher;
 use super::tags;
@@ -37,6 +38,14 @@ impl Account<'_> {
             }
             Requirement::AllRoutingKeys(permission, vhost, topic) => {
                 self.has_all_routing_keys(permission, vhost, topic)
+            }
+            Requirement::OnPattern(vhost, topic, pattern) => {
+                let variables = self.variables(vhost);
+                self.accepts(Permission::Consume, vhost, topic, |regex| {
+                    allows_pattern(&variables.in_regex(regex), pattern, |text| {
+                        self.expressions.matches(regex, variables, text)
+                    })
+                })
             }
             Requirement::Unrestricted(vhost) => self.is_unrestricted(vhost),
             _ => {
@@ -100,6 +109,7 @@ impl Account<'_> {
             Requirement::OnAllNames(permission, vhost) => {
                 includes_any(&[permission], vhost) && grant.names.matches_all()
             }
+            Requirement::Membership(vhost, queue) => includes_name(&[Permission::Consume], vhost, queue),
             Requirement::AnyInVhost(vhost) => includes_any(&Permission::ALL, vhost),
             Requirement::MessagingIn(vhost) => includes_any(&Permission::MESSAGING, vhost),
             Requirement::Global(permission) => grant.permits_everywhere(permission),
@@ -111,6 +121,7 @@ impl Account<'_> {
             }
             Requirement::Impersonate
             | Requirement::OnRoutingKey(..)
+            | Requirement::OnPattern(..)
             | Requirement::AllRoutingKeys(..)
             | Requirement::Unrestricted(_) => false,
         }
@@ -177,7 +188,18 @@ impl Account<'_> {
             Requirement::OneOfOnName(_, vhost, name) | Requirement::AnyOnName(vhost, name) => {
                 (vhost, name, false)
             }
-            _ => return false,
+            Requirement::OnSomeName(..)
+            | Requirement::AnyInVhost(_)
+            | Requirement::MessagingIn(_)
+            | Requirement::OnAllNames(..)
+            | Requirement::Global(_)
+            | Requirement::Impersonate
+            | Requirement::UseManagementApi
+            | Requirement::Membership(..)
+            | Requirement::OnRoutingKey(..)
+            | Requirement::OnPattern(..)
+            | Requirement::AllRoutingKeys(..)
+            | Requirement::Unrestricted(_) => return false,
         };
 
         self.topic_held_by(name).is_some_and(|topic| {

@@ -5,10 +5,12 @@ use super::account::{unlimited_grant, vhost_or_default};
 use super::renewal::CallKey;
 use super::tags;
 use super::token::KeyFingerprint;
+use super::{Dialect, Rules};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
-use quorate_machine::Grant;
-use quorate_types::{DEFAULT_EXCHANGE, NAME_BYTES_MAX, Permission, Reason, Refusal, routing_keys};
+use quorate_machine::{Grant, MqttUser};
+use quorate_types::mqtt::ClientId;
+use quorate_types::{DEFAULT_EXCHANGE, NAME_BYTES_MAX, Permission, Reason, Refusal};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
@@ -42,18 +44,38 @@ pub enum Requirement<'a> {
     ChangePolicies(&'a str),
     /// Logging in to the management API.
     UseManagementApi,
-    /// The caller's topic permissions for the named topic accept the last field. That is the routing key of a message for
-    /// [`Permission::Publish`], and the filter of a binding for [`Permission::Consume`]. Grants are not considered.
+    /// The caller's topic permissions for the named topic accept the routing key in the last field. Grants are not considered.
     OnRoutingKey(Permission, &'a str, &'a str, &'a str),
+    /// They let the caller read through a binding with the pattern in the last field.
+    OnPattern(&'a str, &'a str, &'a str),
+    /// A grant to consume from the queue of a shared MQTT subscription. Unlike other consumers, a member needs only some routing keys.
+    Membership(&'a str, &'a str),
     /// The caller's topic permissions for the named topic accept every routing key. Grants are not considered.
     AllRoutingKeys(Permission, &'a str, &'a str),
     /// No topic permission restricts the caller in the virtual host.
     Unrestricted(&'a str),
 }
 
-impl Requirement<'_> {
+impl<'a> Requirement<'a> {
+    /// The topic or queue that the requirement names.
+    pub(crate) fn object(self) -> Option<&'a str> {
+        match self {
+            Self::OnName(_, _, name)
+            | Self::AnyOnName(_, name)
+            | Self::OneOfOnName(_, _, name)
+            | Self::OnRoutingKey(_, _, name, _)
+            | Self::OnPattern(_, name, _)
+            | Self::Membership(_, name)
+            | Self::AllRoutingKeys(_, _, name) => Some(name),
+            _ => None,
+        }
+    }
+
     pub(super) fn is_for_routing_keys(self) -> bool {
-        matches!(self, Self::OnRoutingKey(..) | Self::AllRoutingKeys(..) | Self::Unrestricted(_))
+        matches!(
+            self,
+            Self::OnRoutingKey(..) | Self::OnPattern(..) | Self::AllRoutingKeys(..) | Self::Unrestricted(_)
+        )
     }
 
     /// The topic of AMQP's default exchange holds the messages of all queues. Reading or changing it therefore needs the
@@ -94,11 +116,15 @@ impl fmt::Display for Requirement<'_> {
             Self::OnAllNames(permission, vhost) => {
                 write!(f, "{permission} for all names (\"#\") in virtual host {}", ns(vhost))
             }
+            Self::Membership(vhost, queue) => Self::OnName(Permission::Consume, vhost, queue).fmt(f),
+            Self::OnPattern(vhost, topic, pattern) => {
+                Self::OnRoutingKey(Permission::Consume, vhost, topic, pattern).fmt(f)
+            }
             Self::Global(permission) => write!(f, "{permission} for everything"),
             Self::Impersonate => write!(f, "the tag {}", tags::IMPERSONATOR),
             Self::ChangePolicies(vhost) => write!(
                 f,
-                "administer, or the tag {} and a permission, in virtual host {}",
+                "administer, or the tag {} and a permission, in virtual host {}, and no restricting topic permission",
                 tags::POLICYMAKER,
                 ns(vhost)
             ),
@@ -142,6 +168,8 @@ pub(super) enum Proof {
     Token { until: u64, roles: Option<Arc<[String]>>, signed_by: KeyFingerprint },
     /// With a client certificate.
     Certificate,
+    /// With an earlier token that named these roles. A will or an MQTT session can outlive that token.
+    FormerToken(Arc<[String]>),
 }
 
 /// The caller of a method. Cheap to clone.
@@ -184,6 +212,7 @@ impl Proof {
     pub(super) fn claimed_roles(&self) -> Option<&[String]> {
         match self {
             Self::Token { roles, .. } => roles.as_deref(),
+            Self::FormerToken(roles) => Some(roles),
             Self::Password(_) | Self::Certificate => None,
         }
     }
@@ -209,6 +238,44 @@ impl Caller {
             identity.remote,
             Some(client_id.to_owned()),
         )
+    }
+
+    /// The user as an MQTT session stores it.
+    pub(crate) fn mqtt_user(&self) -> Option<MqttUser> {
+        let identity = self.as_user()?;
+        Some(MqttUser {
+            name: identity.user.clone(),
+            roles: identity.proof.read().claimed_roles().map(<[String]>::to_vec),
+        })
+    }
+
+    /// Whether the caller is neither a stored user, nor has a role with a grant.
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.as_user().is_some_and(|identity| {
+            !identity.access.is_stored_user(self) && self.grants().unwrap_or_default().is_empty()
+        })
+    }
+
+    /// The ID of the caller, if it is an MQTT client with a user.
+    pub(crate) fn client_id(&self) -> Option<ClientId> {
+        ClientId::parse(self.as_user()?.client_id.as_deref()?).ok()
+    }
+
+    /// Checks an action in the native dialect.
+    ///
+    /// # Errors
+    /// As [`Self::check`].
+    pub(crate) fn authorize(
+        &self,
+        vhost: &str,
+        action: impl FnOnce(&Rules<'_, Refusal>) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        action(&Rules {
+            vhost,
+            dialect: Dialect::Native,
+            client_id: self.client_id().as_ref(),
+            check: &|need| self.check(need),
+        })
     }
 
     /// The user's name, if the caller is a user.
@@ -342,43 +409,36 @@ impl CachedCaller {
         Ok(())
     }
 
-    /// Checks that the caller may publish a message with this routing key list to a topic. Always pass the same virtual host.
-    ///
-    /// # Errors
-    /// As [`Self::check`].
-    pub(crate) fn check_routing_keys(&mut self, vhost: &str, topic: &str, list: &str) -> Result<(), Refusal> {
-        self.restricts_routing_keys(vhost, topic)?;
+    /// Like [`Caller::check`], but caches the results that each message needs. Always pass the same virtual host.
+    pub(crate) fn require(&mut self, required: Requirement<'_>) -> Result<(), Refusal> {
+        let (vhost, topic, routing_key) = match required {
+            _ if self.caller.user().is_none() => return self.caller.check(required),
+            Requirement::OnName(permission, vhost, name) => return self.check(permission, vhost, name),
+            Requirement::OnRoutingKey(Permission::Publish, vhost, topic, key) => (vhost, topic, Some(key)),
+            Requirement::AllRoutingKeys(Permission::Publish, vhost, topic) => (vhost, topic, None),
+            _ => return self.caller.check(required),
+        };
+
+        if self.caller.revision() != self.revision || self.writable.len() >= CACHED_PERMISSIONS_MAX {
+            self.clear_cache();
+        }
+        if !self.writable.contains_key(topic) {
+            let has_all = self.caller.may(Requirement::AllRoutingKeys(Permission::Publish, vhost, topic));
+            self.writable.insert(
+                topic.to_owned(),
+                if has_all { RoutingKeys::All } else { RoutingKeys::Recent(BTreeSet::new()) },
+            );
+        }
+
         let Some(RoutingKeys::Recent(recent)) = self.writable.get_mut(topic) else { return Ok(()) };
-
-        for routing_key in routing_keys(list) {
-            if recent.contains(routing_key) {
-                continue;
-            }
-            self.caller.check(Requirement::OnRoutingKey(Permission::Publish, vhost, topic, routing_key))?;
-
+        if routing_key.is_none_or(|key| !recent.contains(key)) {
+            self.caller.check(required)?;
             if recent.len() >= CACHED_ROUTING_KEYS_MAX {
                 recent.clear();
             }
-            recent.insert(routing_key.to_owned());
+            recent.extend(routing_key.map(str::to_owned));
         }
         Ok(())
-    }
-
-    /// Checks that the caller may publish to a topic, and returns whether [`Self::check_routing_keys`] can refuse a message.
-    pub(crate) fn restricts_routing_keys(&mut self, vhost: &str, topic: &str) -> Result<bool, Refusal> {
-        self.check(Permission::Publish, vhost, topic)?;
-        if self.caller.user().is_none() {
-            return Ok(false);
-        }
-        if let Some(routing_keys) = self.writable.get(topic) {
-            return Ok(matches!(routing_keys, RoutingKeys::Recent(_)));
-        }
-
-        let is_restricted = !self.caller.may(Requirement::AllRoutingKeys(Permission::Publish, vhost, topic));
-        let routing_keys =
-            if is_restricted { RoutingKeys::Recent(BTreeSet::new()) } else { RoutingKeys::All };
-        self.writable.insert(topic.to_owned(), routing_keys);
-        Ok(is_restricted)
     }
 
     /// Forgets the results of earlier checks.

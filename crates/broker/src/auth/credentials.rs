@@ -7,7 +7,7 @@ use quorate_wire::TOKEN_BYTES_MAX;
 /// The maximum length of the header.
 pub(super) const BYTES_MAX: usize = "Bearer ".len() + TOKEN_BYTES_MAX;
 /// The maximum length of a valid user name.
-const USER_BYTES_MAX: usize = 254;
+pub(super) const USER_BYTES_MAX: usize = 254;
 
 /// Credentials that have not been checked yet. Not `Debug`, so that they cannot be logged.
 #[derive(PartialEq, Eq)]

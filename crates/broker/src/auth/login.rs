@@ -2,8 +2,7 @@
 
 use super::access::AccessControl;
 use super::caller::{Caller, unauthenticated};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+
 use quorate_types::Refusal;
 use quorate_wire::ConnectionInfo;
 use std::fmt;
@@ -37,17 +36,6 @@ impl<'a> LoginCredentials<'a> {
             Self::Password { user, password }
         }
     }
-
-    /// The `authorization` header that a gRPC client would send.
-    fn authorization(self) -> Option<String> {
-        match self {
-            Self::Password { user, password } => {
-                Some(format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))))
-            }
-            Self::Token(token) => Some(format!("Bearer {}", token.trim())),
-            Self::Connection => None,
-        }
-    }
 }
 
 /// The result of a successful login, for keeping in a session. Holds no password or token. Cheap to clone.
@@ -65,18 +53,21 @@ impl Login {
         connection: &ConnectionInfo,
     ) -> Result<Self, Refusal> {
         let Some(access) = access else { return Ok(Self(Caller::Unrestricted)) };
-        let (mut headers, mut extensions) = (HeaderMap::new(), Extensions::new());
-        if let Some(header) = credentials.authorization() {
-            headers.insert(AUTHORIZATION, HeaderValue::try_from(header).map_err(|_| unauthenticated())?);
-        }
+        let mut headers = HeaderMap::new();
+        let mut extensions = Extensions::new();
         extensions.insert(connection.clone());
-        let caller = access.authenticate(&headers, &extensions).await?;
 
         match credentials {
-            // A name with a colon is split into another user and the start of a password.
-            LoginCredentials::Password { user, .. } if caller.user() != Some(user) => Err(unauthenticated()),
-            _ => Ok(Self(caller)),
+            LoginCredentials::Password { user, password } => {
+                return access.log_in(user, password, &extensions).await.map(Self);
+            }
+            LoginCredentials::Token(token) => {
+                let header = HeaderValue::try_from(format!("Bearer {}", token.trim()));
+                headers.insert(AUTHORIZATION, header.map_err(|_| unauthenticated())?);
+            }
+            LoginCredentials::Connection => {}
         }
+        access.authenticate(&headers, &extensions).await.map(Self)
     }
 
     /// The user's name, or `None` if authentication is off.

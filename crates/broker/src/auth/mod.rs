@@ -1,7 +1,7 @@
 //! Authentication and authorization.
 //!
-//! [`AuthLayer`] identifies the caller before any service sees a call. The broker's calls (`api::calls`) and
-//! [`crate::ShardClient`] then check the permissions.
+//! [`AuthLayer`] identifies the caller before any service sees a call. [`Rules`] says what each operation of a shard
+//! requires, and `api::calls` does so for queries and for the administration of the cluster.
 //! Users and roles are stored in the system group (group 0), and each node keeps a copy in memory (`view`).
 
 mod access;
@@ -13,6 +13,7 @@ mod account_tests;
 mod caller;
 mod credential_cache;
 mod credentials;
+mod exclusions;
 mod expressions;
 mod forwarded_identity;
 #[cfg(test)]
@@ -20,6 +21,7 @@ mod fuzz;
 mod hidden_refusals;
 mod layer;
 mod name_matcher;
+mod operations;
 mod password;
 mod password_logins;
 mod queues;
@@ -28,7 +30,6 @@ mod regex_cost;
 mod renewal;
 #[cfg(test)]
 mod renewal_tests;
-mod routes;
 mod simple_regex;
 pub(crate) mod tags;
 mod token;
@@ -46,6 +47,7 @@ pub(crate) use hidden_refusals::hide_in_refusal;
 pub use layer::{AuthLayer, Authenticated, is_health_check};
 pub use login::{Login, LoginCredentials};
 pub use name_matcher::NameMatcher;
+pub use operations::{Dialect, Rules};
 pub(crate) use password::Passwords;
 pub(crate) use rabbitmq_hash::{Digest, RabbitMqHash};
 pub(crate) use regex_cost::RegexCost;

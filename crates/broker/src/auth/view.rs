@@ -23,6 +23,10 @@ pub(crate) struct ViewChanges {
 }
 
 impl ViewChanges {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.roles.is_none() && self.user_names().next().is_none()
+    }
+
     pub(crate) fn stores_users(&self) -> bool {
         !self.stored.is_empty()
     }

@@ -10,8 +10,8 @@ use crate::data::delivery::MessageSource;
 use crate::data::gateway::Gateway;
 use futures::future::join_all;
 use quorate_consensus::Group;
-use quorate_machine::Op;
-use quorate_types::{Refusal, Rope};
+use quorate_machine::{Machine, Op};
+use quorate_types::{Millis, Reason, Refusal, Rope, VhostName};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::yield_now;
@@ -31,6 +31,26 @@ pub(super) struct LeaderTerm {
 }
 
 impl LeaderTerm {
+    /// The virtual host of the shard.
+    pub(super) fn vhost(&self) -> Result<VhostName, Refusal> {
+        self.gateway
+            .vhost_of(self.group.id())
+            .ok_or_else(|| Refusal::new(Reason::NotReady, "this node does not know the virtual host yet"))
+    }
+
+    /// The log time that an entry would get now.
+    pub(super) fn now(&self) -> Millis {
+        let voters = self.group.voting_nodes();
+        let last = self.group.read(Machine::now);
+        self.gateway.leader_clock().timestamp_at_least(
+            self.group.id(),
+            self.number,
+            &voters,
+            self.gateway.me().node,
+            last,
+        )
+    }
+
     /// Returns whether this node is stopping, or no longer leads the group in this term.
     pub(super) fn has_ended(&self) -> bool {
         !self.group.leadership().borrow().is_leader_in(self.number) || self.gateway.stopping().is_cancelled()

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use quorate_consensus::spawn_supervised;
 use quorate_machine::{LinkChange, LinkKey, Shard, ShardOp};
-use quorate_types::{GroupId, Millis, Refusal, UserName, VhostName};
+use quorate_types::{Millis, Refusal, UserName, VhostName};
 use quorate_wire::Socket;
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,8 +89,7 @@ async fn wait_for_first_link(term: &LeaderTerm) -> Option<VhostName> {
 
     // This node's replica of the system group can lag.
     loop {
-        let system = term.gateway.local_group(GroupId::SYSTEM).ok()?.group;
-        let name = system.read(|machine| Some(machine.system()?.vhost_of(term.group.id())?.name.clone()));
+        let name = term.gateway.vhost_of(term.group.id());
         if name.is_some() {
             return name;
         }

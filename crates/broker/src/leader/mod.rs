@@ -17,6 +17,7 @@ mod policies;
 mod rewrite;
 
 mod tasks;
+mod unauthorized;
 mod unfit;
 mod wills;
 

@@ -8,7 +8,7 @@ use super::block_work::LeaderTerm;
 use super::cooldown::Cooldown;
 use super::{
     Handover, RunLinks, backfill, dead_letters, links, machine_version, membership, node_sessions, policies,
-    rewrite, wills,
+    rewrite, unauthorized, wills,
 };
 use crate::cluster::leader_clock::SKEW_MAX;
 use crate::config::Config;
@@ -70,7 +70,7 @@ impl LeaderTasks {
             let term = LeaderTerm { gateway: self.gateway.clone(), group: group.clone(), number, messages };
             let background = join5(
                 join(self.hand_over_when_unfit(&group), node_sessions::run(&term, self.tick_schedule)),
-                backfill::run(&term),
+                join(backfill::run(&term), Box::pin(unauthorized::run(&term))),
                 join(dead_letters::run(&term), wills::run(&term)),
                 join(policies::run(&term), links::run(&term, &self.run_links)),
                 rewrite::run(&term, &self.config),
@@ -137,10 +137,8 @@ impl LeaderTasks {
     /// long until the next timer: zero if more may be due now, `None` if no timer is set.
     async fn fire_timers(&self, term: &LeaderTerm) -> Option<Duration> {
         let group = &term.group;
-        let (due, now) = group.read(|m| (m.next_due(), m.now()));
-        let due = due?;
-        let (clock, voters) = (self.gateway.leader_clock(), group.voting_nodes());
-        let timestamp = clock.timestamp_at_least(group.id(), term.number, &voters, self.handover.me, now);
+        let due = group.read(|machine| machine.next_due())?;
+        let timestamp = term.now();
         if due > timestamp {
             return Some(Duration::from_millis(due.get() - timestamp.get()));
         }

@@ -3,20 +3,29 @@
 use super::ShardClient;
 use crate::auth::hide_in_refusal;
 use crate::data::forwarder::Operation;
+use crate::data::pressure::BudgetReservation;
 use futures::future::BoxFuture;
-use quorate_machine::{Answer, Entity, Op, ShardOp};
+use quorate_machine::{Answer, DeviceUsage, Entity, Op, Shard, ShardOp};
 use quorate_types::{Refusal, Rope};
 
 impl ShardClient {
     /// Applies an operation that neither publishes nor settles, within the limits of the virtual host, and writes it to the audit
     /// log. It is durable when this returns.
     ///
-    /// Call [`Self::authorize`] first. The permissions for a change are part of a protocol's definition: RabbitMQ lets a
-    /// consumer purge its queue, for example. Topic permissions are checked here.
-    ///
     /// # Errors
-    /// The outcome is unknown unless the refusal is [final](Refusal::is_final).
+    /// `PERMISSION_DENIED`. The outcome is unknown unless the refusal is [final](Refusal::is_final).
     pub fn change(&self, op: ShardOp) -> BoxFuture<'_, Result<Answer, Refusal>> {
+        let act = audited_act(&op).map_or("change", |(act, _)| act);
+
+        match self.authorize(act, |rules| rules.operation(&op)) {
+            Ok(()) => self.change_as_broker(op),
+            Err(denial) => Box::pin(std::future::ready(Err(denial.into()))),
+        }
+    }
+
+    /// Like [`Self::change`], without a check of permissions. Use it only for an operation that the broker has chosen, such as the
+    /// creation of a standard exchange or the deletion of a closed connection's queue.
+    pub fn change_as_broker(&self, op: ShardOp) -> BoxFuture<'_, Result<Answer, Refusal>> {
         debug_assert!(!matches!(op, ShardOp::Publish(_) | ShardOp::Commit(_) | ShardOp::Settle { .. }));
         let audited = audited_act(&op).map(|(act, name)| (act, format!("{}/{name}", self.vhost)));
 
@@ -33,9 +42,29 @@ impl ShardClient {
         })
     }
 
-    async fn apply(&self, mut op: ShardOp) -> Result<Answer, Refusal> {
-        self.client.caller.check_routes(self.vhost.as_str(), &op)?;
+    /// Checks that the virtual host, and the budget of an MQTT client's user, have room for an operation.
+    pub(super) fn admit_objects(&self, op: &Op) -> Result<BudgetReservation, Refusal> {
+        let reservation = match op {
+            Op::Shard(ShardOp::Mqtt(op)) => self.reserve_for_devices(|shard| shard.device_demand(op))?,
+            _ => BudgetReservation::default(),
+        };
 
+        self.gateway.pressure().admit(&self.local_group.group, op)?;
+        Ok(reservation)
+    }
+
+    pub(super) fn reserve_for_devices(
+        &self,
+        demand: impl FnOnce(&Shard) -> DeviceUsage,
+    ) -> Result<BudgetReservation, Refusal> {
+        self.gateway.pressure().admit_for_devices(
+            self.location.group,
+            self.client.caller.user(),
+            self.read(demand)?,
+        )
+    }
+
+    async fn apply(&self, mut op: ShardOp) -> Result<Answer, Refusal> {
         if let ShardOp::Declare(declare) = &mut op {
             self.settings().complete(declare);
         }

@@ -23,6 +23,7 @@ pub use holders::Holders;
 pub use mqtt::MqttSession;
 pub use options::OpenOptions;
 pub use outcome::{PendingPublish, Published};
+pub use permissions::Denial;
 pub use publish::{EncodedPublish, Sequence, Shortage};
 pub use settle::PendingSettle;
 pub use shard_client::ShardClient;

@@ -1,23 +1,85 @@
 //! The permissions of publishers and consumers. A missing permission for a name is written to the audit log.
 
 use super::ShardClient;
-use crate::auth::{Caller, Requirement};
+use crate::auth::{Caller, Dialect, Requirement, Rules};
 use crate::data::amqp_properties;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_machine::ConsumerToken;
-use quorate_machine::{CommitSettle, DEFAULT_EXCHANGE, Publishes};
-use quorate_types::{Filter, Permission, QueueName, Reason, Refusal};
+use quorate_machine::{Commit, CommitSettle, DEFAULT_EXCHANGE, ShardOp};
+use quorate_types::{Permission, QueueName, Reason, Refusal};
 use quorate_wire::MessageView;
 use ring::digest::{SHA256, digest};
 
+/// A requirement that a client does not meet. The details let a protocol use its own words.
+#[derive(Clone, Debug)]
+pub struct Denial {
+    /// The missing permission.
+    pub permission: Permission,
+    /// The topic or queue for which it is missing.
+    pub object: String,
+    /// Set if a topic permission excludes this routing key or pattern.
+    pub routing_key: Option<String>,
+    /// The same in the broker's words.
+    pub refusal: Box<Refusal>,
+}
+
+impl Denial {
+    fn new(need: Requirement<'_>, refusal: Refusal) -> Self {
+        let (permission, routing_key) = match need {
+            Requirement::OnName(permission, ..) => (permission, None),
+            Requirement::OnRoutingKey(permission, .., key) => (permission, Some(key)),
+            Requirement::AllRoutingKeys(permission, ..) => (permission, Some("#")),
+            Requirement::OnPattern(.., pattern) => (Permission::Consume, Some(pattern)),
+            _ => (Permission::Configure, None),
+        };
+
+        Self {
+            permission,
+            object: need.object().unwrap_or_default().to_owned(),
+            routing_key: routing_key.map(str::to_owned),
+            refusal: refusal.into(),
+        }
+    }
+}
+
+impl From<Denial> for Refusal {
+    fn from(denial: Denial) -> Self {
+        *denial.refusal
+    }
+}
+
 impl ShardClient {
-    /// Checks a requirement for the action `act` on the topic or queue `name`.
+    /// Checks an action. A denial is written to the audit log as `act`.
     ///
     /// # Errors
     /// Like all checks: `PERMISSION_DENIED`, or `UNAUTHENTICATED` if the credentials are no longer valid.
-    pub fn authorize(&self, act: &str, name: &str, required: Requirement<'_>) -> Result<(), Refusal> {
-        self.client.caller.check(required).inspect_err(|refusal| self.audit_denial(act, name, refusal))
+    pub fn authorize(
+        &self,
+        act: &str,
+        action: impl FnOnce(&Rules<'_, Denial>) -> Result<(), Denial>,
+    ) -> Result<(), Denial> {
+        self.evaluate(action).inspect_err(|denial| self.audit_denial(act, &denial.object, &denial.refusal))
+    }
+
+    /// Like [`Self::authorize`], without the audit log.
+    pub(super) fn evaluate(
+        &self,
+        action: impl FnOnce(&Rules<'_, Denial>) -> Result<(), Denial>,
+    ) -> Result<(), Denial> {
+        if matches!(self.client.caller, Caller::Unrestricted) {
+            return Ok(());
+        }
+
+        let check = |need: Requirement<'_>| {
+            self.permissions.lock().require(need).map_err(|refusal| Denial::new(need, refusal))
+        };
+        action(&Rules {
+            vhost: self.vhost.as_str(),
+            dialect: Dialect::RabbitMq,
+            client_id: self.client_id.as_ref(),
+            check: &check,
+        })
     }
 
     /// Checks that the login is still valid, and that the user still has a permission in the virtual host.
@@ -38,15 +100,17 @@ impl ShardClient {
     /// Checks that the client may publish a message with this [routing key list](quorate_types::ROUTING_KEY_SEPARATOR) to a topic.
     /// [`Self::publish`] does this too, but refuses all of its messages together.
     pub fn check_routing_keys(&self, topic: &str, routing_key_list: &str) -> Result<(), Refusal> {
-        let checked =
-            self.permissions.lock().check_routing_keys(self.vhost.as_str(), topic, routing_key_list);
-        checked.inspect_err(|refusal| self.audit_denial(Permission::Publish.as_str(), topic, refusal))
+        Ok(self.authorize(Permission::Publish.as_str(), |rules| rules.publish(topic, routing_key_list))?)
     }
 
     /// Like [`Self::check_publish`], and returns whether a topic permission restricts the routing keys.
     pub fn restricts_routing_keys(&self, topic: &str) -> Result<bool, Refusal> {
-        let checked = self.permissions.lock().restricts_routing_keys(self.vhost.as_str(), topic);
-        checked.inspect_err(|refusal| self.audit_denial(Permission::Publish.as_str(), topic, refusal))
+        self.check_publish(topic)?;
+        Ok(self
+            .permissions
+            .lock()
+            .require(Requirement::AllRoutingKeys(Permission::Publish, self.vhost.as_str(), topic))
+            .is_err())
     }
 
     /// Checks that the client may publish these encoded messages to a topic: the topic, their routing keys and their publisher.
@@ -66,14 +130,6 @@ impl ShardClient {
         }
 
         self.check_user_ids(topic, messages)
-    }
-
-    /// Checks that the client may receive the messages of a topic that match a filter.
-    pub fn check_filter(&self, topic: &str, filter: &Filter) -> Result<(), Refusal> {
-        self.check_cached(Permission::Consume, topic)?;
-
-        let checked = self.client.caller.check_filter(self.vhost.as_str(), topic, filter);
-        checked.inspect_err(|refusal| self.audit_denial("bind", topic, refusal))
     }
 
     /// Checks that the client may consume from a queue. [`Self::attach`] does this too.
@@ -140,36 +196,41 @@ impl ShardClient {
     }
 
     /// Checks the topics, routing keys and queues of a publish or commit.
-    pub(super) fn check_operation(
-        &self,
-        publishes: &Publishes,
-        settles: &[CommitSettle],
-    ) -> Result<(), Refusal> {
-        if matches!(self.client.caller, Caller::Unrestricted) {
-            return Ok(());
-        }
-
-        for settle in settles {
-            let consumer = self.local_group.consumers.of_commit(settle);
-            let name =
-                consumer.as_ref().map_or(Some(&settle.queue), |consumer| consumer.permission_name.as_ref());
-            name.map_or(Ok(()), |name| self.check_consume(name))?;
-        }
-
-        let mut previous = None;
-        let mut is_restricted = false;
-        for publish in publishes.iter().filter(|publish| publish.fragment_bytes > 0) {
-            if previous.replace(publish.topic) != Some(publish.topic) {
-                is_restricted = self.restricts_routing_keys(publish.topic)?;
+    pub(super) fn check_operation(&self, op: &ShardOp) -> Result<(), Refusal> {
+        let checked = self.evaluate(|rules| match op {
+            ShardOp::Commit(commit) => {
+                rules.operation(&ShardOp::Commit(self.with_permission_names(commit).into()))
             }
-            if is_restricted {
-                publish
-                    .runs
-                    .into_iter()
-                    .try_for_each(|run| self.check_routing_keys(publish.topic, run.routing_key))?;
+            _ => rules.operation(op),
+        });
+
+        Ok(checked.inspect_err(|denial| {
+            self.audit_denial(denial.permission.as_str(), &denial.object, &denial.refusal)
+        })?)
+    }
+
+    /// Replaces the queues of a commit with their [permission names](crate::AttachRequest::permission_name).
+    fn with_permission_names(&self, commit: &Commit) -> Commit {
+        let settles = commit.settles.iter().filter_map(|settle| {
+            let queue = match self.local_group.consumers.of_commit(settle) {
+                Some(consumer) => consumer.permission_name.clone()?,
+                None => settle.queue.clone(),
+            };
+            Some(CommitSettle { queue, settlements: Vec::new(), ..*settle })
+        });
+        Commit { settles: settles.collect(), publishes: commit.publishes.clone(), ..*commit }
+    }
+
+    /// Completes when the client may no longer consume from a queue, or use the virtual host.
+    pub(super) async fn access_lost(&self, queue: Option<&QueueName>) -> Refusal {
+        loop {
+            let changed = self.access_changed();
+            if let Err(refusal) = queue.map_or_else(|| self.check_access(), |queue| self.check_consume(queue))
+            {
+                return refusal;
             }
+            changed.await;
         }
-        Ok(())
     }
 
     fn check_cached(&self, permission: Permission, name: &str) -> Result<(), Refusal> {

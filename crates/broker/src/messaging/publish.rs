@@ -98,7 +98,7 @@ impl ShardClient {
                 self.gateway.traces().begin_for_publishes(Kind::Publish, publishes.iter(), &request.payloads);
             spans.set_str("quorate.vhost", self.vhost.as_str());
 
-            self.check_operation(publishes, settles)?;
+            self.check_operation(&request.op)?;
             missing_topic = self.missing_standard_topic(publishes);
             demand = Demand {
                 messages: publishes.messages(),

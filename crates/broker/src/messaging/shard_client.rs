@@ -12,6 +12,7 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use quorate_machine::{Machine, QuotaTarget, Shard};
 use quorate_topology::Owner;
+use quorate_types::mqtt::ClientId;
 use quorate_types::{Millis, QueueName, Reason, Refusal, SessionId, VhostName};
 use quorate_wire::slow_transfer_time;
 use std::net::SocketAddr;
@@ -28,6 +29,8 @@ pub struct ShardClient {
     pub(super) gateway: Gateway,
     pub(super) local_group: LocalGroup,
     pub(super) client: Client,
+    /// The ID to which the permissions of an MQTT client refer.
+    pub(super) client_id: Option<ClientId>,
     pub(super) vhost: VhostName,
     pub(super) location: ShardLocation,
     pub(super) options: OpenOptions,
@@ -62,6 +65,7 @@ impl ShardClient {
 
         let mut shard = Self {
             local_group: gateway.serving_group(location.group)?,
+            client_id: client.caller.client_id(),
             permissions: Mutex::new(client.caller.with_cache()),
             quota_keys: quota_keys(&name, client.caller.user()),
             _delays_drain: (!options.client_retries).then(|| gateway.count_connection()),

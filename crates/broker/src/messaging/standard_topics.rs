@@ -19,7 +19,7 @@ impl ShardClient {
     pub(super) async fn create_standard_topic(&self, name: &str) -> Result<(), Refusal> {
         let Some(create) = Declare::standard_exchange(name) else { return Ok(()) };
 
-        match self.change(create.into()).await {
+        match self.change_as_broker(create.into()).await {
             Err(refusal) if refusal.reason != Reason::TopicExists => Err(refusal),
             _ => Ok(()),
         }

@@ -27,7 +27,7 @@ pub use client::Client;
 pub use details::{ConnectionDetails, Origin};
 pub(crate) use details::{ConsumerDetails, LastAck, ListedConsumer};
 pub(crate) use outgoing::Outgoing;
-pub use outgoing::{ConnectError, LinkTls, check_secret, check_secret_name};
+pub use outgoing::{ConnectError, LinkTls, check_secret, check_secret_name, is_secret};
 pub use port::{BoundPort, Port};
 pub use server::Server;
 pub use socket::Socket;

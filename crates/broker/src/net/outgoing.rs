@@ -143,6 +143,11 @@ pub fn check_secret_name(name: &str) -> Result<(), ConnectError> {
     Ok(())
 }
 
+/// Whether a password or a key names a stored secret.
+pub fn is_secret(text: &str) -> bool {
+    text.starts_with(SECRET_PREFIX)
+}
+
 /// Checks a password or a key, which may be `secret:NAME`.
 ///
 /// # Errors

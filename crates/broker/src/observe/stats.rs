@@ -2,7 +2,7 @@
 
 use super::queue_report::QueueReport;
 use quorate_consensus::{GroupStatus, Role};
-use quorate_machine::{MqttStats, ShardStats};
+use quorate_machine::{Backlog, MqttStats, ShardStats};
 use quorate_storage::StorageStats;
 use quorate_types::{MemoryUse, NodeId};
 use std::collections::BTreeMap;
@@ -53,6 +53,7 @@ pub(crate) struct GroupStats {
     /// The stats of the shard's topics and queues. Empty for group 0. `queues_total` does not count MQTT sessions.
     pub(crate) shard: ShardStats,
     pub(crate) mqtt: MqttStats,
+    pub(crate) largest_backlog: Option<Backlog>,
     pub(crate) queues: QueueReport,
 }
 

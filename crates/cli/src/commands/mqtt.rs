@@ -146,8 +146,9 @@ fn show_session(details: v1::DescribeMqttSessionResponse, output: Output) -> Res
         &[("FILTER", |one| one.filter.clone()), ("QOS", |one| one.qos.to_string())];
 
     let text = format!(
-        "{}\n\nwill: {}\nqueue: {}\n\n{}",
+        "{}\n\nmissed: {}\nwill: {}\nqueue: {}\n\n{}",
         table_of(SESSION_COLUMNS, [&session]),
+        session.missed,
         session.will_topic.as_deref().unwrap_or("none"),
         session.queue,
         table_of(columns, &details.subscriptions)
@@ -181,6 +182,7 @@ fn session_document(session: &v1::MqttSession) -> Value {
         "subscriptions": session.subscriptions,
         "waiting": session.waiting,
         "unacked": session.unacked,
+        "missed": session.missed,
         "will_topic": session.will_topic,
     })
 }

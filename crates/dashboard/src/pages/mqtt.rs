@@ -108,6 +108,7 @@ pub(super) async fn session_page(visit: &Visit) -> Result<Page, Failure> {
         Fact::new("User", if session.user.is_empty() { "none" } else { &session.user }),
         Fact::new("Ends", ending(&session)),
         Fact::new("Will", session.will_topic.as_deref().unwrap_or("none")),
+        Fact::new("Missed messages", session.missed.grouped()),
         Fact::new("Subscriptions", session.subscriptions.grouped()),
     ];
     Page::new(

@@ -34,8 +34,7 @@ const STALL_TIME: Duration = Duration::from_secs(1);
 /// The stream of an attached consumer.
 pub(super) struct Connection {
     consumer: Consumer,
-    /// Completes when the permission must be checked again.
-    access_changed: BoxFuture<'static, ()>,
+
     outbox: Outbox,
     settles: PendingSettles,
     /// Responses other than deliveries that wait to be sent, oldest first.
@@ -79,7 +78,6 @@ impl Connection {
         Self {
             consumer,
             // Users or roles may have changed during the attach.
-            access_changed: Box::pin(async {}),
             outbox,
             settles: PendingSettles::default(),
             answers: VecDeque::new(),
@@ -147,7 +145,6 @@ impl Connection {
                 biased;
                 refusal = self.consumer.closed() => return Err(refusal),
                 () = self.outbox.tx.closed() => return Ok(End::Disconnected),
-                () = &mut self.access_changed => self.check_permission()?,
                 Some(is_applied) = OptionFuture::from(self.pending_credit.as_mut()) => {
                     self.handle_credit_answer(is_applied)?;
                 }
@@ -223,13 +220,6 @@ impl Connection {
         self.flow = Flow::Stalled;
         self.consumer.change_credit(0).await?.await?;
         self.consumer.release_unsent().await
-    }
-
-    fn check_permission(&mut self) -> Result<(), Refusal> {
-        let shard = self.consumer.shard();
-        self.access_changed = shard.access_changed();
-
-        self.consumer.permission_name().map_or_else(|| shard.check_access(), |name| shard.check_consume(name))
     }
 
     fn queue_answer(&mut self, response: Response) {

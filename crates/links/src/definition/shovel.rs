@@ -182,6 +182,7 @@ impl Shovel {
             ..LinkSummary::default()
         };
         for uri in self.source.uris.iter().chain(&self.destination.uris) {
+            summary.uses_secrets |= uri.uses_secrets();
             match &uri.remote {
                 Some(remote) => summary.endpoints.push(remote.endpoint.clone()),
                 None => summary.vhosts.push(uri.virtual_host.clone()),

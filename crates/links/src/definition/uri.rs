@@ -3,7 +3,7 @@
 use super::fields::{Fields, invalid};
 use http::uri::Authority;
 use percent_encoding::percent_decode_str;
-use quorate_broker::{ConnectError, Endpoint, LinkTls, check_secret, check_secret_name};
+use quorate_broker::{ConnectError, Endpoint, LinkTls, check_secret, check_secret_name, is_secret};
 use quorate_types::{NAME_BYTES_MAX, Refusal, VhostName};
 use std::fmt;
 use thiserror::Error;
@@ -54,6 +54,13 @@ pub(crate) enum UriError {
 }
 
 impl AmqpUri {
+    /// See [`quorate_broker::LinkSummary::uses_secrets`].
+    pub(crate) fn uses_secrets(&self) -> bool {
+        self.remote.as_ref().is_some_and(|remote| {
+            is_secret(&remote.password) || remote.tls.as_ref().is_some_and(|tls| tls.key.is_some())
+        })
+    }
+
     pub(crate) fn local(virtual_host: &str) -> Self {
         Self { remote: None, virtual_host: virtual_host.to_owned() }
     }

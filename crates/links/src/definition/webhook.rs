@@ -4,7 +4,7 @@ use super::fields::{Fields, invalid};
 use super::uri::{AmqpUri, parse_endpoint, unescape};
 use crate::webhook::signature::{INVALID_KEY, SigningKey};
 use http::Uri;
-use quorate_broker::{Endpoint, LinkSummary, LinkTls, check_secret, check_secret_name};
+use quorate_broker::{Endpoint, LinkSummary, LinkTls, check_secret, check_secret_name, is_secret};
 use quorate_types::{QueueName, Refusal};
 use serde_json::Value as Json;
 use std::time::Duration;
@@ -90,7 +90,7 @@ impl Webhook {
     }
 
     pub(crate) fn summary(&self) -> LinkSummary {
-        let Url { endpoint, tls, .. } = &self.url;
+        let Url { endpoint, tls, login, .. } = &self.url;
 
         LinkSummary {
             source: format!("queue {}", self.queue),
@@ -98,6 +98,11 @@ impl Webhook {
             endpoints: vec![endpoint.clone()],
             source_vhost: Some(self.vhost.clone()),
             source_queue: Some(self.queue.to_string()),
+            uses_secrets: login
+                .iter()
+                .map(|login| &login.password)
+                .chain(&self.keys)
+                .any(|text| is_secret(text)),
             needs_own_vhost: true,
             needs_source_queue: true,
             ..LinkSummary::default()
@@ -155,7 +160,7 @@ fn read_keys(fields: &mut Fields) -> Result<Vec<String>, Refusal> {
 
     for key in &keys {
         check_secret(key).map_err(Refusal::invalid)?;
-        if !key.starts_with("secret:") && SigningKey::parse(key).is_none() {
+        if !is_secret(key) && SigningKey::parse(key).is_none() {
             return Err(invalid(KEYS, format_args!("is invalid: {INVALID_KEY}")));
         }
     }

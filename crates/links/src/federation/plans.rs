@@ -10,7 +10,7 @@ use crate::plan::Plan;
 use quorate_broker::LinkVersion;
 use quorate_machine::{Link, LinkId, LinkKey, LinkKind};
 use quorate_topology::Upstreams;
-use quorate_types::Refusal;
+use quorate_types::{Refusal, UserName};
 use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value as Json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +37,8 @@ struct Selected<'a> {
     definition: Arc<Json>,
     /// The keys of the member, which replace the same keys of the definition.
     overrides: Map<String, Json>,
+    /// The owner of the member's set.
+    chosen_by: Option<&'a UserName>,
     is_paused: bool,
     restarts: u32,
 }
@@ -84,7 +86,7 @@ impl<'a> Sources<'a> {
                 let is_paused = upstream.is_paused || set.is_paused();
                 let restarts = upstream.restarts.wrapping_add(set.restarts);
 
-                Some(Selected { overrides, is_paused, restarts, ..upstream })
+                Some(Selected { overrides, chosen_by: set.owner.as_ref(), is_paused, restarts, ..upstream })
             });
 
             let selected = selected.collect();
@@ -117,6 +119,7 @@ impl<'a> Selected<'a> {
             version: LinkVersion::of(row),
             definition,
             overrides: Map::new(),
+            chosen_by: None,
             is_paused: row.is_paused(),
             restarts: row.restarts,
         }
@@ -161,6 +164,7 @@ impl<'a> Selected<'a> {
             key,
             id,
             owner: self.row.owner.clone(),
+            borrower: self.chosen_by.filter(|user| Some(*user) != self.row.owner.as_ref()).cloned(),
             is_paused: self.is_paused,
             is_restored: self.row.is_restored,
             restarts: self.restarts,
@@ -210,6 +214,7 @@ fn excess_plan() -> Plan {
         key: LinkKey::new(LinkKind::FederationUpstream, "further federation links"),
         id: LinkId::default(),
         owner: None,
+        borrower: None,
         is_paused: false,
         is_restored: false,
         restarts: 0,

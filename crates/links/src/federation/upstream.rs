@@ -49,6 +49,7 @@ pub(crate) fn summarize_upstream(json: &Json) -> Result<LinkSummary, Refusal> {
         source: uris.first().map(AmqpUri::to_string).unwrap_or_default(),
         destination: "federated queues and exchanges".to_owned(),
         endpoints: uris.iter().filter_map(|uri| Some(uri.remote.as_ref()?.endpoint.clone())).collect(),
+        uses_secrets: uris.iter().any(AmqpUri::uses_secrets),
         vhosts: local.map(|uri| uri.virtual_host.clone()).collect(),
         owns_queue: true,
         ..LinkSummary::default()

@@ -13,7 +13,7 @@ use quorate_broker::{Consumer, ReadLimits};
 use quorate_http_api::Received;
 use quorate_machine::{Settlement, Verdict};
 use quorate_topology::QueueKind;
-use quorate_types::{QueueName, Refusal};
+use quorate_types::Refusal;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,8 +84,8 @@ impl<'a> Dispatcher<'a> {
     }
 
     /// Posts the messages of `queue`, and detaches the consumer in the end.
-    pub(super) async fn run(mut self, queue: &QueueName) -> Result<Exit, Refusal> {
-        let exit = self.dispatch(queue).await;
+    pub(super) async fn run(mut self) -> Result<Exit, Refusal> {
+        let exit = self.dispatch().await;
 
         let finishing = async {
             while let Some(finished) = self.running.next().await {
@@ -101,12 +101,11 @@ impl<'a> Dispatcher<'a> {
         exit
     }
 
-    async fn dispatch(&mut self, queue: &QueueName) -> Result<Exit, Refusal> {
+    async fn dispatch(&mut self) -> Result<Exit, Refusal> {
         let context = self.context;
         let mut extend_at = None;
 
         loop {
-            self.poster.shard.check_consume(queue)?;
             self.start_requests()?;
 
             let held = self.waiting.len() + self.running.len();

@@ -94,7 +94,7 @@ async fn consume(webhook: &Webhook, context: &LinkContext) -> Result<(), Refusal
     }
 
     let dispatcher = Dispatcher::new(context, &server, consumer, origin, source.kind);
-    if dispatcher.run(queue).await? == Exit::Gone {
+    if dispatcher.run().await? == Exit::Gone {
         tracing::warn!(vhost = %term.vhost(), link = %key, "pausing a webhook, because its server has answered 410 Gone");
         term.change(LinkChange::SetPaused(key.clone(), LinkPause::DestinationGone)).await?;
     }

@@ -121,9 +121,11 @@ impl Shard {
         if guarantee.waits_for_room() {
             // The queues before the awaited one had room at the last attempt.
             let awaited = first.routing.queues().position(|id| part.dead.state == MoveState::Blocked(id));
+            let needed_session = self.needed_session(&first, part.read);
             for (index, id) in first.routing.queues().enumerate() {
-                if !self.is_cycle(&first.block, id) {
-                    count = self.room_for(&part, id, count, Some(index) < awaited, ctx)?;
+                let is_session = self.queues.get(&id).is_some_and(|queue| queue.mqtt.is_some());
+                if !self.is_cycle(&first.block, id) && (!is_session || needed_session == Some(id)) {
+                    count = self.room_for(&part, id, count, Some(index) < awaited && !is_session, ctx)?;
                 }
                 if count == 0 {
                     simulation::reached("dead letter waits for room");
@@ -153,19 +155,35 @@ impl Shard {
         self.finish(&part, count, ctx)
     }
 
-    /// Whether a queue or a topic would store the messages. A delay does not count, and an MQTT subscription only if it
-    /// acknowledges them.
     fn is_stored_by(&self, plan: &Plan, read: &DeadLetterRun) -> bool {
+        self.reaches_retention(&plan.routing) || self.storing_queues(plan, read).next().is_some()
+    }
+
+    /// The queues that would store the messages. A delay does not count. An MQTT subscription counts only if it acknowledges them,
+    /// and if its user can certainly read them.
+    fn storing_queues<'a>(
+        &'a self,
+        plan: &'a Plan,
+        read: &'a DeadLetterRun,
+    ) -> impl Iterator<Item = &'a Queue> {
         let RunView { routing_key, options, .. } = run_of(&plan.block, read);
         let queues = plan.routing.queues().filter_map(|id| self.queues.get(&id));
-        let mut queues = queues
-            .filter(|queue| queue.config.queue_type != QueueType::Delay && !plan.block.is_cycle(&queue.name));
 
-        self.reaches_retention(&plan.routing)
-            || queues.any(|queue| {
+        queues
+            .filter(|queue| queue.config.queue_type != QueueType::Delay && !plan.block.is_cycle(&queue.name))
+            .filter(move |queue| {
                 !queue.config.queue_type.is_mqtt()
-                    || self.mqtt.keeps_while_absent(queue, routing_key, options)
+                    || (queue.unscreened().is_none() && self.mqtt.needs_ack(queue, routing_key, options))
             })
+    }
+
+    /// A full MQTT session misses dead letters. If nothing but sessions would store them, they wait for this one.
+    fn needed_session(&self, plan: &Plan, read: &DeadLetterRun) -> Option<QueueId> {
+        let best = self
+            .storing_queues(plan, read)
+            .min_by_key(|queue| (queue.mqtt.is_some(), queue.is_full(), queue.consumers.is_empty()))?;
+
+        (best.mqtt.is_some() && !self.reaches_retention(&plan.routing)).then_some(best.id)
     }
 
     /// Whether the plan delays the messages, and the present bindings would store them afterwards.

@@ -17,7 +17,7 @@ use crate::op::{ConsumerIdentity, ShardOp};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::Removed;
 use crate::shard::{Consumer, Lease, LeaseEndReason, LeasePart, Queue, QueuedRun, Shard};
-use quorate_topology::Backoff;
+use quorate_topology::{Backoff, QueueType};
 use quorate_types::{ConsumerId, Millis, QueueId, simulation};
 use std::ops::Bound::{Excluded, Included};
 use std::time::Duration;
@@ -174,7 +174,7 @@ impl Shard {
                 self.remove(queue_id, removed, Cause::Skipped, ctx)
             }
             // The messages stay in their stream, and the consumer reads on.
-            Verdict::Nack | Verdict::Return if self.is_stream_reader(queue_id) => {
+            Verdict::Nack | Verdict::Return if queue.config.queue_type == QueueType::StreamReader => {
                 self.remove(queue_id, removed, Cause::Skipped, ctx)
             }
             Verdict::Nack if simulation::bug_enabled("treat a nack as an ack") => {
@@ -196,6 +196,7 @@ impl Shard {
             }
             Verdict::Release => {
                 simulation::reached("message released");
+                queue.withhold_below(part.position + lease.count);
                 self.requeue(location, &lease, 0, LeaseEndReason::Detached, ctx);
             }
             Verdict::Reject | Verdict::Skip => {

@@ -51,10 +51,7 @@ impl System {
 
     fn put_user(&mut self, user: UserRecord, ctx: &mut Context) -> Reply {
         check_hash(user.password.as_ref())?;
-        refuse_if!(
-            user.password.is_some() && !user.name.allows_password(),
-            OpError::PasswordNotAllowed(user.name)
-        );
+
         self.check_roles(&user.roles)?;
         refuse_if!(encode_row(&user).len() > USER_BYTES_MAX, Limit::UserSize { max: USER_BYTES_MAX });
 

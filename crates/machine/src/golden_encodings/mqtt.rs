@@ -5,6 +5,7 @@ use super::values::consumer;
 use crate::message::mqtt_options::{MqttOptions, RetainedChange};
 use crate::op::{HandshakeStep, MqttConnect, MqttOp, MqttWill};
 use crate::rows::RowKey;
+use crate::shard::mqtt::Author;
 use crate::shard::{RetainedMessage, Session, SessionFilter, StoredWill};
 use crate::{Answer, MessageOptions, Publish, PublishRun, Publishes, ShardOp};
 use bytes::Bytes;
@@ -66,7 +67,10 @@ fn ops() -> Vec<MqttOp> {
         MqttOp::Connect(MqttConnect {
             consumer,
             client_id: client_id(),
-            user: Some("ann".to_owned()),
+            user: Some("ann".into()),
+            replaces: Some(crate::MqttUser { name: "bob".into(), roles: Some(vec!["device".into()]) }),
+            discards_due_wills: false,
+            is_restricted: true,
             clean_start: true,
             expiry_secs: 70_000,
             will: Some(will()),
@@ -74,26 +78,36 @@ fn ops() -> Vec<MqttOp> {
         }),
         MqttOp::Configure { consumer, discards_will: true, expiry_secs: Some(300) },
         MqttOp::Subscribe { consumer, subscription },
-        MqttOp::Unsubscribe { consumer, filter: filter(), is_revoked: true },
+        MqttOp::Unsubscribe { consumer, filter: filter() },
         MqttOp::Publish { consumer, publishes: publishes(), closes_on_refusal: true },
         MqttOp::Handshake { consumer, steps },
         MqttOp::PublishWill { number: 300, publishes: publishes() },
         MqttOp::DeleteRetained { filter: filter() },
         MqttOp::RequestFlush { former: consumer },
         MqttOp::ConfirmFlush { consumer },
+        MqttOp::Reoffer { consumer },
+        MqttOp::Screen {
+            queue: QueueId::new(7),
+            unauthorized: vec![300],
+            screened: Some(crate::Unscreened { messages: 3, bytes: 400 }),
+        },
     ]
 }
 
 pub(super) fn examples() -> Vec<Example> {
     let at = Millis::new(1 << 41);
-    let connected =
-        Answer::Connected { is_resumed: true, next_position: 300, has_due_will: false, index: 70_000 };
+    let connected = Answer::Connected { is_resumed: true, has_due_will: false, index: 70_000 };
     let session = Session {
-        user: Some("ann".to_owned()),
+        user: Some("ann".into()),
         since: at,
         will: Some(7),
         is_flush_requested: true,
         sent_below: 300,
+        connection: 8,
+        will_bytes: 600,
+        withheld_below: 301,
+        unscreened: Some(crate::Unscreened { messages: 3, bytes: 400 }),
+        missed: 9,
         published: [1, 300].into(),
         received: [299].into(),
         ..Session::default()
@@ -114,10 +128,21 @@ pub(super) fn examples() -> Vec<Example> {
         until: Some(302),
     };
     all.extend(Example::plain_row((RowKey::MqttFilter(QueueId::new(300), 7), ""), stored));
-    let stored =
-        StoredWill { client_id: client_id(), user: Some("ann".to_owned()), will: will(), due_at: Some(at) };
+    let stored = StoredWill {
+        client_id: client_id(),
+        user: Some("ann".into()),
+        will: will(),
+        due_at: Some(at),
+        is_lost_with_node: true,
+        is_restored: false,
+    };
     all.extend(Example::plain_row((RowKey::Will(7), ""), stored));
-    let stored = RetainedMessage { name: will().topic, expires_at: Some(at) };
+    let stored = RetainedMessage {
+        name: will().topic,
+        expires_at: Some(at),
+        bytes: 300,
+        author: Author { user: "ann".into(), connection: 8 },
+    };
     all.extend(Example::plain_row((RowKey::Retained(300), ""), stored));
     all
 }

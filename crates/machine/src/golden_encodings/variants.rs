@@ -77,7 +77,7 @@ variants! {
     }
     "mqtt_op" MqttOp {
         Connect Configure Subscribe Unsubscribe Publish Handshake PublishWill DeleteRetained
-        RequestFlush ConfirmFlush
+        RequestFlush ConfirmFlush Reoffer Screen
     }
     "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck RequestFlush }
     "origin" Origin { Session Unnumbered }

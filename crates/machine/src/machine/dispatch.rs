@@ -173,8 +173,8 @@ impl Machine {
             MqttOp::Subscribe { consumer, subscription } => {
                 self.require_shard()?.subscribe(*consumer, subscription, ctx)
             }
-            MqttOp::Unsubscribe { consumer, filter, is_revoked } => {
-                self.require_shard()?.unsubscribe(*consumer, filter, *is_revoked, ctx)
+            MqttOp::Unsubscribe { consumer, filter } => {
+                self.require_shard()?.unsubscribe(*consumer, filter, ctx)
             }
             &MqttOp::Publish { consumer, ref publishes, closes_on_refusal } => {
                 let fragment = payloads(fragment)?;
@@ -201,6 +201,12 @@ impl Machine {
                 Ok(Answer::Done)
             }
             MqttOp::ConfirmFlush { consumer } => self.require_shard()?.confirm_flush(*consumer, ctx),
+            MqttOp::Reoffer { consumer } => self.require_shard()?.reoffer(*consumer, ctx),
+            MqttOp::Screen { queue, unauthorized, screened } => {
+                require_leader(origin)?;
+                self.require_shard()?.screen(*queue, unauthorized, *screened, ctx);
+                Ok(Answer::Done)
+            }
         }
     }
 

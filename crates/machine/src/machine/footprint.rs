@@ -12,16 +12,16 @@ use quorate_types::{Selector, TopicName};
 
 // The sizes include the indexes, the allocator's overhead, and the copy that a checkpoint makes.
 const TOPIC_BYTES: u64 = 3 << 10;
-const QUEUE_BYTES: u64 = 5 << 10;
+pub(crate) const QUEUE_BYTES: u64 = 5 << 10;
 const POLICY_BYTES: u64 = 2 << 10;
 const LINK_BYTES: u64 = 4 << 10;
 const CONSUMER_BYTES: u64 = 1 << 10;
 const BOUND_PAIR_BYTES: u64 = 1 << 10;
 const RUN_BYTES: u64 = 400;
 const KEY_BYTES: u64 = 130;
-const FILTER_BYTES: u64 = 600;
+pub(crate) const FILTER_BYTES: u64 = 600;
 const PACKET_ID_BYTES: u64 = 16;
-const PACKED_RUN_BYTES: u64 = 16;
+pub(crate) const PACKED_RUN_BYTES: u64 = 16;
 const REPLICA_BYTES: u64 = 256 << 10;
 
 /// Few routing keys have more words.
@@ -213,30 +213,15 @@ impl Shard {
         }
     }
 
-    /// A client that resumes its session and subscribes again adds only copies of retained messages.
     fn mqtt_growth(&self, op: &MqttOp) -> Growth {
         match op {
-            MqttOp::Connect(connect) if self.session_named(&connect.client_id).is_none() => {
-                objects(QUEUE_BYTES + connect.will.as_ref().map_or(0, |will| will.memory_bytes()))
-            }
-            MqttOp::Subscribe { consumer, subscription } => {
-                let filter = &subscription.filter;
-                let session = self
-                    .consumers
-                    .get(consumer)
-                    .and_then(|found| self.queues.get(&found.queue)?.mqtt.as_ref());
-                let is_new = session.is_none_or(|session| session.filters.find(filter).is_none());
-
-                let binding = BindingCost::of(&filter.binding().into()).memory_bytes;
-                let share = if filter.group().is_some() { QUEUE_BYTES } else { 0 };
-                let new_bytes = if is_new { FILTER_BYTES + binding + share } else { 0 };
-                objects(new_bytes + self.count_retained(filter) * PACKED_RUN_BYTES)
-            }
+            MqttOp::Connect(_) | MqttOp::Subscribe { .. } => objects(self.device_demand(op).memory_bytes),
             MqttOp::Publish { .. } => Growth::Messages,
 
-            // The next connection of a client waits for its will.
+            // The leader holds wills during a shortage.
             MqttOp::PublishWill { .. }
-            | MqttOp::Connect(_)
+            | MqttOp::Reoffer { .. }
+            | MqttOp::Screen { .. }
             | MqttOp::Configure { .. }
             | MqttOp::Unsubscribe { .. }
             | MqttOp::Handshake { .. }
@@ -279,7 +264,7 @@ impl Footprint {
         self.message_bytes += topic.blocks.memory_bytes() + keys * KEY_BYTES;
     }
 
-    fn add_queue(&mut self, queue: &Queue) {
+    pub(crate) fn add_queue(&mut self, queue: &Queue) {
         let Queue { ready, delayed, leases, dead_letters, keys, message_ids, marks, counters, .. } = queue;
         let unpacked_runs = leases.len() + dead_letters.run_count() + keys.ready_count();
 

@@ -23,7 +23,7 @@ use hash_chain::AppliedBatch;
 use quorate_types::{GroupId, Limits, LogId, Millis, ProducerName, SessionId, simulation};
 
 mod dispatch;
-mod footprint;
+pub(crate) mod footprint;
 mod hash_chain;
 mod load;
 mod steps;

@@ -157,6 +157,7 @@ impl Shard {
             }
             MqttOp::Subscribe { .. } | MqttOp::Unsubscribe { .. } => 2 * STEPS_PER_BINDING,
             MqttOp::Handshake { steps, .. } => steps.len() as u64 * STEPS_PER_LEASE,
+            MqttOp::Screen { unauthorized, .. } => 4 * unauthorized.len() as u64 * STEPS_PER_LEASE,
             _ => 0,
         }
     }
@@ -169,7 +170,10 @@ impl Shard {
         };
 
         match op {
-            MqttOp::Subscribe { subscription: Subscription { filter, .. }, .. } => of_retained(filter),
+            MqttOp::Subscribe { subscription: Subscription { filter, .. }, consumer } => {
+                of_retained(filter)
+                    + self.queue_of(*consumer).map_or(0, |queue| queue.steps_of_waiting_copies(filter))
+            }
             // Removing a message also changes its key, its block and its log entry.
             MqttOp::DeleteRetained { filter } => 3 * of_retained(filter),
             // Another filter can have the same binding.

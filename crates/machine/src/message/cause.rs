@@ -35,7 +35,7 @@ pub enum Cause {
     QueueDeleted,
     /// It matched no binding of a topic that does not retain it.
     Unrouted,
-    /// A full queue did not take it. Its publisher received a refusal, or it was an `at-most-once` dead letter.
+    /// A full queue did not take it. Its publisher received a refusal, unless it was a dead letter or the queue is an MQTT session.
     Refused,
     /// It was a dead letter that would have returned to a queue without a rejection or a delay in between.
     Cycle,
@@ -45,11 +45,13 @@ pub enum Cause {
     Skipped,
     /// The retention of its topic or stream ended, or a newer message has its key.
     Retention,
+    /// It entered an MQTT session whose user was not allowed to read it.
+    Unauthorized,
 }
 
 impl Cause {
     /// Every cause.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Acked,
         Self::Moved,
         Self::Expired,
@@ -69,6 +71,7 @@ impl Cause {
         Self::Duplicate,
         Self::Skipped,
         Self::Retention,
+        Self::Unauthorized,
     ];
 
     /// The stable name of the cause, as in metrics.
@@ -93,6 +96,7 @@ impl Cause {
             Self::Duplicate => "duplicate",
             Self::Skipped => "skipped",
             Self::Retention => "retention",
+            Self::Unauthorized => "unauthorized",
         }
     }
 }

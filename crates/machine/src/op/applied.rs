@@ -134,8 +134,7 @@ pub enum Answer {
     Connected {
         /// Whether the session existed, and continues.
         is_resumed: bool,
-        /// The position of the first message that arrives during this connection.
-        next_position: u64,
+
         /// Whether the connection must wait for [an earlier will](crate::Shard::has_due_will).
         has_due_will: bool,
         /// The index of the log entry.

@@ -33,7 +33,7 @@ pub use consumer_mode::ConsumerMode;
 pub use dead_letters::{DeadLetterAction, DeadLetterRange, DeadLetterRun, DeadLetterSource};
 pub use delete_conditions::DeleteConditions;
 pub use identity::{ConsumerIdentity, ConsumerToken, ProducerInstance};
-pub(crate) use mqtt::{HandshakeStep, MqttConnect, MqttOp, MqttWill};
+pub(crate) use mqtt::{HandshakeStep, MqttConnect, MqttOp, MqttUser, MqttWill};
 pub use node_record::NodeRecord;
 pub use publish::{Commit, CommitSettle, Publish, PublishRun};
 pub use session::{NodeFailure, SessionOp};

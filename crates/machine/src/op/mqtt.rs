@@ -4,16 +4,20 @@ use super::publishes::Publishes;
 use super::{Op, ShardOp};
 use crate::message::options::MessageOptions;
 use bytes::Bytes;
-use quorate_types::ConsumerId;
 use quorate_types::mqtt::{ClientId, Subscription, TopicFilter, TopicPath};
+use quorate_types::{ConsumerId, QueueId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// An operation of MQTT.
 ///
 /// A connection is the only consumer of its session's queue. It acks with [`ShardOp::Settle`], and ends with
-/// [`ShardOp::Detach`]. An operation that names a consumer is refused (`CONSUMER_NOT_FOUND`) after that connection has ended.
+/// [`ShardOp::Detach`]. It *withholds* a message that its user may not read with [`crate::Verdict::Release`]. That message keeps its
+/// position, and later messages pass it.
+///
+/// An operation that names a consumer is refused (`CONSUMER_NOT_FOUND`) after that connection has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "`ShardOp` already keeps it in a box")]
 pub enum MqttOp {
     /// Ends the former connection of a session. Resumes, replaces or creates the session, and attaches a consumer.
     ///
@@ -42,13 +46,11 @@ pub enum MqttOp {
         consumer: ConsumerId,
         /// The text of the filter.
         filter: TopicFilter,
-        /// Whether the user has lost the permission for the filter, which then applies to no waiting message either.
-        is_revoked: bool,
     },
     /// Publishes messages with their [`crate::MqttOptions`]. Only messages with QoS 0 that are not retained may share a publish.
     ///
-    /// A message with QoS 0 is stored wherever it fits. Any other reaches all its queues or none, because its publisher may
-    /// send it again. Answer: [`crate::Answer::Published`].
+    /// A message with QoS 0 is stored wherever it fits. Any other is refused as a whole if a queue is full, because its publisher may
+    /// send it again. A full session only misses the message. Answer: [`crate::Answer::Published`].
     Publish {
         /// The connection.
         consumer: ConsumerId,
@@ -69,7 +71,7 @@ pub enum MqttOp {
     PublishWill {
         /// The number of the will.
         number: u64,
-        /// Its message.
+        /// Its message. Without one, the will is only removed.
         publishes: Publishes,
     },
     /// Removes retained messages. No subscriber is informed. Answer: [`crate::Answer::Purged`].
@@ -90,6 +92,20 @@ pub enum MqttOp {
         /// The connection.
         consumer: ConsumerId,
     },
+    /// Offers the withheld messages again, because the permissions have changed. A new connection does that too.
+    Reoffer {
+        /// The connection.
+        consumer: ConsumerId,
+    },
+    /// Reports that the leader has compared the new messages of a session with the permissions of its user.
+    Screen {
+        /// The queue of the session.
+        queue: QueueId,
+        /// The positions of the messages that arrived while the user was not allowed to read them. They are removed.
+        unauthorized: Vec<u64>,
+        /// The messages that count towards the session's limit from now on. `None` if the user may read all names.
+        screened: Option<Unscreened>,
+    },
 }
 
 /// The arguments of [`MqttOp::Connect`].
@@ -100,7 +116,13 @@ pub struct MqttConnect {
     /// The name of the session.
     pub client_id: ClientId,
     /// `None` if authentication is disabled.
-    pub user: Option<String>,
+    pub user: Option<MqttUser>,
+    /// Whether the user may read only some names, or none. See [`Unscreened`].
+    pub is_restricted: bool,
+    /// The user of the existing session, if that has no claim to it. The session then passes to `user`.
+    pub replaces: Option<MqttUser>,
+    /// Whether the client's unpublished wills are removed. During a shortage, the connection could not wait for them.
+    pub discards_due_wills: bool,
     /// Whether an existing session is discarded.
     pub clean_start: bool,
     /// How long the session outlives the connection. `u32::MAX` means forever.
@@ -109,6 +131,31 @@ pub struct MqttConnect {
     pub will: Option<MqttWill>,
     /// The credit of the consumer.
     pub credit: u32,
+}
+
+/// The new messages in the session of a restricted user. Some may be forbidden, and must not displace others. So they count towards
+/// the session's limit only after [`MqttOp::Screen`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unscreened {
+    /// Their number, including those that are settled already.
+    pub messages: u64,
+    /// The size of their payloads, if the session has a limit in bytes.
+    pub bytes: u64,
+}
+
+/// The user for which a session or a will acts, also while its client is absent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MqttUser {
+    /// The user's name.
+    pub name: String,
+    /// The roles that the client's token has named. They replace the permissions of a stored user.
+    pub roles: Option<Vec<String>>,
+}
+
+impl From<&str> for MqttUser {
+    fn from(name: &str) -> Self {
+        Self { name: name.to_owned(), roles: None }
+    }
 }
 
 /// A will, in the form in which it is published.
@@ -147,8 +194,12 @@ impl MqttOp {
             | Self::Unsubscribe { consumer, .. }
             | Self::Publish { consumer, .. }
             | Self::Handshake { consumer, .. }
+            | Self::Reoffer { consumer }
             | Self::ConfirmFlush { consumer } => Some(*consumer),
-            Self::PublishWill { .. } | Self::DeleteRetained { .. } | Self::RequestFlush { .. } => None,
+            Self::PublishWill { .. }
+            | Self::DeleteRetained { .. }
+            | Self::Screen { .. }
+            | Self::RequestFlush { .. } => None,
         }
     }
 }

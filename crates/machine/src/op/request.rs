@@ -1,7 +1,7 @@
 //! The removals for which a user asks with an operation. The gate allows them only during that operation.
 
 use crate::op::settlement::Verdict;
-use crate::op::{DeadLetterAction, Op, ShardOp};
+use crate::op::{DeadLetterAction, MqttOp, Op, ShardOp};
 
 /// The request that is being applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -16,6 +16,7 @@ pub(crate) enum Request {
     Discard,
     DeleteQueue,
     DeleteTopic,
+    Screen,
 }
 
 impl Request {
@@ -27,6 +28,7 @@ impl Request {
             Op::Shard(ShardOp::ResolveDeadLetters { action: DeadLetterAction::Discard, .. }) => Self::Discard,
             Op::Shard(ShardOp::DeleteQueue { .. }) => Self::DeleteQueue,
             Op::Shard(ShardOp::DeleteTopic { .. }) => Self::DeleteTopic,
+            Op::Shard(ShardOp::Mqtt(op)) if matches!(**op, MqttOp::Screen { .. }) => Self::Screen,
             _ => Self::None,
         }
     }

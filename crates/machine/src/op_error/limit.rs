@@ -123,18 +123,9 @@ pub enum Limit {
     MqttShares { max: usize },
     #[error("the virtual host has reached its limit of {max} retained messages: delete unused ones")]
     RetainedMessages { max: u64 },
-    #[error("the wills of the virtual host would take more than {max} bytes: use smaller wills")]
-    WillBytes { max: u64 },
+
     #[error(
         "more than {max} retained messages wait in the MQTT session: receive them before subscribing again"
     )]
     RetainedCopies { max: u64 },
-    #[error(
-        "the user has {sessions} MQTT sessions, which is its share of the virtual host: delete unused ones, or use more users"
-    )]
-    SessionsOfUser { sessions: u64 },
-    #[error(
-        "the wills of the user take {bytes} bytes, which is its share of the virtual host: use smaller wills, or more users"
-    )]
-    WillBytesOfUser { bytes: u64 },
 }

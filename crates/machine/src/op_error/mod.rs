@@ -309,10 +309,6 @@ pub enum OpError {
     #[error("producer {0} belongs to another user: choose another name")]
     ProducerOfAnotherUser(ProducerName),
     #[error(
-        "user {0} cannot have a password, because the name contains a colon: log in with a token or a certificate"
-    )]
-    PasswordNotAllowed(UserName),
-    #[error(
         "it holds messages, or its consumers have processed some. Find them with `quorate queue list`, and delete those queues and their topics. Or restore under another name"
     )]
     RestoreTargetInUse,
@@ -376,7 +372,7 @@ impl OpError {
     #[expect(clippy::too_many_lines, reason = "a table with one arm for each reason")]
     pub fn reason(&self) -> Reason {
         match self {
-            Self::Invalid(_) | Self::Restore(_) | Self::PasswordNotAllowed(_) => Reason::InvalidArgument,
+            Self::Invalid(_) | Self::Restore(_) => Reason::InvalidArgument,
             Self::Limit(_) => Reason::LimitReached,
             Self::WrongShard(_) => Reason::WrongShard,
             Self::SessionNotFound(_) => Reason::SessionNotFound,

@@ -42,7 +42,7 @@ impl Shard {
                 queue.remove_consumer(consumer, ctx.now);
                 queue.closed_consumers.insert(id);
                 self.lifetimes.update(queue);
-                self.mqtt.wills.start_delay(queue, ctx);
+                self.mqtt.wills.start_delay(queue, true, ctx);
                 // Another consumer may now be granted the ready messages.
                 ctx.touch_queue(queue.id);
             }

@@ -120,9 +120,7 @@ impl Shard {
                     refuse_if!(self.queue_names.contains_key(&queue.name), LoadError::contradiction(key));
                     self.queue_names.insert(queue.name.clone(), id);
                 }
-                if let Some(session) = &queue.mqtt {
-                    self.mqtt.sessions_by_user.add(session.user.as_deref(), 1);
-                }
+
                 self.queues.insert(id, queue);
             }
             RowKey::Leases(id, page) => self.load_leases(id, page, bytes)?,

@@ -111,9 +111,9 @@ impl Shard {
             ShardOp::Attach { queue, .. } if self.find_queue(queue.as_str())?.mqtt.is_some() => queue,
             ShardOp::MakePassive { consumer } => self.session_queue_of(*consumer)?,
             ShardOp::Settle { consumer, settlements }
-                if settlements
-                    .iter()
-                    .any(|settlement| !matches!(settlement.verdict, Verdict::Ack | Verdict::Skip)) =>
+                if settlements.iter().any(|settlement| {
+                    !matches!(settlement.verdict, Verdict::Ack | Verdict::Skip | Verdict::Release)
+                }) =>
             {
                 self.session_queue_of(*consumer)?
             }

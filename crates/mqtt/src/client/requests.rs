@@ -54,6 +54,7 @@ impl From<ConnectOptions<'_>> for Connect {
             (options.session_expiry_s > 0).then_some(Property::SessionExpiry(options.session_expiry_s));
 
         Self {
+            variant: Default::default(),
             version: options.version,
             client_id: options.client_id.to_owned(),
             clean_start: options.clean_start,

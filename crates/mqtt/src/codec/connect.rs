@@ -9,6 +9,12 @@ use std::fmt;
 
 const PROTOCOL_NAME: &str = "MQTT";
 
+/// The name of MQTT 3.1, whose packets are those of 3.1.1.
+const LEGACY_NAME: &str = "MQIsdp";
+
+/// A bridge of Mosquitto sets this bit in the protocol level.
+const BRIDGE: u8 = 0x80;
+
 /// The bits of the connect flags (§3.1.2.3).
 const RESERVED: u8 = 0x01;
 const CLEAN_START: u8 = 0x02;
@@ -31,11 +37,22 @@ const V3_CODES: [ReasonCode; 6] = [
 /// The return code of MQTT 3.1.1 for every error that has none of its own.
 const V3_UNAVAILABLE: u8 = 3;
 
+/// The variants of [`Version::V3`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Variant {
+    /// The client speaks MQTT 3.1.
+    pub is_legacy: bool,
+    /// The client is a bridge. It wants the publisher's retain flags, and none of its own messages.
+    pub is_bridge: bool,
+}
+
 /// The first packet of a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Connect {
     /// The version of this packet and of all later ones.
     pub version: Version,
+    /// The default in MQTT 5.
+    pub variant: Variant,
     /// The name of the session. If it is empty, the server chooses one.
     pub client_id: String,
     /// Discards the former session. In MQTT 3.1.1, the new session also ends with the connection.
@@ -81,11 +98,11 @@ impl Connect {
     /// The version of the `CONNECT` at the start of `input`, even if the rest of the packet is invalid or missing. An error is
     /// reported in this version.
     pub(crate) fn version_in(input: &[u8], header: FixedHeader) -> Option<Version> {
-        read_version(&mut Reader(input.get(header.header_bytes..)?)).ok()
+        read_version(&mut Reader(input.get(header.header_bytes..)?)).ok().map(|(version, _)| version)
     }
 
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, PacketError> {
-        let version = read_version(reader)?;
+        let (version, variant) = read_version(reader)?;
         let flags = reader.u8()?;
         check_flags(flags, version)?;
 
@@ -99,6 +116,7 @@ impl Connect {
 
         Ok(Self {
             version,
+            variant,
             client_id,
             clean_start: flags & CLEAN_START != 0,
             keep_alive_s,
@@ -110,11 +128,13 @@ impl Connect {
     }
 
     pub(super) fn write(&self, body: &mut Vec<u8>) -> PacketType {
-        body.string(PROTOCOL_NAME);
-        body.u8(match self.version {
-            Version::V3 => 4,
-            Version::V5 => 5,
-        });
+        let (name, level) = match self.version {
+            Version::V3 if self.variant.is_legacy => (LEGACY_NAME, 3),
+            Version::V3 => (PROTOCOL_NAME, 4),
+            Version::V5 => (PROTOCOL_NAME, 5),
+        };
+        body.string(name);
+        body.u8(if self.variant.is_bridge { level | BRIDGE } else { level });
         body.u8(self.flags());
         body.u16(self.keep_alive_s);
         self.properties.write(self.version, body);
@@ -158,13 +178,17 @@ impl Will {
     }
 }
 
-fn read_version(reader: &mut Reader<'_>) -> Result<Version, PacketError> {
-    match (reader.string()?, reader.u8()?) {
-        (PROTOCOL_NAME, 4) => Ok(Version::V3),
-        (PROTOCOL_NAME, 5) => Ok(Version::V5),
+fn read_version(reader: &mut Reader<'_>) -> Result<(Version, Variant), PacketError> {
+    let name = reader.string()?;
+    let level = reader.u8()?;
+    let variant = Variant { is_legacy: name == LEGACY_NAME, is_bridge: level & BRIDGE != 0 };
+
+    match (name, level & !BRIDGE) {
+        (LEGACY_NAME, 3) | (PROTOCOL_NAME, 4) => Ok((Version::V3, variant)),
+        (PROTOCOL_NAME, 5) if !variant.is_bridge => Ok((Version::V5, variant)),
         _ => Err(PacketError {
             code: ReasonCode::UNSUPPORTED_PROTOCOL_VERSION,
-            text: "the protocol is neither MQTT 3.1.1 nor MQTT 5",
+            text: "the protocol is not MQTT 3.1, 3.1.1 or 5",
         }),
     }
 }

@@ -62,6 +62,7 @@ pub(crate) fn connect(source: &mut Source<'_>, version: Version) -> Connect {
     ];
 
     Connect {
+        variant: Default::default(),
         version,
         client_id: string(source),
         clean_start: source.boolean(),

@@ -18,7 +18,7 @@ mod subscribe;
 mod tests;
 
 pub use ack::{Ack, AckKind, Disconnect};
-pub use connect::{ConnAck, Connect, Password, Will};
+pub use connect::{ConnAck, Connect, Password, Variant, Will};
 pub use error::PacketError;
 pub(crate) use field::is_string;
 pub use packet::{FixedHeader, Packet, PacketType, Version};

@@ -62,7 +62,7 @@ fn invalid_packets_get_the_specified_reason_code() {
         ("retain handling 3", b"\x82\x07\x00\x01\x00\x00\x01a\x30", 0x82),
         ("AUTH", b"\xF0\x00", 0x82),
         ("topic alias 0", b"\x30\x07\x00\x01a\x03\x23\x00\x00", 0x94),
-        ("MQTT 3.1", b"\x10\x0E\x00\x06MQIsdp\x03\x02\x00\x00\x00\x00", 0x84),
+        ("MQTT 3.0", b"\x10\x0E\x00\x06MQIsdp\x02\x02\x00\x00\x00\x00", 0x84),
     ];
 
     for (name, bytes, code) in cases {

@@ -4,7 +4,7 @@ use super::Connection;
 use super::output::code_for;
 use crate::codec::{Ack, AckKind, Packet, Qos, ReasonCode, SubAck, Version};
 use quorate_types::Refusal;
-use quorate_types::mqtt::AckReply;
+use quorate_types::mqtt::{AckReply, TopicFilter};
 
 /// A packet of the client whose answer is not sent yet.
 #[derive(Debug)]
@@ -13,13 +13,15 @@ pub(super) enum Unanswered {
         qos: Qos,
         packet_id: u16,
     },
-    /// A `SUBSCRIBE` or `UNSUBSCRIBE`. The node answers only for the valid filters.
+    /// A `SUBSCRIBE` or `UNSUBSCRIBE`. The node answers only for the filters whose codes are not known yet.
     Filters {
         packet_id: u16,
-        is_valid: Vec<bool>,
+        known: Vec<Option<ReasonCode>>,
+        /// The new subscriptions below `$SYS`.
+        system: Vec<TopicFilter>,
     },
     /// The answer is known, and waits for the earlier ones.
-    Refused(Box<Ack>),
+    Known(Box<Ack>),
 }
 
 impl Connection {
@@ -91,26 +93,25 @@ impl Connection {
 
     /// Sends the acknowledgement after the answers to all earlier packets.
     pub(super) fn answer_in_turn(&mut self, ack: Ack) {
-        self.unanswered.push_back(Unanswered::Refused(Box::new(ack)));
+        self.unanswered.push_back(Unanswered::Known(Box::new(ack)));
         self.send_known_answers();
     }
 
     fn answer_filters(&mut self, packet: fn(SubAck) -> Packet, mut codes: impl Iterator<Item = ReasonCode>) {
-        let Some(Unanswered::Filters { packet_id, is_valid }) = self.unanswered.pop_front() else {
+        let Some(Unanswered::Filters { packet_id, known, system }) = self.unanswered.pop_front() else {
             return debug_assert!(self.is_closed(), "the results have no filters");
         };
 
-        let code_of = |is_valid| if is_valid { codes.next() } else { None };
-        let codes =
-            is_valid.into_iter().map(code_of).map(|code| code.unwrap_or(ReasonCode::TOPIC_FILTER_INVALID));
+        let codes = known.into_iter().filter_map(|known| known.or_else(|| codes.next()));
         self.output.send(&packet(SubAck { packet_id, codes: codes.collect(), ..SubAck::default() }));
+        self.send_system_values(&system);
 
         self.send_known_answers();
         self.requests.finish_oldest();
     }
 
     fn send_known_answers(&mut self) {
-        while let Some(Unanswered::Refused(ack)) = self.unanswered.front() {
+        while let Some(Unanswered::Known(ack)) = self.unanswered.front() {
             self.output.send(&Packet::Ack(Ack::clone(ack)));
             self.unanswered.pop_front();
         }
@@ -122,6 +123,6 @@ impl Connection {
 }
 
 /// The first answer to a message with QoS 1 or 2.
-fn ack_kind(qos: Qos) -> AckKind {
+pub(super) fn ack_kind(qos: Qos) -> AckKind {
     if qos == Qos::ExactlyOnce { AckKind::PubRec } else { AckKind::PubAck }
 }

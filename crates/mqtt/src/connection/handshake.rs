@@ -2,6 +2,7 @@
 
 use super::closing::Farewell;
 use super::input::{PACKET_BYTES_MAX, TOPIC_ALIAS_MAX};
+use super::system_topics::is_state_of_bridge;
 use super::{Connection, State};
 use crate::codec::{
     ConnAck, Connect, FixedHeader, Packet, PacketType, Properties, Property, ReasonCode, Version, Will,
@@ -57,7 +58,8 @@ impl Connection {
         let properties = std::mem::take(&mut handshake.answer);
 
         self.requests.finish_oldest();
-        self.output.send(&acceptance(session_present, properties));
+        // MQTT 3.1 reserves that flag.
+        self.output.send(&acceptance(session_present && !self.variant.is_legacy, properties));
         self.state = State::Open;
         self.receive(&[]);
     }
@@ -101,7 +103,12 @@ impl Connection {
             client_id: self.client_id_of(&packet)?,
             clean_start: packet.clean_start,
             expiry_secs: if is_lasting { u32::MAX } else { 0 },
-            will: packet.will.as_ref().map(will_of).transpose()?,
+            will: packet
+                .will
+                .as_ref()
+                .filter(|will| !is_state_of_bridge(&will.topic))
+                .map(will_of)
+                .transpose()?,
             receive_maximum: RECEIVE_MAXIMUM_DEFAULT,
             closes_on_refusal: packet.version == Version::V3,
         };
@@ -124,6 +131,7 @@ impl Connection {
             return Err(Farewell::new(ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR, text));
         }
 
+        self.variant = packet.variant;
         self.has_lasting_session = connect.expiry_secs > 0;
         self.silence_max =
             (packet.keep_alive_s > 0).then(|| Duration::from_millis(1_500 * u64::from(packet.keep_alive_s)));
@@ -209,7 +217,8 @@ fn acceptance(session_present: bool, properties: Properties) -> Packet {
 /// Removes the password from the packet.
 fn take_login(packet: &mut Connect, client_id: ClientId) -> Result<Login, Farewell> {
     let name = packet.user.as_deref().unwrap_or_default();
-    let password = packet.password.take();
+    // Some firmware always sends a password, also next to a certificate.
+    let password = packet.password.take().filter(|password| !password.0.is_empty());
 
     // A login makes copies of both.
     if name.len() > USER_NAME_BYTES_MAX
@@ -221,15 +230,17 @@ fn take_login(packet: &mut Connect, client_id: ClientId) -> Result<Login, Farewe
         ));
     }
 
-    let (virtual_host, user) = name.rsplit_once(':').unwrap_or(("", name));
-    let virtual_host = if virtual_host.is_empty() { "/" } else { virtual_host };
-    Ok(Login { virtual_host: virtual_host.to_owned(), user: user.to_owned(), password, client_id })
+    Ok(Login { name: name.to_owned(), password, client_id })
 }
 
 fn will_of(will: &Will) -> Result<mqtt::Will, Farewell> {
     let topic = TopicPath::parse(&will.topic).map_err(|error| {
         Farewell::new(ReasonCode::TOPIC_NAME_INVALID, format!("invalid topic name of the will: {error}"))
     })?;
+    if mqtt::is_system_topic(&will.topic) {
+        return Err(Farewell::new(ReasonCode::NOT_AUTHORIZED, "only the broker may publish below $SYS"));
+    }
+
     let delay_secs = will.properties.iter().find_map(|property| match property {
         Property::WillDelay(seconds) => Some(seconds),
         _ => None,

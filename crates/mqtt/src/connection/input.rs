@@ -1,7 +1,8 @@
 //! Turns the packets of an open connection into requests.
 
-use super::answers::Unanswered;
+use super::answers::{Unanswered, ack_kind};
 use super::closing::Farewell;
+use super::system_topics::is_state_of_bridge;
 use super::{Connection, Failure, State};
 use crate::Request;
 use crate::codec::{
@@ -9,8 +10,8 @@ use crate::codec::{
 };
 use crate::message::forwarded_properties;
 use bytes::BytesMut;
-use quorate_types::Refusal;
 use quorate_types::mqtt::{self, SubscriptionOptions, TopicFilter, TopicPath};
+use quorate_types::{Reason, Refusal};
 
 /// The largest packet: a payload of 16 MiB, as in AMQP, and the longest properties.
 pub(super) const PACKET_BYTES_MAX: u32 = (16 << 20) + (257 << 10);
@@ -42,7 +43,7 @@ impl Connection {
         let version = self.output.version();
 
         while self.is_open()
-            && let Some(FixedHeader { packet_bytes, .. }) = FixedHeader::decode(&self.input, version)?
+            && let Some(FixedHeader { packet_bytes, .. }) = self.next_header()?
         {
             if packet_bytes > PACKET_BYTES_MAX as usize {
                 let text = format!("a packet has {packet_bytes} bytes; the limit is {PACKET_BYTES_MAX}");
@@ -66,6 +67,16 @@ impl Connection {
         Ok(())
     }
 
+    fn next_header(&mut self) -> Result<Option<FixedHeader>, Farewell> {
+        // In MQTT 3.1, a repeated `PUBREL`, `SUBSCRIBE` or `UNSUBSCRIBE` has the flag DUP.
+        if self.variant.is_legacy
+            && let Some(first @ (0x6A | 0x8A | 0xAA)) = self.input.first_mut()
+        {
+            *first &= !0x08;
+        }
+        Ok(FixedHeader::decode(&self.input, self.output.version())?)
+    }
+
     fn publish(&mut self, packet: Publish, packet_bytes: usize) -> Result<(), Farewell> {
         let alias = alias_of(&packet)?;
         let Publish { payload, qos, retain, packet_id, .. } = packet;
@@ -84,11 +95,34 @@ impl Connection {
             }
         };
 
+        if mqtt::is_system_topic(topic.as_str()) {
+            return self.refuse_system_topic(&topic, qos, packet_id);
+        }
+
         let properties = forwarded_properties(&packet.properties);
         let message = mqtt::Message { topic, payload, qos, retain, properties };
 
         self.requests.push_publish(mqtt::Publish { message, packet_id }, packet_bytes);
         self.unanswered.push_back(Unanswered::Publish { qos, packet_id });
+        Ok(())
+    }
+
+    /// The state of a bridge is acknowledged, and then ignored.
+    fn refuse_system_topic(&mut self, topic: &TopicPath, qos: Qos, packet_id: u16) -> Result<(), Farewell> {
+        let mut ack = Ack::new(ack_kind(qos), packet_id);
+
+        if !is_state_of_bridge(topic.as_str()) {
+            let text = "only the broker may publish below $SYS";
+            self.failures.push(Failure::RefusedPublish(Refusal::new(Reason::PermissionDenied, text)));
+            if qos > Qos::AtMostOnce && self.output.version() == Version::V3 {
+                return Err(Farewell::new(ReasonCode::NOT_AUTHORIZED, text));
+            }
+            ack = self.refusal_of_message(qos, packet_id, ReasonCode::NOT_AUTHORIZED, text);
+        }
+
+        if qos > Qos::AtMostOnce {
+            self.answer_in_turn(ack);
+        }
         Ok(())
     }
 
@@ -125,11 +159,16 @@ impl Connection {
         });
 
         let mut subscriptions = Vec::new();
-        let mut is_valid = Vec::new();
+        let mut known = Vec::new();
+        let mut system = Vec::new();
         for subscription in packet.subscriptions {
             let filter = self.parse_filter(&subscription.filter);
-            is_valid.push(filter.is_some());
+            known.push(known_code(filter.as_ref()));
             let Some(filter) = filter else { continue };
+            if mqtt::is_system_topic(filter.pattern()) {
+                system.push(filter);
+                continue;
+            }
 
             if subscription.no_local && filter.group().is_some() {
                 return Err(Farewell::new(
@@ -140,8 +179,8 @@ impl Connection {
 
             let options = SubscriptionOptions {
                 qos: subscription.qos,
-                no_local: subscription.no_local,
-                retain_as_published: subscription.retain_as_published,
+                no_local: subscription.no_local || self.variant.is_bridge,
+                retain_as_published: subscription.retain_as_published || self.variant.is_bridge,
                 identifier,
             };
             subscriptions.push(mqtt::Subscription {
@@ -152,17 +191,22 @@ impl Connection {
         }
 
         self.requests.push(Request::Subscribe(subscriptions), packet_bytes);
-        self.unanswered.push_back(Unanswered::Filters { packet_id: packet.packet_id, is_valid });
+        self.unanswered.push_back(Unanswered::Filters { packet_id: packet.packet_id, known, system });
         Ok(())
     }
 
     fn unsubscribe(&mut self, packet: &Unsubscribe, packet_bytes: usize) {
         let parsed: Vec<Option<TopicFilter>> =
             packet.filters.iter().map(|text| self.parse_filter(text)).collect();
-        let is_valid = parsed.iter().map(Option::is_some).collect();
+        let known = parsed.iter().map(|filter| known_code(filter.as_ref())).collect();
+        let filters = parsed.into_iter().flatten().filter(|filter| known_code(Some(filter)).is_none());
 
-        self.requests.push(Request::Unsubscribe(parsed.into_iter().flatten().collect()), packet_bytes);
-        self.unanswered.push_back(Unanswered::Filters { packet_id: packet.packet_id, is_valid });
+        self.requests.push(Request::Unsubscribe(filters.collect()), packet_bytes);
+        self.unanswered.push_back(Unanswered::Filters {
+            packet_id: packet.packet_id,
+            known,
+            system: Vec::new(),
+        });
     }
 
     /// Of thousands of invalid filters in one read, only the first is reported.
@@ -176,6 +220,14 @@ impl Connection {
                 .push(Failure::RefusedRequest(Refusal::invalid(format!("invalid topic filter: {error}"))));
         }
         parsed.ok()
+    }
+}
+
+/// The answer for a filter that is invalid or below `$SYS`, and so does not reach the session.
+fn known_code(filter: Option<&TopicFilter>) -> Option<ReasonCode> {
+    match filter {
+        Some(filter) => mqtt::is_system_topic(filter.pattern()).then_some(ReasonCode::SUCCESS),
+        None => Some(ReasonCode::TOPIC_FILTER_INVALID),
     }
 }
 

@@ -12,6 +12,7 @@ mod input;
 mod output;
 mod requests;
 mod settings;
+mod system_topics;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,7 @@ pub use settings::Settings;
 
 use crate::Request;
 use crate::codec::ReasonCode;
+use crate::codec::Variant;
 use answers::Unanswered;
 use bytes::BytesMut;
 use closing::{Ending, Farewell};
@@ -55,6 +57,9 @@ pub struct Connection {
     topic_aliases: BTreeMap<u16, TopicPath>,
     /// Whether `CONNECT` has asked for a session that outlives the connection.
     has_lasting_session: bool,
+    variant: Variant,
+    /// The uptime of the node that a subscription to `$SYS` reports.
+    uptime: Duration,
     failures: Vec<Failure>,
 
     /// Whether bytes have arrived since the last [`Self::check_silence`].
@@ -101,6 +106,8 @@ impl Connection {
             unanswered: VecDeque::new(),
             topic_aliases: BTreeMap::new(),
             has_lasting_session: false,
+            variant: Variant::default(),
+            uptime: Duration::ZERO,
             failures: Vec::new(),
             has_received: false,
             last_received: Duration::ZERO,

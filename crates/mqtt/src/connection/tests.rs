@@ -237,7 +237,7 @@ fn connack_names_the_generated_id_and_the_lowered_expiry() {
     let mut client = Harness::connecting(options);
 
     let (login, connect) = client.accept();
-    assert_eq!((&*login.virtual_host, &*login.user, connect.expiry_secs), ("shop:eu", "app", 600));
+    assert_eq!((&*login.name, connect.expiry_secs), ("shop:eu:app", 600));
 
     let Some(Packet::ConnAck(connack)) = client.output().pop() else { panic!("no CONNACK") };
     for expected in [Property::SessionExpiry(600), Property::AssignedClientId(login.client_id.as_str())] {
@@ -290,7 +290,7 @@ fn another_node_gets_the_early_input_without_the_password() {
     let mut second = Harness::new(Version::V5);
     second.connection.receive(&first.connection.hand_over());
     let (login, _) = second.accept();
-    assert_eq!((&*login.virtual_host, &login.password), ("shop", &None));
+    assert_eq!((&*login.name, &login.password), ("shop:app", &None));
     assert_eq!(second.request_lines(), ["publish [1]"]);
 }
 

@@ -8,7 +8,7 @@ mod value;
 
 pub use arguments::Arguments;
 pub use error::{Problem, SettingError};
-pub use setting::{Combine, Compare, Family, Form, ObjectType, Setting, ValueKind};
+pub use setting::{Combine, Compare, Family, Form, ObjectType, Reach, Setting, ValueKind};
 pub use text::{parse_age, parse_duration, parse_size};
 pub use value::SettingValue;
 

@@ -34,6 +34,19 @@ pub struct Setting {
     pub compare: Compare,
     /// Whether the value is decided when the object is created.
     pub is_fixed: bool,
+    /// Decides the permissions that a user needs to set it.
+    pub reach: Reach,
+}
+
+/// The things that a setting affects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// Only the queue, or the shape of a new topic.
+    Object,
+    /// It can remove messages of its topic, whatever their routing keys.
+    AllMessages,
+    /// It decides where the object sends its messages.
+    Destination,
 }
 
 /// The values of a setting.

@@ -25,6 +25,11 @@ pub const SESSION_PREFIX: &str = "mqtt-subscription-";
 /// The start of the name of a shared subscription's queue.
 pub const SHARE_PREFIX: &str = "mqtt-share-";
 
+/// Whether a topic name or a filter is below `$SYS`, where only the node publishes.
+pub fn is_system_topic(text: &str) -> bool {
+    text.split('/').next() == Some("$SYS")
+}
+
 /// Whether only the broker may create a queue with this name.
 pub fn is_reserved_queue(name: &str) -> bool {
     name.starts_with(SESSION_PREFIX) || name.starts_with(SHARE_PREFIX)

@@ -6,7 +6,6 @@ import sys
 
 import pytest
 
-from support.ports import free_ports, wait_for_port
 from support.program import Program
 
 # The scripts set these variables only when they run as programs, and then run all tests in one process.
@@ -42,17 +41,6 @@ def pytest_generate_tests(metafunc):
         names = [pytest.param("all", marks=pytest.mark.skip("Paho's tests did not run, because --paho-checkout is not given"))]
 
     metafunc.parametrize("name", names)
-
-
-@pytest.fixture(scope="module")
-def mosquitto_port(tmp_path_factory):
-    directory = tmp_path_factory.mktemp("mosquitto")
-    port = next(free_ports())
-    (directory / "mosquitto.conf").write_text(f"listener {port} 127.0.0.1\nallow_anonymous true\n")
-
-    with Program(["mosquitto", "-c", directory / "mosquitto.conf"], directory / "mosquitto"):
-        wait_for_port(port)
-        yield port
 
 
 def test_paho_test_passes(dev_urls, mosquitto_port, name, tmp_path, pytestconfig):

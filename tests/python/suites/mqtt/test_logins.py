@@ -65,9 +65,15 @@ def test_client_without_credentials_is_refused(connect):
         connect()
 
 
-def test_missing_virtual_host_is_refused(cluster, connect):
-    with raises_refusal(NOT_AUTHORIZED):
+def test_certificate_with_an_empty_password_is_accepted(connect):
+    connect("any", "", certificate="admin").disconnect()
+
+
+def test_missing_virtual_host_is_refused(cluster, token, connect):
+    with raises_refusal(BAD_LOGIN):
         connect("missing:admin", cluster.password)
+    with raises_refusal(NOT_AUTHORIZED):
+        connect("missing:", token)
 
 
 @pytest.mark.parametrize("connect", ["wss"], indirect=True)

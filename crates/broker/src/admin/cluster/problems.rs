@@ -4,6 +4,7 @@ use super::standby_problems::standby_problems;
 use crate::cluster::drain_wait::WAITING_TO_DRAIN;
 use crate::cluster::health::Fault;
 use crate::cluster::leader_clock::SLOWDOWN_DIVISOR;
+use quorate_types::mqtt::ClientId;
 use quorate_types::units::{format_rounded_ms, format_rounded_size};
 use quorate_types::{LAG_MAX, Millis};
 use quorate_wire::v1::{Group, Node, Problem, Replica, Role, Severity, StatusResponse};
@@ -33,6 +34,12 @@ pub(crate) fn problems(status: &StatusResponse, now: Millis) -> Vec<Problem> {
     problems.extend(status.nodes.iter().filter_map(refused_certificate));
     let nodes_by_id: BTreeMap<u64, &Node> = status.nodes.iter().map(|node| (node.id, node)).collect();
     problems.extend(status.groups.iter().flat_map(|group| group_problems(status, group, &nodes_by_id)));
+    if status.nodes.iter().any(|node| node.disk_low)
+        && let Some(text) = status.describe_largest_backlog()
+    {
+        let advice = "consume or purge it. `quorate mqtt delete-session` removes a session";
+        problems.push(problem(Severity::Notice, "LARGEST_BACKLOG", text, advice));
+    }
     problems.extend(too_few_replicas(status));
     problems.extend(mixed_versions(status));
     problems.extend(uneven_zones(status, &nodes_by_id));
@@ -229,8 +236,25 @@ fn group_problems(status: &StatusResponse, group: &Group, nodes: &BTreeMap<u64, 
         problems.push(problem(Severity::Warning, "DEAD_LETTERS_FULL", text, advice));
     }
     problems.extend(group.stalls.iter().map(|stall| stalled(stall, &name)));
+    problems.extend(full_sessions(group, &name));
     problems.extend(state_mismatch(group, &name));
     problems
+}
+
+fn full_sessions(group: &Group, name: &str) -> Option<Problem> {
+    let clients = Vec::from_iter(
+        group
+            .full_sessions
+            .iter()
+            .map(|queue| ClientId::of_queue(queue).map_or_else(|| queue.clone(), String::from)),
+    );
+    let text = format!(
+        "{name}: these MQTT sessions are full or far behind, and miss messages: {}",
+        clients.join(", ")
+    );
+    let advice = "check the devices with `quorate mqtt sessions`. Delete the sessions of retired ones, or raise their limits";
+
+    (!clients.is_empty()).then(|| problem(Severity::Notice, "SESSIONS_FULL", text, advice))
 }
 
 fn stalled(stall: &Stall, group: &str) -> Problem {

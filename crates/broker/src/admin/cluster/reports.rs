@@ -158,6 +158,8 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
             standby_lags_ms: standbys.iter().filter_map(lag_ms).collect(),
             dead_letters_full: group.read(queues_full_of_dead_letters),
             stalls: group.read(stalls),
+            full_sessions: group.read(full_sessions),
+            largest_backlog: group.read(largest_backlog),
         }
     });
     let files = (status.open_files)();
@@ -190,6 +192,18 @@ fn queues_full_of_dead_letters(machine: &Machine) -> Vec<String> {
     let Some(shard) = machine.shard() else { return Vec::new() };
     let full = shard.queues_at_dead_letter_limit(FULL_QUEUES_LISTED_MAX);
     full.into_iter().map(ToString::to_string).collect()
+}
+
+fn full_sessions(machine: &Machine) -> Vec<String> {
+    let full = machine.shard().into_iter().flat_map(|shard| shard.full_mqtt_sessions());
+
+    full.take(FULL_QUEUES_LISTED_MAX).map(ToString::to_string).collect()
+}
+
+fn largest_backlog(machine: &Machine) -> Option<v1::Backlog> {
+    let backlog = machine.shard()?.largest_backlog()?;
+
+    Some(v1::Backlog { queue: backlog.queue.to_string(), messages: backlog.messages, bytes: backlog.bytes })
 }
 
 fn stalls(machine: &Machine) -> Vec<v1::Stall> {

@@ -2,6 +2,7 @@
 
 use super::{current_replica, read};
 use crate::admin::topology::merge::page_size;
+use crate::auth::Caller;
 use crate::data::delivery::MessageReader;
 use crate::data::gateway::{Gateway, LocalGroup, unexpected_answer};
 use crate::net::Admission;
@@ -84,8 +85,10 @@ async fn find(
 pub(crate) async fn delete(
     gateway: &Gateway,
     request: &v1::DeleteRetainedMessagesRequest,
+    caller: Caller,
 ) -> Result<v1::DeleteRetainedMessagesResponse, Refusal> {
     let op = ShardOp::from(MqttOp::DeleteRetained { filter: parse_filter(&request.filter)? });
+    caller.authorize(&request.vhost, |rules| rules.operation(&op))?;
     let group = gateway.shard(&request.vhost, None).await?.group;
 
     match gateway.call(group, op, gateway.deadline()).await? {

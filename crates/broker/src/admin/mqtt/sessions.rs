@@ -57,10 +57,12 @@ pub(crate) async fn describe(
 pub(crate) async fn delete(
     gateway: &Gateway,
     request: &v1::DeleteMqttSessionRequest,
+    caller: Caller,
 ) -> Result<v1::DeleteMqttSessionResponse, Refusal> {
     let client_id = ClientId::parse(&request.client_id).map_err(Refusal::invalid)?;
     let group = gateway.shard(&request.vhost, None).await?.group;
     let op = ShardOp::DeleteQueue { queue: client_id.queue_name(), conditions: DeleteConditions::default() };
+    caller.authorize(&request.vhost, |rules| rules.operation(&op))?;
 
     match gateway.call(group, op, gateway.deadline()).await {
         Ok(_) => Ok(v1::DeleteMqttSessionResponse {}),
@@ -116,7 +118,8 @@ fn to_proto(session: &MqttSessionView) -> v1::MqttSession {
     v1::MqttSession {
         client_id: session.client_id.to_string(),
         queue: session.client_id.queue_name().to_string(),
-        user: session.user.clone().unwrap_or_default(),
+        user: session.user.as_ref().map(|user| user.name.clone()).unwrap_or_default(),
+        missed: session.missed,
         node: session.node.map(NodeId::get),
         waiting: session.waiting,
         unacked: session.unacked,

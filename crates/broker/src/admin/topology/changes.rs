@@ -11,7 +11,7 @@ use crate::data::session;
 use futures::future::try_join_all;
 use quorate_machine::Entity;
 use quorate_machine::{Declare, Envelope, Op, OpError, Origin, ShardOp};
-use quorate_topology::{is_reserved, table};
+use quorate_topology::{Reach, is_reserved};
 use quorate_types::{Permission, QueueName, Reason, Refusal, TopicName, UserName};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
 use quorate_wire::{Scope, change_shards, v1};
@@ -41,7 +41,7 @@ pub(crate) async fn change<Q: ShardChange>(
     // Validate the request before contacting any shard.
     let op = request.operation(context)?;
     if let Op::Shard(op) = &op {
-        caller.check_routes(request.vhost(), op)?;
+        caller.authorize(request.vhost(), |rules| rules.operation(op))?;
         Box::pin(check_redirect(gateway, &caller, request.vhost(), op)).await?;
     }
     if let Some(name) = changed_queue(&op) {
@@ -178,9 +178,11 @@ async fn check_redirect(
     vhost: &str,
     op: &ShardOp,
 ) -> Result<(), Refusal> {
-    let ShardOp::Configure { object: object @ Entity::Queue(queue), changes, .. } = op else { return Ok(()) };
-    let keys = [table::DEAD_LETTER_EXCHANGE.key, table::DEAD_LETTER_ROUTING_KEY.key];
-    if changes.target().is_some() || !changes.iter().any(|(key, _)| keys.contains(&key)) {
+    let ShardOp::Configure { object: object @ Entity::Queue(queue), changes, mode, .. } = op else {
+        return Ok(());
+    };
+    let mut changed = changes.iter().filter_map(|(key, _)| object.family().setting(key));
+    if changes.target().is_some() || changed.all(|setting| setting.reach != Reach::Destination) {
         return Ok(());
     }
 
@@ -189,9 +191,9 @@ async fn check_redirect(
         catalog.declaration(object).map(|old| old.changed_by(object.family(), changes)).transpose()?;
     let Some(topic) = changed.and_then(|new| new.queue_config().dead_letter_topic) else { return Ok(()) };
 
-    caller.check(Requirement::OnName(Permission::Consume, vhost, queue.as_str()))?;
-    caller.check(Requirement::OnName(Permission::Publish, vhost, topic.as_str()))?;
-    caller.check(Requirement::AllRoutingKeys(Permission::Publish, vhost, topic.as_str()))
+    let changes = changes.clone().dead_letter_exchange(topic.as_str());
+    let explicit = ShardOp::Configure { object: object.clone(), changes, policies: None, mode: *mode };
+    caller.authorize(vhost, |rules| rules.operation(&explicit))
 }
 
 /// Refuses a queue that is exclusive to an AMQP connection, unless the caller administers the virtual host.

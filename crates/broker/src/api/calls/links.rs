@@ -4,7 +4,8 @@ use super::{Admin, VirtualHost};
 use crate::admin::links::{self, LinkList, NewLink, Secrets};
 use crate::admin::topology::listing::catalog::Names;
 use crate::auth::Requirement::{ChangePolicies, OnAllNames};
-use quorate_machine::{Answer, LinkChange, LinkKey, LinkPause, OpError};
+use quorate_machine::{Answer, LinkChange, LinkKey, LinkKind, LinkPause, OpError, ShardOp};
+use quorate_topology::Upstreams;
 use quorate_types::Permission::Administer;
 use quorate_types::Refusal;
 
@@ -70,6 +71,36 @@ impl Admin {
         links::fetch(self.gateway(), host.group, secrets).await
     }
 
+    /// Checks the upstreams of a policy. An upstream acts as its owner, and the policy chooses the names that it reads.
+    pub(super) async fn check_may_use(
+        &self,
+        host: &VirtualHost,
+        upstreams: Upstreams,
+    ) -> Result<(), Refusal> {
+        let administer = OnAllNames(Administer, host.name.as_str());
+        let key = match upstreams {
+            _ if self.client.caller.may(administer) => return Ok(()),
+            Upstreams::One(name) => Some(LinkKey::new(LinkKind::FederationUpstream, name)),
+            Upstreams::Set(name) => Some(LinkKey::new(LinkKind::FederationUpstreamSet, name)),
+            Upstreams::All => None,
+        };
+
+        let stored = links::fetch(self.gateway(), host.group, Secrets::Hidden).await?;
+        let owner = stored
+            .links
+            .iter()
+            .find(|link| Some(&link.key) == key.as_ref())
+            .and_then(|link| link.owner.as_ref());
+        let is_own = owner.is_some_and(|owner| Some(owner.as_str()) == self.client.caller.user());
+
+        self.check((!is_own).then_some(administer)).map_err(|refusal| {
+            Refusal::new(
+                refusal.reason,
+                format!("{}, unless the policy names its own upstream or set", refusal.message),
+            )
+        })
+    }
+
     /// Refuses a link whose queue is missing and would not be declared. The client learns nothing about a queue that it may not see.
     async fn check_source_queue(&self, host: &VirtualHost, link: &NewLink) -> Result<(), Refusal> {
         let summary = (self.gateway().links().syntax.parse)(link.key.kind, &link.definition)?;
@@ -84,7 +115,9 @@ impl Admin {
     }
 
     async fn change_link(&self, host: &VirtualHost, change: LinkChange) -> Result<Answer, Refusal> {
-        self.check([ChangePolicies(host.name.as_str())])?;
+        self.client
+            .caller
+            .authorize(host.name.as_str(), |rules| rules.operation(&ShardOp::ChangeLink(change.clone())))?;
 
         links::change(self.gateway(), host.name.as_str(), host.group, change).await
     }

@@ -4,7 +4,7 @@ use super::calls;
 use super::topology::audit_name;
 use crate::admin::mqtt::{retained, sessions};
 use crate::auth::Requirement::{AllRoutingKeys, AnyInVhost, AnyOnName, OnName};
-use quorate_types::Permission::{Configure, Consume, Publish};
+use quorate_types::Permission::Consume;
 use quorate_types::mqtt::{ClientId, TOPIC};
 use quorate_wire::v1;
 
@@ -24,9 +24,9 @@ calls! {
     }
 
     delete_mqtt_session(v1::DeleteMqttSessionRequest) -> v1::DeleteMqttSessionResponse {
-        needs: [OnName(Configure, &request.vhost, &queue_of(&request.client_id))],
+        needs: [AnyInVhost(&request.vhost)],
         audit: audit_name(&request.vhost, &request.client_id),
-        handler: sessions::delete(admin.gateway(), request),
+        handler: sessions::delete(admin.gateway(), request, admin.caller()),
     }
 
     list_retained_messages(v1::ListRetainedMessagesRequest) -> v1::ListRetainedMessagesResponse {
@@ -36,9 +36,9 @@ calls! {
     }
 
     delete_retained_messages(v1::DeleteRetainedMessagesRequest) -> v1::DeleteRetainedMessagesResponse {
-        needs: [OnName(Configure, &request.vhost, TOPIC), AllRoutingKeys(Publish, &request.vhost, TOPIC)],
+        needs: [AnyInVhost(&request.vhost)],
         audit: audit_name(&request.vhost, &request.filter),
-        handler: retained::delete(admin.gateway(), request),
+        handler: retained::delete(admin.gateway(), request, admin.caller()),
     }
 }
 

@@ -16,7 +16,7 @@ use quorate_machine::{
     AccessChange, ConfigureMode, DeleteConditions, LinkChange, Op, OpError, ShardOp, System, SystemOp,
     TopicPermissionChange, UserChange, VhostSetting, VhostView,
 };
-use quorate_topology::{Policy, PolicyKind};
+use quorate_topology::{Policy, PolicyKind, Upstreams};
 use quorate_types::Permission::Administer;
 use quorate_types::{GroupId, NodeId, Reason, Refusal, VhostName};
 use quorate_wire::v1;
@@ -207,6 +207,9 @@ impl Admin {
         mode: ConfigureMode,
     ) -> Result<u64, Refusal> {
         self.check_may_change_policies(host.name.as_str(), kind)?;
+        if let Some(upstreams) = policy.and_then(|policy| Upstreams::of(&policy.definition)) {
+            self.check_may_use(host, upstreams).await?;
+        }
 
         let change = policy.map_or_else(
             || VhostSetting::NoPolicy(kind, name.to_owned()),

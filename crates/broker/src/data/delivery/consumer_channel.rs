@@ -95,7 +95,7 @@ impl ConsumerChannel {
     }
 
     /// Closes the consumer. Does nothing if it is already closed.
-    pub(super) fn close(&self, refusal: &Refusal) {
+    pub(crate) fn close(&self, refusal: &Refusal) {
         let mut state = self.state.lock();
         if state.closed.is_none() {
             state.closed = Some(refusal.clone());

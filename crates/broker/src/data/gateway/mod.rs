@@ -2,6 +2,7 @@
 //! up-to-date reads.
 
 mod calls;
+mod devices;
 mod handle;
 mod limits;
 mod local_group;

@@ -125,6 +125,25 @@ impl Gateway {
         }
     }
 
+    /// The first of these names that belongs to a virtual host.
+    ///
+    /// # Errors
+    /// A retryable refusal if the local replica knows none, and cannot be brought up to date.
+    pub(crate) async fn first_vhost<'a>(&self, names: &[&'a str]) -> Result<Option<&'a str>, Refusal> {
+        let system = self.local_group(GroupId::SYSTEM)?.group;
+        let find = || {
+            names
+                .iter()
+                .copied()
+                .find(|name| wire::vhost(name).is_ok_and(|name| find_vhost(&system, &name).is_some()))
+        };
+
+        if !names.is_empty() && find().is_none() {
+            self.caught_up_replica(GroupId::SYSTEM, self.deadline()).await?;
+        }
+        Ok(find())
+    }
+
     /// Like [`Self::shards`], but always brings the local replica up to date first.
     ///
     /// # Errors

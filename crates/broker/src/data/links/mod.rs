@@ -49,6 +49,8 @@ pub struct LinkSummary {
     pub owns_queue: bool,
     /// The servers that the link connects to.
     pub endpoints: Vec<Endpoint>,
+    /// Whether the link uses a stored secret or client certificate. Its owner must then administer the virtual host.
+    pub uses_secrets: bool,
     /// The virtual hosts of the ends that are in this cluster.
     pub vhosts: Vec<String>,
     /// The upstreams that an upstream set names.

@@ -1,10 +1,10 @@
 //! Measures the state of each group, and decides what fits into its [share](super::shares).
 
 use super::shares::{CONSUMER_RESERVE_BYTES, RESERVE_BYTES, Reservation, Share};
-use super::{MEASURE_INTERVAL, Pressure, State, insert_or_clear};
+use super::{BudgetReservation, MEASURE_INTERVAL, Pressure, State, insert_or_clear};
 
 use quorate_consensus::{Group, Registry};
-use quorate_machine::{Footprint, Growth, Op};
+use quorate_machine::{DeviceUsage, Footprint, Growth, Op};
 use quorate_types::{GroupId, Limits, NodeId, Reason, Refusal};
 
 use tokio::sync::OwnedSemaphorePermit;
@@ -65,15 +65,19 @@ impl Pressure {
 
     /// Measures the state of a group now. Returns for how long that has locked the state.
     pub(crate) fn measure_group(&self, me: NodeId, group: &Group) -> Duration {
-        let (footprint, duration) = group.read(|machine| {
+        let (footprint, devices, duration) = group.read(|machine| {
             let started_at = Instant::now();
-            (machine.footprint(), started_at.elapsed())
+            let devices = machine.shard().map(|shard| (shard.device_usage(), shard.device_room()));
+            (machine.footprint(), devices, started_at.elapsed())
         });
 
         if self.state.lock().memory_read_at.is_none_or(|at| at.elapsed() >= FOOTPRINT_INTERVAL) {
             self.record_use(me, None, self.memory.read());
         }
         self.record_footprint(group.id(), footprint);
+        if let Some(((used, room), share)) = devices.zip(self.state.lock().shares.get_mut(&group.id())) {
+            share.budgets.record_measurement(used, room);
+        }
         duration
     }
 
@@ -88,6 +92,28 @@ impl Pressure {
             Growth::ConsumerObjects(bytes) => self.admit_objects(group.id(), bytes, CONSUMER_RESERVE_BYTES),
             Growth::None | Growth::Messages => Ok(()),
         }
+    }
+
+    /// Reserves room in the [budget](super::devices) of a user's MQTT devices.
+    ///
+    /// # Errors
+    /// `LIMIT_REACHED`.
+    pub(crate) fn admit_for_devices(
+        &self,
+        group: GroupId,
+        user: Option<&str>,
+        demand: DeviceUsage,
+    ) -> Result<BudgetReservation, Refusal> {
+        let mut state = self.state.lock();
+        let free_bytes = state.free_memory_for(group);
+        let disk_bytes = state.free_bytes.saturating_sub(self.watermarks.disk_free_bytes_min);
+
+        let share = state.shares.get_mut(&group).filter(|_| demand != DeviceUsage::default());
+        let Some((room, share)) = share.and_then(|share| Some((share.budgets.room?, share))) else {
+            return Ok(BudgetReservation::default());
+        };
+        let room = DeviceUsage { memory_bytes: share.unused_bytes(free_bytes), disk_bytes, ..room };
+        share.budgets.admit(user.unwrap_or_default(), demand, room)
     }
 
     /// Waits until a group has room for a publish. Keep the result until the publish is answered. It is `None` if the group has

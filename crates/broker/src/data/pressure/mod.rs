@@ -9,9 +9,12 @@
 //! A virtual host that has used up its [share](shares) of the memory has a shortage of its own, which affects no other. If the
 //! node passes its limit all the same, small virtual hosts continue until the shortage is critical.
 
+mod devices;
 mod groups;
 mod shares;
 mod watermark;
+
+pub(crate) use devices::BudgetReservation;
 
 use parking_lot::Mutex;
 use quorate_consensus::{Group, Registry};

@@ -5,6 +5,7 @@
 //! Switches divide their buffers in the same way (Choudhury and Hahne, *Dynamic Queue Length Thresholds*, 1998).
 
 use super::Shortage;
+use super::devices::Budgets;
 use super::watermark::Watermark;
 
 use quorate_machine::Footprint;
@@ -66,6 +67,7 @@ pub(super) struct Share {
     pub(super) footprint: Footprint,
     /// The memory of the other shards of the same virtual host.
     pub(super) sibling_bytes: u64,
+    pub(super) budgets: Budgets,
     in_flight: InFlight,
     /// The memory of the leases that were allowed since the last measurement.
     new_lease_bytes: u64,
@@ -142,6 +144,11 @@ impl Share {
 
     pub(super) fn may_multiply_messages(&self) -> bool {
         self.at_shortage.is_none_or(|before| self.footprint.messages < before.messages + RESERVE_MESSAGES)
+    }
+
+    /// By how much the virtual host can grow. Each new byte also reduces the free memory.
+    pub(super) fn unused_bytes(&self, free_bytes: u64) -> u64 {
+        free_bytes.saturating_sub(self.vhost_bytes()) / 2
     }
 
     fn vhost_bytes(&self) -> u64 {

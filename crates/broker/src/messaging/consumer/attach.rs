@@ -5,7 +5,7 @@ use super::registration::Registration;
 use super::window::Window;
 use crate::data::active_consumers::{ActiveConsumer, ConsumerKey};
 use crate::data::forwarder::{Operation, Submitted};
-use crate::messaging::{Holders, ShardClient};
+use crate::messaging::{Denial, Holders, ShardClient};
 use crate::net::ConsumerDetails;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -52,7 +52,7 @@ impl ShardClient {
 
         Box::pin(async move {
             if let Some(name) = &request.permission_name {
-                shard.check_consume(name)?;
+                shard.check_attach(name, request.mode)?;
             }
             // A client that cannot retry has waited when it opened the shard.
             if shard.options.client_retries {
@@ -69,6 +69,20 @@ impl ShardClient {
             }
             attached
         })
+    }
+
+    /// Checks that the client may attach a consumer in this mode. [`Self::attach`] does this too.
+    pub fn check_attach(&self, queue: &QueueName, mode: ConsumerMode) -> Result<(), Denial> {
+        let op = ShardOp::Attach {
+            consumer: ConsumerId::default(),
+            queue: queue.clone(),
+            credit: 0,
+            priority: 0,
+            identity: None,
+            mode,
+            held: Vec::new(),
+        };
+        self.authorize("consume", |rules| rules.operation(&op))
     }
 
     /// Refuses a queue that is exclusive to another connection.
@@ -115,6 +129,7 @@ impl ShardClient {
             ShardOp::Attach { consumer, queue, credit, priority, identity, mode, held }
         });
         let (mut consumer, answer) = attaching.await?;
+        consumer.watch_access();
 
         if let Answer::Resumed { kept } = answer {
             consumer.set_kept(kept);
@@ -146,7 +161,8 @@ impl ShardClient {
 
         // The forwarder fills in the session.
         let op = Op::Shard(to_op(ConsumerId { session: SessionId::NONE, number }, window.credit()));
-        self.gateway.pressure().admit(&self.local_group.group, &op)?;
+
+        let _room = self.admit_objects(&op)?;
         let pending = self.submit_when_room(op, deadline).await?;
         registration.record_submitted();
 

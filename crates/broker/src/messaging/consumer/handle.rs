@@ -12,7 +12,8 @@ use crate::messaging::ShardClient;
 use crate::net::{Charge, ConsumerDetails, ListedConsumer};
 use crate::observe::metrics::ConsumerGuard;
 use futures::future::BoxFuture;
-use quorate_machine::{Op, ShardOp, Verdict};
+use quorate_consensus::spawn_supervised;
+use quorate_machine::{LeaseRun, Op, ShardOp, Verdict};
 use quorate_types::{ConsumerId, QueueName, Reason, Refusal};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::{Instant, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The memory of an idle consumer, on this node and in the shard. Measured with 36,000 AMQP consumers: 5.5 KiB.
 const CONSUMER_BYTES: usize = 6 << 10;
@@ -48,6 +50,8 @@ pub struct Consumer {
     window: Window,
     /// Since when reads have stopped at a message for which the node had no room.
     lacks_room_since: Option<Instant>,
+    /// Ends the task of [`Self::watch_access`].
+    access_watch: Option<DropGuard>,
     _memory: Charge,
     _counted: ConsumerGuard,
     _open_stream: OpenStream,
@@ -77,6 +81,7 @@ pub struct DeliveryRun {
     pub is_redriven: bool,
     /// The messages, with their topic and offsets.
     pub messages: MessageRun,
+    lease: LeaseRun,
 }
 
 impl DeliveryRun {
@@ -110,12 +115,31 @@ impl Consumer {
             lacks_room_since: None,
             runs: GrantedRuns::default(),
             kept: 0,
+            access_watch: None,
             active,
             pending_extension: None,
             shard,
             registration,
             channel,
         }
+    }
+
+    /// Closes the consumer when its user loses the permission, so that no protocol can forget that.
+    pub(super) fn watch_access(&mut self) {
+        if self.shard.client.caller.user().is_none() {
+            return;
+        }
+        let shard = Arc::clone(&self.shard);
+        let channel = Arc::clone(&self.channel);
+        let queue = self.permission_name().cloned();
+
+        let detached = CancellationToken::new();
+        self.access_watch = Some(detached.clone().drop_guard());
+        spawn_supervised("access of a consumer", async move {
+            if let Some(refusal) = detached.run_until_cancelled(shard.access_lost(queue.as_ref())).await {
+                channel.close(&refusal);
+            }
+        });
     }
 
     /// Names the consumer in settles.
@@ -133,7 +157,7 @@ impl Consumer {
         &self.shard
     }
 
-    /// See [`crate::AttachRequest::permission_name`]. Check it again after each [`ShardClient::access_changed`].
+    /// See [`crate::AttachRequest::permission_name`]. The consumer is closed when it loses this permission.
     pub fn permission_name(&self) -> Option<&QueueName> {
         self.active.consumer.permission_name.as_ref()
     }
@@ -259,6 +283,32 @@ impl Consumer {
     /// # Errors
     /// `UNAVAILABLE` if this node has lost contact with the leader; `STORAGE_FAILED` if a block cannot be read.
     pub async fn read(&mut self, limits: ReadLimits) -> Result<Vec<DeliveryRun>, Refusal> {
+        let deliveries = self.peek(limits).await?;
+        self.record_delivered(&deliveries);
+        Ok(deliveries)
+    }
+
+    /// Marks the first `count` messages of [`Self::peek`] as sent. The next read returns the others again.
+    pub(crate) fn take_peeked(&mut self, mut runs: Vec<DeliveryRun>, mut count: usize) {
+        let mut unread = Vec::new();
+
+        for run in &mut runs {
+            let whole = LeaseRun { count: run.granted_end() - run.lease.granted_before, ..run.lease };
+            run.messages.run.messages.truncate(count);
+            count -= run.messages.run.messages.len();
+
+            unread.extend(part_after(whole, run.granted_end()));
+            if run.count() > 0 {
+                self.set_sent(run.granted_end());
+            }
+        }
+
+        unread.into_iter().rev().for_each(|run| self.runs.push_front(run));
+        self.record_delivered(&runs);
+    }
+
+    /// Like [`Self::read`], for a caller that must see the messages before it knows how many it can send.
+    pub(crate) async fn peek(&mut self, limits: ReadLimits) -> Result<Vec<DeliveryRun>, Refusal> {
         let replica = self.replica();
         if !replica.may_deliver() {
             let text = "this node has lost contact with the leader: attach to another node";
@@ -304,6 +354,7 @@ impl Consumer {
                     granted_before: run.granted_before + skipped,
                     is_redriven: run.is_redriven,
                     messages: message_run,
+                    lease: run,
                 };
                 messages += delivery.count();
                 bytes += delivery.messages.bytes;
@@ -322,7 +373,6 @@ impl Consumer {
 
         self.runs.shrink();
         self.window.record_sent(messages);
-        self.record_delivered(&deliveries);
         Ok(deliveries)
     }
 

@@ -1,7 +1,7 @@
 //! Submits the acknowledgements of an MQTT client.
 
 use super::in_flight::Acknowledged;
-use super::session::{Answered, MqttSession};
+use super::session::{Answered, Change, MqttSession};
 use crate::observe::traces::Spans;
 use futures::future::try_join_all;
 use quorate_machine::{HandshakeStep, MqttOp, Settlement};
@@ -14,8 +14,14 @@ impl MqttSession {
     /// identifiers are ignored.
     pub async fn acknowledge(&mut self, acks: &[Ack]) -> Result<(), Refusal> {
         let mut acknowledged = Acknowledged::default();
+        let room = self.in_flight.room();
         for ack in acks {
             self.in_flight.acknowledge(*ack, &mut acknowledged);
+        }
+
+        if self.in_flight.room() > room {
+            self.sources.iter_mut().for_each(|source| source.is_blocked = false);
+            self.ack_timer = None;
         }
 
         self.submit_acknowledged(acknowledged).await?;
@@ -24,7 +30,7 @@ impl MqttSession {
     }
 
     pub(super) async fn submit_acknowledged(&mut self, acknowledged: Acknowledged) -> Result<(), Refusal> {
-        let Acknowledged { acks, steps, receipts, replies } = acknowledged;
+        let Acknowledged { acks, steps, receipts, replies, frees_old_id } = acknowledged;
 
         for (consumer, settlements) in acks {
             let settle = self.shard.settle(consumer, Ok(settlements)).await;
@@ -52,6 +58,7 @@ impl MqttSession {
             );
         }
 
+        self.pending_changes += usize::from(frees_old_id);
         let shard = Arc::clone(&self.shard);
         let completed = steps.iter().filter(|step| matches!(step, HandshakeStep::Completed(_))).count();
         self.pending.push_back(Box::pin(async move {
@@ -62,7 +69,7 @@ impl MqttSession {
             shard.gateway.metrics().settled_messages.inc_by(completed as u64);
             Ok(Answered {
                 event: (!replies.is_empty()).then_some(Event::Acknowledged(replies)),
-                change: None,
+                change: frees_old_id.then(Change::default),
             })
         }));
         Ok(())

@@ -1,28 +1,32 @@
 //! Begins and ends the connection of an MQTT session.
 
 use super::in_flight::InFlight;
-use super::session::{Answered, MqttSession, Share, Source};
+use super::session::{Answered, MqttSession, Source};
 use super::stored;
-use super::subscriptions::join_share;
+
 use crate::data::gateway::unexpected_answer;
 use crate::messaging::ShardClient;
 use futures::future::{BoxFuture, ready};
-use quorate_machine::{Answer, Machine, MqttConnect, MqttOp, MqttWill, session_packet_id};
+use quorate_machine::{Answer, Machine, MqttConnect, MqttOp, MqttUser, MqttWill, session_packet_id};
 use quorate_types::mqtt::{AckReply, ClientId, Connect, Disconnect, Event, TOPIC, Will};
-use quorate_types::{Reason, Refusal, simulation};
-use std::collections::{BTreeSet, VecDeque};
+use quorate_types::{ConsumerId, Reason, Refusal, simulation};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// A connection has more leases than its client may hold, so that the next message need not wait for the commit of an ack.
 const CREDIT_MIN: u32 = 100;
-const CREDIT_MAX: u32 = 2_000;
+const CREDIT_MAX: u32 = 2_100;
 
 /// The longest wait for a client's former connection. It is reached only if that connection keeps receiving or waits for a quota,
 /// or if its node has just failed.
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// A used up quota only delays a client that resumes its session with such a will.
+const SMALL_WILL_BYTES: usize = 1 << 10;
+const SMALL_WILL_WAIT: Duration = Duration::from_secs(2);
 
 impl ShardClient {
     /// Opens an MQTT session, and ends any other connection that it has. Returns when a majority has the session on disk, and
@@ -39,12 +43,68 @@ impl ShardClient {
 
         // The steps are boxed, so that thousands of connections that wait for their turn take little memory.
         Box::pin(async move {
-            shard.check_mqtt_connect(&connect)?;
+            let request = Box::pin(shard.admit_connection(&connect)).await?;
             Box::pin(shard.flush_former_connection(&connect.client_id)).await?;
 
             let _turn = shard.wait_for_setup_turn().await?;
-            Box::pin(Arc::clone(&shard).open_mqtt_session(&connect)).await
+            Box::pin(Arc::clone(&shard).open_mqtt_session(&connect, request)).await
         })
+    }
+
+    /// Checks the permissions, and charges the will to the rate quotas. The result has neither a consumer nor a credit yet.
+    async fn admit_connection(&self, connect: &Connect) -> Result<MqttConnect, Refusal> {
+        let request = MqttConnect {
+            consumer: ConsumerId::default(),
+            client_id: connect.client_id.clone(),
+            user: self.client.caller.mqtt_user(),
+            is_restricted: self.evaluate(|rules| rules.receive(None)).is_err(),
+            replaces: self.replaceable_owner(&connect.client_id).await?,
+            discards_due_wills: self.gateway.pressure().check(self.location.group).is_err(),
+            clean_start: connect.clean_start,
+            expiry_secs: connect.expiry_secs,
+            will: connect.will.as_ref().map(|will| stored_will(will, &connect.client_id)).transpose()?,
+            credit: 0,
+        };
+        self.authorize("connect", |rules| rules.operation(&MqttOp::Connect(request.clone()).into()))?;
+
+        if let Some(will) = &request.will {
+            // The other devices of the user can have used up the quota.
+            let is_resumed =
+                !connect.clean_start && self.read(|shard| shard.mqtt_session(&connect.client_id))?.is_some();
+            let is_exempt = is_resumed && will.message.len() <= SMALL_WILL_BYTES;
+
+            let draining = self.gateway.draining();
+            let deadline = if is_exempt { Instant::now() + SMALL_WILL_WAIT } else { self.gateway.deadline() };
+            let charging = self.gateway.quotas().wait_and_charge_publish(
+                &self.quota_keys,
+                1,
+                will.message.len() as u64,
+                deadline,
+                &draining,
+            );
+            match charging.await {
+                Err(_) if is_exempt => sleep_until(deadline).await,
+                charged => charged.map_err(|exceeded| exceeded.refusal)?,
+            }
+        }
+        Ok(request)
+    }
+
+    /// The other user that has this client ID, if it was deleted, or if it has neither a lasting session nor a permission for one.
+    async fn replaceable_owner(&self, client_id: &ClientId) -> Result<Option<MqttUser>, Refusal> {
+        let Some(session) = self.read(|shard| shard.mqtt_session(client_id))? else { return Ok(None) };
+        let owner = self.gateway.device(session.user.as_ref(), client_id);
+
+        let has_no_state = session.subscriptions == 0 && session.expiry == Some(Duration::ZERO);
+        if owner.user() == self.client.caller.user()
+            || !(has_no_state || self.evaluate(|rules| rules.session()).is_ok())
+        {
+            return Ok(None);
+        }
+
+        self.gateway.catch_up_with_users().await?;
+        let may_keep_session = owner.authorize(self.vhost.as_str(), |rules| rules.session()).is_ok();
+        Ok(session.user.filter(|_| owner.is_deleted() || (has_no_state && !may_keep_session)))
     }
 
     async fn wait_for_setup_turn(&self) -> Result<SemaphorePermit<'_>, Refusal> {
@@ -58,36 +118,27 @@ impl ShardClient {
         })
     }
 
-    async fn open_mqtt_session(self: Arc<Self>, connect: &Connect) -> Result<MqttSession, Refusal> {
+    async fn open_mqtt_session(
+        self: Arc<Self>,
+        connect: &Connect,
+        request: MqttConnect,
+    ) -> Result<MqttSession, Refusal> {
         if self.read(|shard| shard.topic_config(TOPIC).is_none())? {
             self.create_standard_topic(TOPIC).await?;
         }
 
         let client_id = connect.client_id.clone();
-        let will = connect.will.as_ref().map(|will| stored_will(will, &client_id)).transpose()?;
-        let user = self.client.caller.user().map(str::to_owned);
+
         let credit = (2 * u32::from(connect.receive_maximum)).clamp(CREDIT_MIN, CREDIT_MAX);
 
         let attaching =
             Arc::clone(&self).attach_by(client_id.queue_name(), None, credit, None, |consumer, credit| {
-                let Connect { clean_start, expiry_secs, .. } = *connect;
-                let client_id = connect.client_id.clone();
-
-                MqttOp::Connect(MqttConnect {
-                    consumer,
-                    client_id,
-                    user,
-                    clean_start,
-                    expiry_secs,
-                    will,
-                    credit,
-                })
-                .into()
+                MqttOp::Connect(MqttConnect { consumer, credit, ..request }).into()
             });
         let (consumer, answer) = attaching.await.inspect_err(|refusal| {
             self.audit_denial("connect", client_id.as_str(), refusal);
         })?;
-        let Answer::Connected { is_resumed, next_position, has_due_will, index } = answer else {
+        let Answer::Connected { is_resumed, has_due_will, index } = answer else {
             return Err(unexpected_answer(&answer));
         };
 
@@ -100,12 +151,15 @@ impl ShardClient {
             client_id,
             id: consumer.id(),
             is_resumed,
-            first_position: next_position,
+
             closes_on_refusal: connect.closes_on_refusal,
             closing_refusal: None,
-            will_topic: connect.will.as_ref().map(|will| will.message.topic.clone()),
-            filters: BTreeSet::new(),
-            sources: VecDeque::from([Source { consumer, share: None, is_leaving: false }]),
+            has_will: connect.will.is_some(),
+            shares: BTreeMap::new(),
+            withheld_since: None,
+            ack_timer: None,
+            read_ahead: 0,
+            sources: VecDeque::from([Source::new(consumer, None)]),
             in_flight: InFlight::new(connect.receive_maximum),
             pending: VecDeque::new(),
             pending_changes: 0,
@@ -184,7 +238,7 @@ impl MqttSession {
     /// A retryable refusal if that is unknown. The will may then be published.
     pub fn disconnect(mut self, how: Disconnect) -> BoxFuture<'static, Result<(), Refusal>> {
         Box::pin(async move {
-            let discards_will = how.discards_will && self.will_topic.is_some();
+            let discards_will = how.discards_will && self.has_will;
             if discards_will || how.expiry_secs.is_some() {
                 let op = MqttOp::Configure { consumer: self.id, discards_will, expiry_secs: how.expiry_secs };
                 drop(self.shard.submit_mqtt(op).await?);
@@ -219,17 +273,8 @@ impl MqttSession {
             self.in_flight.await_completion(self.id, position);
         }
 
-        self.filters = subscriptions.iter().map(|(filter, _)| filter.clone()).collect();
-        self.revoke_forbidden_filters().await?;
-
-        for (filter, options) in subscriptions {
-            if filter.group().is_some() && self.filters.contains(&filter) {
-                let joining =
-                    join_share(Arc::clone(&self.shard), Share { filter, options }, self.in_flight.limit());
-                self.sources.push_back(joining.await?);
-            }
-        }
-        Ok(())
+        self.shares = subscriptions.into_iter().filter(|(filter, _)| filter.group().is_some()).collect();
+        self.follow_shares().await
     }
 }
 

@@ -1,11 +1,13 @@
 //! Turns leased messages into deliveries.
 //!
-//! A binding can match more than its filter, and a message can become unwanted while it waits. Such a message is skipped.
+//! A binding can match more than its filter, and a message can become unwanted while it waits. Such a message is skipped. A message
+//! that the user may not read is withheld.
 
 use super::in_flight::{Acknowledged, Leased};
 use super::session::{MqttSession, Share};
 use super::stored::{self, DecodedMessage};
 use crate::messaging::{DeliveryRun, ReadLimits};
+use futures::FutureExt;
 use quorate_machine::Verdict;
 use quorate_machine::{MqttFilters, MqttMatch};
 use quorate_types::mqtt::{Delivery, Qos};
@@ -17,6 +19,9 @@ use tokio::time::Instant;
 /// How long a connection matches messages before other tasks get their turn. Thousands of filters can match one name.
 const MATCHING_TURN: Duration = Duration::from_millis(1);
 
+/// A message of a shared subscription that one member may not read is offered to the members again after this time.
+const OTHER_MEMBER: Verdict = Verdict::NackAfter { delay_ms: 5_000 };
+
 /// A leased message that was read.
 struct Candidate {
     leased: Leased,
@@ -24,6 +29,15 @@ struct Candidate {
     decoded: Option<DecodedMessage>,
     /// `None` if no subscription asks for the message.
     matched: Option<MqttMatch>,
+    is_forbidden: bool,
+}
+
+/// The results of one read.
+#[derive(Default)]
+struct Batch {
+    now: Millis,
+    deliveries: Vec<Delivery>,
+    acknowledged: Acknowledged,
 }
 
 impl MqttSession {
@@ -36,26 +50,33 @@ impl MqttSession {
         bytes_max: usize,
         fits: impl Fn(&Delivery) -> bool + Send,
     ) -> Result<Vec<Delivery>, Refusal> {
-        let ready = self.sources.iter().position(|source| !source.is_leaving && source.consumer.has_runs());
+        let ready = self.sources.iter().position(|source| source.is_readable() && source.consumer.has_runs());
         let Some(index) = ready.filter(|_| self.pending_changes == 0) else { return Ok(Vec::new()) };
 
         // The source is read last the next time.
         self.sources.rotate_left(index + 1);
         let Some(source) = self.sources.back_mut() else { return Ok(Vec::new()) };
 
-        let runs = source
-            .consumer
-            .read(ReadLimits { messages_max: self.in_flight.room() as u64, bytes_max })
-            .await?;
-        if let Some(last) = runs.last() {
-            source.consumer.set_sent(last.granted_end());
-        }
+        // A delivery with QoS 0 needs no room.
+        let messages_max = self.in_flight.room().max(self.read_ahead).max(1) as u64;
+        let runs = source.consumer.peek(ReadLimits { messages_max, bytes_max }).await?;
+
+        let access_changed = self.shard.access_changed();
+        let may_read_all = self.shard.evaluate(|rules| rules.receive(None)).is_ok();
 
         let mut candidates = candidates_of(source.consumer.id(), &runs);
         let filters = self.shard.read(|shard| shard.mqtt_filters(self.id))?;
         let mut turn_ends = Instant::now() + MATCHING_TURN;
         for candidate in &mut candidates {
             candidate.match_filters(filters.as_ref(), source.share.as_ref(), self.client_id.as_str());
+            if let Some(decoded) =
+                candidate.decoded.as_ref().filter(|_| !may_read_all && candidate.matched.is_some())
+            {
+                candidate.is_forbidden = self
+                    .shard
+                    .authorize("consume", |rules| rules.receive(Some(&decoded.message.topic)))
+                    .is_err();
+            }
 
             if Instant::now() > turn_ends {
                 yield_now().await;
@@ -64,49 +85,80 @@ impl MqttSession {
         }
         drop(filters);
 
-        let now = self.shard.log_time();
-        let mut acknowledged = Acknowledged::default();
-        let mut deliveries = Vec::with_capacity(candidates.len());
-        for candidate in candidates {
-            deliveries.extend(self.deliver(candidate, now, &fits, &mut acknowledged));
+        if self.withheld_since.is_none() && candidates.iter().any(|candidate| candidate.is_forbidden) {
+            self.withheld_since = Some(access_changed);
+        }
+        // With new permissions, the withheld messages must come first. `check_access` offers them again.
+        if self.withheld_since.as_mut().is_some_and(|changed| changed.now_or_never().is_some()) {
+            self.withheld_since = Some(Box::pin(std::future::pending()));
+            return Box::pin(self.put_back_and_check_access(runs)).await.map(|()| Vec::new());
         }
 
-        self.submit_acknowledged(acknowledged).await?;
-        Ok(deliveries)
+        let mut batch = Batch { now: self.shard.log_time(), ..Batch::default() };
+        let count = candidates.len();
+        let room = self.in_flight.room();
+        let taken =
+            candidates.into_iter().map_while(|candidate| self.deliver(candidate, &fits, &mut batch)).count();
+        self.read_ahead = if self.in_flight.room() == room { 2 * taken } else { 0 };
+
+        if let Some(source) = self.sources.back_mut() {
+            source.consumer.take_peeked(runs, taken);
+            source.is_blocked = taken < count;
+        }
+        self.submit_acknowledged(batch.acknowledged).await?;
+        Ok(batch.deliveries)
     }
 
-    /// Begins the delivery of a message, or discards it. A message with QoS 0 is acked at once.
+    async fn put_back_and_check_access(&mut self, runs: Vec<DeliveryRun>) -> Result<(), Refusal> {
+        if let Some(source) = self.sources.back_mut() {
+            source.consumer.take_peeked(runs, 0);
+        }
+        self.check_access().await
+    }
+
+    /// Begins the delivery of a message, withholds it or skips it. `None` if it must wait for an acknowledgement from the client.
     fn deliver(
         &mut self,
         candidate: Candidate,
-        now: Millis,
         fits: impl Fn(&Delivery) -> bool,
-        acknowledged: &mut Acknowledged,
-    ) -> Option<Delivery> {
+        batch: &mut Batch,
+    ) -> Option<()> {
         let leased = candidate.leased;
         let is_own_queue = leased.consumer == self.id;
-        let is_backlog = is_own_queue && leased.position < self.first_position;
         let has_qos_2 =
             candidate.decoded.as_ref().is_some_and(|decoded| decoded.message.qos == Qos::ExactlyOnce);
-
-        let Some(mut delivery) = candidate.into_delivery(is_backlog, now).filter(fits) else {
+        if candidate.is_forbidden {
             if is_own_queue && has_qos_2 && leased.attempt > 1 {
-                self.in_flight.skip_and_release(leased, acknowledged);
-            } else {
-                acknowledged.settle(leased, Verdict::Skip);
+                self.in_flight.withhold(leased.position);
             }
-            return None;
+            batch.acknowledged.settle(leased, if is_own_queue { Verdict::Release } else { OTHER_MEMBER });
+            return Some(());
+        }
+
+        let has_free_id = is_own_queue && self.in_flight.is_free(leased.position);
+        let Some(mut delivery) = candidate.into_delivery(is_own_queue, batch.now).filter(fits) else {
+            if has_free_id && has_qos_2 && leased.attempt > 1 {
+                self.in_flight.skip_and_release(leased, &mut batch.acknowledged);
+            } else {
+                batch.acknowledged.settle(leased, Verdict::Skip);
+            }
+            return Some(());
         };
 
         match delivery.message.qos {
-            Qos::AtMostOnce => acknowledged.settle(leased, Verdict::Ack),
+            Qos::AtMostOnce => batch.acknowledged.settle(leased, Verdict::Ack),
+            _ if self.in_flight.room() == 0 => return None,
             qos if is_own_queue => {
-                delivery.packet_id = self.in_flight.begin(leased, qos);
+                if qos == Qos::ExactlyOnce {
+                    self.in_flight.reclaim_id(leased, &mut batch.acknowledged);
+                }
+                delivery.packet_id = self.in_flight.begin(leased, qos)?;
                 delivery.is_duplicate = leased.attempt > 1;
             }
-            _ => delivery.packet_id = self.in_flight.begin_shared(leased),
+            _ => delivery.packet_id = self.in_flight.begin_with_spare_id(leased),
         }
-        Some(delivery)
+        batch.deliveries.push(delivery);
+        Some(())
     }
 }
 
@@ -124,15 +176,18 @@ impl Candidate {
         };
     }
 
-    /// The delivery without its packet identifier. `is_backlog` says whether the message arrived before the connection.
-    fn into_delivery(self, is_backlog: bool, now: Millis) -> Option<Delivery> {
+    /// The delivery without its packet identifier.
+    fn into_delivery(self, is_own_queue: bool, now: Millis) -> Option<Delivery> {
         let DecodedMessage { mut message, expires_at, .. } = self.decoded?;
         let matched = self.matched?;
         let is_repeated = self.leased.attempt > 1;
 
+        // QoS 0 forbids a repetition. But another member has had the earlier attempt of a shared message, and the copy of a retained
+        // message can stand for a new subscription.
+        let may_repeat = matched.is_retained || (!is_own_queue && message.qos > Qos::AtMostOnce);
         message.qos = message.qos.min(matched.qos);
         message.retain = matched.is_retained || (message.retain && matched.retain_as_published);
-        if message.qos == Qos::AtMostOnce && (is_backlog || is_repeated) {
+        if message.qos == Qos::AtMostOnce && is_repeated && !may_repeat {
             return None;
         }
 
@@ -174,6 +229,7 @@ fn candidates_of(consumer: ConsumerId, runs: &[DeliveryRun]) -> Vec<Candidate> {
                 leased: Leased { consumer, position, attempt: run.attempt },
                 decoded,
                 matched: None,
+                is_forbidden: false,
             });
         }
     }

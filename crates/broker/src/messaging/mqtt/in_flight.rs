@@ -4,9 +4,16 @@ use quorate_machine::{HandshakeStep, SESSION_PACKET_IDS, Settlement, Verdict, se
 use quorate_types::ConsumerId;
 use quorate_types::mqtt::{Ack, AckReply, Qos};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-/// The most incomplete deliveries, whatever the client allows. Shared subscriptions then always find a free identifier.
-const LIMIT_MAX: u16 = 10_000;
+/// The most incomplete deliveries, whatever the client allows. The connection then always finds a spare identifier.
+const LIMIT_MAX: u16 = 2_000;
+
+/// The longest time for which deliveries wait for an acknowledgement. It is the default of `consumer-timeout`.
+const ACK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+/// The same if a packet identifier is needed again. The client has then passed over its message for thousands of later ones.
+const SKIPPED_ACK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The lease of one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +44,13 @@ enum Awaited {
 pub(super) struct InFlight {
     deliveries: BTreeMap<u16, (Leased, Awaited)>,
     limit: u16,
-    last_shared_id: u16,
+    last_spare_id: u16,
+    /// Number of incomplete deliveries of each consumer.
+    counts: BTreeMap<ConsumerId, u32>,
+    /// The highest position of the session that was considered for a delivery.
+    newest: u64,
+    /// The withheld messages with QoS 2 whose identifiers the client may remember from an earlier connection.
+    withheld: BTreeMap<u16, u64>,
 }
 
 /// The operations that some acknowledgements need.
@@ -49,6 +62,8 @@ pub(super) struct Acknowledged {
     pub(super) receipts: Vec<Settlement>,
     /// The packets that may be sent when the steps are applied.
     pub(super) replies: Vec<AckReply>,
+    /// Whether an identifier has become free that may soon be needed again. That must be durable before its next use.
+    pub(super) frees_old_id: bool,
 }
 
 impl Acknowledged {
@@ -73,7 +88,10 @@ impl InFlight {
         Self {
             deliveries: BTreeMap::new(),
             limit: receive_maximum.clamp(1, LIMIT_MAX),
-            last_shared_id: u16::MAX,
+            last_spare_id: u16::MAX,
+            counts: BTreeMap::new(),
+            newest: 0,
+            withheld: BTreeMap::new(),
         }
     }
 
@@ -86,29 +104,41 @@ impl InFlight {
         usize::from(self.limit).saturating_sub(self.deliveries.len())
     }
 
-    pub(super) fn has_deliveries_of(&self, consumer: ConsumerId) -> bool {
-        self.deliveries.values().any(|(leased, _)| leased.consumer == consumer)
+    pub(super) fn count_of(&self, consumer: ConsumerId) -> u32 {
+        self.counts.get(&consumer).copied().unwrap_or(0)
     }
 
-    /// Begins a delivery from the session's own queue, and returns its identifier. The state machine leases a message only
-    /// while that identifier is free.
-    pub(super) fn begin(&mut self, leased: Leased, qos: Qos) -> u16 {
+    /// How long the client may keep further deliveries waiting. `is_blocked` says whether one of them could not begin.
+    pub(super) fn ack_timeout(&self, is_blocked: bool) -> Duration {
+        if is_blocked && self.room() > 0 { SKIPPED_ACK_TIMEOUT } else { ACK_TIMEOUT }
+    }
+
+    /// Whether the identifier of a position in the session is free.
+    pub(super) fn is_free(&mut self, position: u64) -> bool {
+        self.newest = self.newest.max(position);
+        !self.deliveries.contains_key(&session_packet_id(position))
+    }
+
+    /// Begins a delivery from the session's own queue, and returns its identifier. `None` if that is in use, and no other may
+    /// replace it.
+    pub(super) fn begin(&mut self, leased: Leased, qos: Qos) -> Option<u16> {
+        if !self.is_free(leased.position) {
+            return (qos != Qos::ExactlyOnce).then(|| self.begin_with_spare_id(leased));
+        }
+
         let packet_id = session_packet_id(leased.position);
-        let awaited = if qos == Qos::ExactlyOnce { Awaited::Receipt } else { Awaited::Ack };
-
-        let former = self.deliveries.insert(packet_id, (leased, awaited));
-        debug_assert!(former.is_none(), "the packet identifier {packet_id} is in use");
-        packet_id
+        self.add(packet_id, leased, if qos == Qos::ExactlyOnce { Awaited::Receipt } else { Awaited::Ack });
+        Some(packet_id)
     }
 
-    /// Begins a delivery from a shared subscription, and returns its identifier, which only this connection remembers.
-    pub(super) fn begin_shared(&mut self, leased: Leased) -> u16 {
+    /// Begins a delivery with QoS 1, and returns its identifier, which only this connection remembers.
+    pub(super) fn begin_with_spare_id(&mut self, leased: Leased) -> u16 {
         loop {
-            self.last_shared_id = self.last_shared_id.checked_add(1).unwrap_or(SESSION_PACKET_IDS + 1);
+            self.last_spare_id = self.last_spare_id.checked_add(1).unwrap_or(SESSION_PACKET_IDS + 1);
 
-            if !self.deliveries.contains_key(&self.last_shared_id) {
-                self.deliveries.insert(self.last_shared_id, (leased, Awaited::Ack));
-                return self.last_shared_id;
+            if !self.deliveries.contains_key(&self.last_spare_id) {
+                self.add(self.last_spare_id, leased, Awaited::Ack);
+                return self.last_spare_id;
             }
         }
     }
@@ -117,14 +147,32 @@ impl InFlight {
     pub(super) fn await_completion(&mut self, consumer: ConsumerId, position: u64) {
         let leased = Leased { consumer, position, attempt: 0 };
 
-        self.deliveries.insert(session_packet_id(position), (leased, Awaited::Completion));
+        self.add(session_packet_id(position), leased, Awaited::Completion);
+    }
+
+    /// Records that a message with QoS 2 is withheld, which an earlier connection may have sent.
+    pub(super) fn withhold(&mut self, position: u64) {
+        self.withheld.insert(session_packet_id(position), position);
+    }
+
+    /// Releases the identifier of a withheld message if `next` needs it. The client would take `next` for a repetition.
+    pub(super) fn reclaim_id(&mut self, next: Leased, out: &mut Acknowledged) {
+        let packet_id = session_packet_id(next.position);
+
+        if self.is_free(next.position)
+            && let Some(position) = self.withheld.remove(&packet_id)
+            && position != next.position
+        {
+            self.await_completion(next.consumer, position);
+            out.steps.push(HandshakeStep::Completed(position));
+            out.replies.push(AckReply::Release(packet_id));
+        }
     }
 
     /// Skips a message with QoS 2, and releases its identifier, which the client may remember from an earlier connection.
     pub(super) fn skip_and_release(&mut self, leased: Leased, out: &mut Acknowledged) {
         let packet_id = session_packet_id(leased.position);
-        self.deliveries.insert(packet_id, (leased, Awaited::Completion));
-
+        self.add(packet_id, leased, Awaited::Completion);
         out.steps.push(HandshakeStep::Skipped(leased.position));
         out.receipts.push(leased.to_settlement(Verdict::Skip));
         out.replies.push(AckReply::Release(packet_id));
@@ -146,7 +194,7 @@ impl InFlight {
                 out.replies.push(AckReply::Complete(packet_id));
             }
             (Ack::Accepted(_), Some((leased, Awaited::Ack | Awaited::Receipt))) => {
-                self.deliveries.remove(&packet_id);
+                self.remove(packet_id, leased);
                 out.settle(leased, Verdict::Ack);
             }
             (Ack::Received(_), Some((leased, Awaited::Receipt | Awaited::Completion))) => {
@@ -156,10 +204,25 @@ impl InFlight {
                 out.replies.push(AckReply::Release(packet_id));
             }
             (Ack::Completed(_), Some((leased, Awaited::Completion))) => {
-                self.deliveries.remove(&packet_id);
+                self.remove(packet_id, leased);
                 out.steps.push(HandshakeStep::Completed(leased.position));
+                out.frees_old_id |= leased.attempt == 0
+                    || self.newest.abs_diff(leased.position) > u64::from(SESSION_PACKET_IDS / 2);
             }
             _ => {}
+        }
+    }
+
+    fn add(&mut self, packet_id: u16, leased: Leased, awaited: Awaited) {
+        self.deliveries.insert(packet_id, (leased, awaited));
+        *self.counts.entry(leased.consumer).or_default() += 1;
+    }
+
+    fn remove(&mut self, packet_id: u16, leased: Leased) {
+        self.deliveries.remove(&packet_id);
+        match self.counts.get_mut(&leased.consumer) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = self.counts.remove(&leased.consumer),
         }
     }
 }
@@ -181,7 +244,7 @@ mod tests {
     #[test]
     fn delivery_with_qos_2_takes_room_until_it_is_completed() {
         let mut in_flight = InFlight::new(1);
-        let id = in_flight.begin(leased(40_000), Qos::ExactlyOnce);
+        let id = in_flight.begin(leased(40_000), Qos::ExactlyOnce).unwrap();
 
         let received =
             acknowledge(&mut in_flight, &[Ack::Completed(id), Ack::Received(id), Ack::Accepted(id)]);
@@ -197,6 +260,19 @@ mod tests {
     }
 
     #[test]
+    fn identifier_in_use_stops_only_a_delivery_with_qos_2() {
+        let mut in_flight = InFlight::new(10);
+        let id = in_flight.begin(leased(0), Qos::ExactlyOnce).unwrap();
+        let later = leased(SESSION_PACKET_IDS.into());
+
+        assert!(in_flight.begin(later, Qos::AtLeastOnce) > Some(SESSION_PACKET_IDS));
+        assert_eq!(in_flight.begin(later, Qos::ExactlyOnce), None);
+
+        assert!(acknowledge(&mut in_flight, &[Ack::Received(id), Ack::Completed(id)]).frees_old_id);
+        assert_eq!(in_flight.begin(later, Qos::ExactlyOnce), Some(id));
+    }
+
+    #[test]
     fn receipt_of_a_message_that_was_not_sent_again_yet_is_ignored() {
         assert_eq!(acknowledge(&mut InFlight::new(10), &[Ack::Received(1)]), Acknowledged::default());
     }
@@ -204,12 +280,28 @@ mod tests {
     #[test]
     fn shared_identifiers_skip_those_in_use_and_those_of_the_session() {
         let mut in_flight = InFlight::new(10);
-        let held = in_flight.begin_shared(leased(0));
+        let held = in_flight.begin_with_spare_id(leased(0));
 
         for position in 1..70_000 {
-            let id = in_flight.begin_shared(leased(position));
+            let id = in_flight.begin_with_spare_id(leased(position));
             assert!(id > SESSION_PACKET_IDS && id != held);
             acknowledge(&mut in_flight, &[Ack::Accepted(id)]);
         }
+    }
+
+    #[test]
+    fn identifier_of_a_withheld_message_is_released_before_its_next_use() {
+        let mut in_flight = InFlight::new(10);
+        let mut out = Acknowledged::default();
+        let next =
+            Leased { consumer: ConsumerId::default(), position: SESSION_PACKET_IDS.into(), attempt: 1 };
+
+        in_flight.withhold(0);
+        in_flight.reclaim_id(next, &mut out);
+        assert_eq!(out.replies, [AckReply::Release(1)]);
+        assert_eq!(in_flight.begin(next, Qos::ExactlyOnce), None);
+
+        in_flight.acknowledge(Ack::Completed(1), &mut out);
+        assert_eq!(in_flight.begin(next, Qos::ExactlyOnce), Some(1));
     }
 }

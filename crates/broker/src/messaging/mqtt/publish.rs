@@ -3,7 +3,9 @@
 use super::in_flight::Acknowledged;
 use super::session::{Answered, MqttSession};
 use super::stored::{self, StoredMessage};
+use crate::data::pressure::BudgetReservation;
 use crate::messaging::{EncodedPublish, PendingPublish};
+use futures::FutureExt;
 use quorate_machine::{HandshakeStep, MqttOp, MqttOptions, NewMessage, PublishBatch};
 use quorate_types::mqtt::{Event, Publish, Qos, TOPIC};
 use quorate_types::{Refusal, TopicName};
@@ -16,7 +18,8 @@ impl MqttSession {
     /// Queues messages. Their results are one [`Event::Published`]. The caller must hold them during a
     /// [shortage](crate::ShardClient::shortage), and pass at most [`crate::ShardClient::batch_messages_max`].
     pub async fn publish(&mut self, messages: Vec<Publish>) -> Result<(), Refusal> {
-        let (batch, places) = self.collect(&messages)?;
+        let mut reserved = Vec::new();
+        let (batch, places) = self.collect(&messages, &mut reserved)?;
         self.release_refused(&messages, &places).await?;
         let mut submitted = None;
 
@@ -34,7 +37,7 @@ impl MqttSession {
             submitted = Some(pending);
         }
 
-        self.pending.push_back(Box::pin(results(submitted, places)));
+        self.pending.push_back(Box::pin(results(submitted, places).inspect(move |_| drop(reserved))));
         Ok(())
     }
 
@@ -49,7 +52,11 @@ impl MqttSession {
         self.submit_acknowledged(Acknowledged { steps, ..Acknowledged::default() }).await
     }
 
-    fn collect(&mut self, messages: &[Publish]) -> Result<(PublishBatch, Places), Refusal> {
+    fn collect(
+        &mut self,
+        messages: &[Publish],
+        reserved: &mut Vec<BudgetReservation>,
+    ) -> Result<(PublishBatch, Places), Refusal> {
         let topic = TopicName::parse(TOPIC).map_err(Refusal::invalid)?;
         let mut batch = PublishBatch::default();
         let mut places = Vec::with_capacity(messages.len());
@@ -57,7 +64,7 @@ impl MqttSession {
         let mut previous_can_share = false;
 
         for publish in messages {
-            let stored = match self.check(publish) {
+            let stored = match self.check(publish, reserved) {
                 Ok(stored) => stored,
                 Err(refusal) => {
                     places.push(Err(refusal));
@@ -83,14 +90,27 @@ impl MqttSession {
     }
 
     /// Encodes a message that may be published. Reports a refusal.
-    fn check(&mut self, publish: &Publish) -> Result<StoredMessage, Refusal> {
+    fn check(
+        &mut self,
+        publish: &Publish,
+        reserved: &mut Vec<BudgetReservation>,
+    ) -> Result<StoredMessage, Refusal> {
         if let Some(refusal) = &self.closing_refusal {
             return Err(refusal.clone());
         }
         let Publish { message, packet_id } = publish;
-        let permitted = self.shard.check_mqtt_publish(&message.topic);
+        let permitted = self.shard.check_routing_keys(TOPIC, message.topic.routing_key().as_str());
+        let admitted = permitted.and_then(|()| {
+            let stored = stored::encode(message, *packet_id, &self.client_id)?;
+            if message.retain && !message.payload.is_empty() {
+                reserved.push(self.shard.reserve_for_devices(|shard| {
+                    shard.demand_of_retained(&message.topic, stored.bytes.len() as u64)
+                })?);
+            }
+            Ok(stored)
+        });
 
-        permitted.and_then(|()| stored::encode(message, *packet_id, &self.client_id)).inspect_err(|refusal| {
+        admitted.inspect_err(|refusal| {
             self.shard.client.report_refused_publish(refusal);
             if self.closes_on_refusal && message.qos > Qos::AtMostOnce {
                 self.closing_refusal = Some(refusal.clone());

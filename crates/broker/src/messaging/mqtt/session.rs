@@ -5,12 +5,14 @@ use crate::data::forwarder::Operation;
 use crate::messaging::{Consumer, ShardClient};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use quorate_machine::{MqttOp, Op, RenderedReply};
-use quorate_types::mqtt::{ClientId, Event, SubscriptionOptions, TopicFilter, TopicPath};
+use quorate_machine::{MqttOp, Op, RenderedReply, ShardOp};
+use quorate_types::mqtt::{ClientId, Event, SubscriptionOptions, TopicFilter};
 use quorate_types::{ConsumerId, Reason, Refusal, Rope};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use tokio::time::{Sleep, sleep};
 
 /// One connection's use of an MQTT session. Dropping it counts as a lost connection, whose will is published.
 ///
@@ -23,20 +25,25 @@ pub struct MqttSession {
     /// The consumer of the session's own queue, which names the connection in operations.
     pub(super) id: ConsumerId,
     pub(super) is_resumed: bool,
-    /// Messages below this position arrived before the connection.
-    pub(super) first_position: u64,
+
     pub(super) closes_on_refusal: bool,
     /// The refusal that ends such a connection. No later message is submitted.
     pub(super) closing_refusal: Option<Refusal>,
-    pub(super) will_topic: Option<TopicPath>,
-    /// The filters of the session, which are checked again when permissions change.
-    pub(super) filters: BTreeSet<TopicFilter>,
+    pub(super) has_will: bool,
+    /// The shared subscriptions of the session, also those that the user may not use now.
+    pub(super) shares: BTreeMap<TopicFilter, SubscriptionOptions>,
+    /// Set if the connection has withheld a message. Completes when the permissions have changed since.
+    pub(super) withheld_since: Option<BoxFuture<'static, ()>>,
+    /// Runs while deliveries wait for the client, and starts again with each of its acknowledgements.
+    pub(super) ack_timer: Option<Pin<Box<Sleep>>>,
     /// The session's own queue and its shared subscriptions, in the order in which they are read next.
     pub(super) sources: VecDeque<Source>,
     pub(super) in_flight: InFlight,
+    /// The size of the next read, if the last one needed no room. It doubles while that continues.
+    pub(super) read_ahead: usize,
     /// The unanswered requests, oldest first.
     pub(super) pending: VecDeque<BoxFuture<'static, Result<Answered, Refusal>>>,
-    /// How many of them change the subscriptions. Deliveries wait for these.
+    /// How many of them change the subscriptions, or free an old packet identifier. Deliveries wait for these.
     pub(super) pending_changes: usize,
     /// Set while a large message waits for room among the buffers of the node.
     pub(super) room: Option<BoxFuture<'static, ()>>,
@@ -49,6 +56,22 @@ pub(super) struct Source {
     pub(super) share: Option<Share>,
     /// The client has left the shared subscription. The consumer remains until its deliveries are acknowledged.
     pub(super) is_leaving: bool,
+    /// The next message must wait for an acknowledgement from the client.
+    pub(super) is_blocked: bool,
+}
+
+impl Source {
+    pub(super) fn new(consumer: Consumer, share: Option<Share>) -> Self {
+        Self { consumer, share, is_leaving: false, is_blocked: false }
+    }
+
+    pub(super) fn is_for(&self, filter: &TopicFilter) -> bool {
+        self.share.as_ref().is_some_and(|share| share.filter == *filter)
+    }
+
+    pub(super) fn is_readable(&self) -> bool {
+        !self.is_leaving && !self.is_blocked
+    }
 }
 
 /// A shared subscription of the client.
@@ -69,8 +92,8 @@ pub(super) struct Answered {
 #[derive(Default)]
 pub(super) struct Change {
     pub(super) removed: Vec<TopicFilter>,
-    pub(super) added: Vec<TopicFilter>,
-    /// The consumers of the shared subscriptions among the added ones.
+    pub(super) added: Vec<Share>,
+    /// The consumers of the added shared subscriptions.
     pub(super) joined: Vec<Result<Source, Refusal>>,
 }
 
@@ -111,18 +134,36 @@ impl MqttSession {
             }
         }
 
-        if wants_messages
-            && self.pending_changes == 0
-            && self.in_flight.room() > 0
-            && self.has_messages(context)
-        {
+        self.check_ack_timer(context)?;
+        if wants_messages && self.pending_changes == 0 && self.has_messages(context) {
             return Poll::Ready(Ok(Event::Deliverable));
         }
         Poll::Pending
     }
 
+    fn check_ack_timer(&mut self, context: &mut Context<'_>) -> Result<(), Refusal> {
+        let is_stopped = |source: &Source| {
+            source.is_blocked || self.in_flight.count_of(source.consumer.id()) >= source.consumer.credit()
+        };
+        if !self.sources.iter().any(is_stopped) {
+            self.ack_timer = None;
+            return Ok(());
+        }
+
+        let timeout = self.in_flight.ack_timeout(self.sources.iter().any(|source| source.is_blocked));
+        if self.ack_timer.get_or_insert_with(|| Box::pin(sleep(timeout))).poll_unpin(context).is_pending() {
+            return Ok(());
+        }
+
+        let text = format!(
+            "no further message can be sent, because the client has not acknowledged earlier ones for {} s: check that they fit into its buffer",
+            timeout.as_secs()
+        );
+        Err(Refusal::new(Reason::LimitReached, text))
+    }
+
     fn has_messages(&mut self, context: &mut Context<'_>) -> bool {
-        let mut active = self.sources.iter().filter(|source| !source.is_leaving);
+        let mut active = self.sources.iter().filter(|source| source.is_readable());
         let Some(waiting) = active.clone().find(|source| source.consumer.waits_for_room()) else {
             self.room = None;
             return active.any(|source| source.consumer.has_runs());
@@ -142,15 +183,21 @@ impl ShardClient {
     /// # Errors
     /// A retryable refusal if nothing was queued.
     pub(super) async fn submit_mqtt(&self, op: MqttOp) -> Result<BoxFuture<'static, RenderedReply>, Refusal> {
+        let op = ShardOp::from(op);
+        let permitted = self.authorize("bind", |rules| rules.operation(&op));
         let op = Op::from(op);
-        if let Err(refusal) = self.gateway.pressure().admit(&self.local_group.group, &op) {
-            return Ok(Box::pin(std::future::ready(Err(refusal))));
-        }
+        let reservation = match permitted.map_err(Refusal::from).and_then(|()| self.admit_objects(&op)) {
+            Ok(reservation) => reservation,
+            Err(refusal) => return Ok(Box::pin(std::future::ready(Err(refusal)))),
+        };
 
         let answer = self.submit(Operation::new(self.numbering(), op, Rope::new())).await?;
         let completion = self.wait_for_answer(answer, self.gateway.deadline());
 
-        Ok(Box::pin(completion.map(|completion| completion.reply)))
+        Ok(Box::pin(completion.map(move |completion| {
+            drop(reservation);
+            completion.reply
+        })))
     }
 }
 

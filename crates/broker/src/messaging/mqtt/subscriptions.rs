@@ -2,7 +2,7 @@
 
 use super::session::{Answered, Change, MqttSession, Share, Source, item_result};
 use crate::messaging::ShardClient;
-use futures::future::{BoxFuture, ready};
+use futures::future::BoxFuture;
 use quorate_machine::{ConsumerMode, MqttOp, RenderedReply, ShardOp};
 use quorate_types::mqtt::{Event, Qos, Subscription, TopicFilter};
 use quorate_types::{Reason, Refusal};
@@ -24,19 +24,8 @@ impl MqttSession {
                 subscription.options.qos = subscription.options.qos.min(Qos::AtLeastOnce);
             }
 
-            let reply: PendingReply =
-                match self.shard.check_mqtt_subscribe(&self.client_id, &subscription.filter) {
-                    Ok(()) => {
-                        self.shard
-                            .submit_mqtt(MqttOp::Subscribe {
-                                consumer: self.id,
-                                subscription: subscription.clone(),
-                            })
-                            .await?
-                    }
-                    Err(refusal) => Box::pin(ready(Err(refusal))),
-                };
-            replies.push((subscription, reply));
+            let op = MqttOp::Subscribe { consumer: self.id, subscription: subscription.clone() };
+            replies.push((subscription, self.shard.submit_mqtt(op).await?));
         }
 
         let answered = subscribed(Arc::clone(&self.shard), replies, self.in_flight.limit());
@@ -47,66 +36,18 @@ impl MqttSession {
     /// Queues the removal of subscriptions. Their results are one [`Event::Unsubscribed`]. The client still receives the
     /// messages that are already in its session.
     pub async fn unsubscribe(&mut self, filters: Vec<TopicFilter>) -> Result<(), Refusal> {
-        let replies = self.submit_removals(&filters, false).await?;
-
-        self.begin_change(Box::pin(async move {
-            let event = Some(Event::Unsubscribed(removed(replies).await?));
-            Ok(Answered { event, change: Some(Change { removed: filters, ..Change::default() }) })
-        }));
-        Ok(())
-    }
-
-    /// Applies changed permissions. Removes the will and the subscriptions that are no longer permitted, with their waiting
-    /// messages.
-    ///
-    /// # Errors
-    /// `UNAUTHENTICATED` or `PERMISSION_DENIED` if the client may no longer use the virtual host, or has lost a subscription. MQTT
-    /// can report that only by closing the connection.
-    pub async fn check_access(&mut self) -> Result<(), Refusal> {
-        let is_forbidden =
-            self.will_topic.as_ref().is_some_and(|topic| is_denied(&self.shard.check_mqtt_publish(topic)));
-        if is_forbidden {
-            self.will_topic = None;
-            drop(
+        let mut replies = Vec::with_capacity(filters.len());
+        for filter in &filters {
+            replies.push(
                 self.shard
-                    .submit_mqtt(MqttOp::Configure {
-                        consumer: self.id,
-                        discards_will: true,
-                        expiry_secs: None,
-                    })
+                    .submit_mqtt(MqttOp::Unsubscribe { consumer: self.id, filter: filter.clone() })
                     .await?,
             );
         }
 
-        self.shard.check_access()?;
-        let mut filters = self.filters.iter();
-        let checked = filters.try_for_each(|filter| self.shard.check_mqtt_subscribe(&self.client_id, filter));
-
-        self.revoke_forbidden_filters().await?;
-        checked
-    }
-
-    pub(super) async fn revoke_forbidden_filters(&mut self) -> Result<(), Refusal> {
-        let mut forbidden = Vec::new();
-        for filter in &self.filters {
-            match self.shard.check_mqtt_subscribe(&self.client_id, filter) {
-                checked if is_denied(&checked) => forbidden.push(filter.clone()),
-                checked => checked?,
-            }
-        }
-        if forbidden.is_empty() {
-            return Ok(());
-        }
-
-        let replies = self.submit_removals(&forbidden, true).await?;
-        self.filters.retain(|filter| forbidden.binary_search(filter).is_err());
-        let shard = Arc::clone(&self.shard);
-
         self.begin_change(Box::pin(async move {
-            removed(replies).await?;
-            // Deliveries are matched against the filters in the local replica.
-            shard.catch_up().await?;
-            Ok(Answered { event: None, change: Some(Change { removed: forbidden, ..Change::default() }) })
+            let event = Some(Event::Unsubscribed(removed(replies).await?));
+            Ok(Answered { event, change: Some(Change { removed: filters, ..Change::default() }) })
         }));
         Ok(())
     }
@@ -116,15 +57,15 @@ impl MqttSession {
         self.pending_changes -= 1;
 
         for filter in &change.removed {
-            self.filters.remove(filter);
+            self.shares.remove(filter);
             self.leave_share(filter);
         }
 
-        for filter in change.added {
+        for Share { filter, options } in change.added {
             // The permissions may have changed while the request was unanswered.
-            self.shard.check_mqtt_subscribe(&self.client_id, &filter)?;
+            self.shard.authorize("bind", |rules| rules.subscription(&filter))?;
             self.leave_share(&filter);
-            self.filters.insert(filter);
+            self.shares.insert(filter, options);
         }
 
         for joined in change.joined {
@@ -142,13 +83,12 @@ impl MqttSession {
 
     /// Detaches from the shared subscriptions that the client has left, once it has acknowledged their messages.
     pub(super) fn drop_left_shares(&mut self) {
-        self.sources
-            .retain(|source| !source.is_leaving || self.in_flight.has_deliveries_of(source.consumer.id()));
+        self.sources.retain(|source| !source.is_leaving || self.in_flight.count_of(source.consumer.id()) > 0);
     }
 
     fn leave_share(&mut self, filter: &TopicFilter) {
         for source in &mut self.sources {
-            if source.share.as_ref().is_some_and(|share| share.filter == *filter) {
+            if source.is_for(filter) {
                 source.is_leaving = true;
             }
         }
@@ -157,26 +97,6 @@ impl MqttSession {
     fn begin_change(&mut self, answered: BoxFuture<'static, Result<Answered, Refusal>>) {
         self.pending_changes += 1;
         self.pending.push_back(answered);
-    }
-
-    async fn submit_removals(
-        &mut self,
-        filters: &[TopicFilter],
-        is_revoked: bool,
-    ) -> Result<Vec<PendingReply>, Refusal> {
-        let mut replies = Vec::with_capacity(filters.len());
-        for filter in filters {
-            replies.push(
-                self.shard
-                    .submit_mqtt(MqttOp::Unsubscribe {
-                        consumer: self.id,
-                        filter: filter.clone(),
-                        is_revoked,
-                    })
-                    .await?,
-            );
-        }
-        Ok(replies)
     }
 }
 
@@ -201,7 +121,7 @@ pub(super) async fn join_share(
     });
     let (consumer, _) = attaching.await?;
 
-    Ok(Source { consumer, share: Some(share), is_leaving: false })
+    Ok(Source::new(consumer, Some(share)))
 }
 
 async fn subscribed(
@@ -217,12 +137,12 @@ async fn subscribed(
 
         match &result {
             Ok(_) if filter.group().is_some() => {
-                change.added.push(filter.clone());
+                change.added.push(Share { filter: filter.clone(), options });
                 change
                     .joined
                     .push(join_share(Arc::clone(&shard), Share { filter, options }, receive_maximum).await);
             }
-            Ok(_) => change.added.push(filter),
+            Ok(_) => {}
             Err(refusal) => shard.client.log_error(refusal),
         }
         results.push(result.map(|_| options.qos));
@@ -241,8 +161,4 @@ async fn removed(replies: Vec<PendingReply>) -> Result<Vec<Result<bool, Refusal>
         });
     }
     Ok(results)
-}
-
-fn is_denied(checked: &Result<(), Refusal>) -> bool {
-    checked.as_ref().is_err_and(|refusal| refusal.reason == Reason::PermissionDenied)
 }

@@ -71,6 +71,20 @@ pub(super) fn write(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     let help =
         "This node's Raft role in the group, as a label: leader, follower, candidate, learner or stopped";
     page.gauges("quorate_group_role", help, groups.iter().map(row))?;
+
+    let backlogs = groups.iter().filter_map(|group| {
+        let backlog = group.largest_backlog.as_ref()?;
+        Some((
+            [label(group), ("vhost", group.vhost.as_str().into()), ("queue", backlog.queue.as_str().into())],
+            backlog.bytes,
+        ))
+    });
+    page.gauges(
+        "quorate_largest_backlog_bytes",
+        "Estimated size of the group's largest queue or MQTT session",
+        backlogs,
+    )?;
+
     mqtt_metrics(page, groups)?;
     leader_metrics(page, groups)
 }

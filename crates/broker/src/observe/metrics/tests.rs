@@ -13,6 +13,7 @@ use std::time::Duration;
 const DOCUMENT: &str = include_str!("../../../../../docs/reference/metrics.md");
 
 /// Returns stats for which every metric has a sample.
+#[expect(clippy::too_many_lines, reason = "one field for each metric")]
 fn full() -> NodeStats {
     let voter = Voter { node: NodeId::new(1), incarnation: Incarnation::new(1) };
     let topic = TopicStats {
@@ -54,6 +55,11 @@ fn full() -> NodeStats {
     let shard = ShardStats { topics: vec![topic], topics_total: 1, queues_total: 1, ..ShardStats::default() };
     let storage = StorageStats { sync_us: 1_500_000, ..StorageStats::default() };
     let group = GroupStats {
+        largest_backlog: Some(quorate_machine::Backlog {
+            queue: "jobs".parse().unwrap(),
+            messages: 2,
+            bytes: 300,
+        }),
         mqtt: quorate_machine::MqttStats::default(),
         status,
         vhost: "shop".to_owned(),

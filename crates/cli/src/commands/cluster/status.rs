@@ -55,7 +55,7 @@ pub(super) fn text(status: &v1::StatusResponse) -> String {
     [title, nodes, replicas, redundancy_text(status), problems_text(status)].join("\n\n")
 }
 
-/// Says how many nodes can fail, and how far each standby is behind.
+/// Says how many nodes can fail, how far each standby is behind, and where the largest backlog is.
 fn redundancy_text(status: &v1::StatusResponse) -> String {
     let mut lines =
         vec![format!("the cluster tolerates {} now", counted(status.failures_tolerated, "node failure"))];
@@ -68,6 +68,7 @@ fn redundancy_text(status: &v1::StatusResponse) -> String {
         };
         lines.push(format!("the lag of standby {} is {lag}", standby.id));
     }
+    lines.extend(status.describe_largest_backlog());
     lines.join("\n")
 }
 
@@ -185,6 +186,9 @@ fn node_document(node: &v1::Node) -> Value {
 fn group_document(group: &v1::Group) -> Value {
     json!({
         "id": group.id,
+        "largest_backlog": group.largest_backlog.as_ref().map(|backlog| {
+            json!({ "queue": backlog.queue, "messages": backlog.messages, "bytes": backlog.bytes })
+        }),
         "vhost": group.vhost,
         "leader": group.leader,
         "term": group.term,

@@ -13,9 +13,6 @@ use quorate_topology::{Declaration, QueueType, Settings};
 use quorate_types::{ConsumerId, QueueId, simulation};
 use std::time::Duration;
 
-/// The memory for all wills of a shard: 100,000 wills of 2 KiB.
-const WILL_BYTES_MAX: u64 = 256 << 20;
-
 impl Shard {
     /// Applies [`crate::MqttOp::Connect`]. A refused connection changes nothing, and so replaces no other.
     pub(crate) fn connect(
@@ -33,15 +30,31 @@ impl Shard {
         if resumed.is_none() {
             self.declare_internal_queue(&name, QueueType::MqttSession, Settings::new(), ctx)?;
         }
-        let will = connect.will.as_ref().map(|will| self.add_will(connect, will, ctx));
+        while connect.discards_due_wills
+            && let Some(number) = self.mqtt.wills.first_due_of(&connect.client_id, ctx.now)
+        {
+            self.mqtt.wills.remove(number, ctx);
+        }
+
+        self.last_binding += 1;
+        let number = self.last_binding;
+        let will = connect.will.as_ref().map(|will| self.add_will(number, connect, will, ctx));
 
         let queue = self.named_queue_mut(&name)?;
         let id = queue.id;
-        let next_position = queue.next_position;
+
         let session = queue.mqtt.get_or_insert_default();
-        let is_unowned = session.user.is_none();
+
         session.user = connect.user.clone().or(session.user.take());
         session.since = ctx.now;
+        session.connection = number;
+        session.withheld_below = 0;
+        // While authentication is on, only the leader ends the screening.
+        session.unscreened = session
+            .unscreened
+            .filter(|_| connect.user.is_some())
+            .or(connect.is_restricted.then(Default::default));
+        session.will_bytes = session.will_bytes.max(connect.will.as_ref().map_or(0, MqttWill::memory_bytes));
         session.is_flush_requested = false;
 
         // The client has returned within the delay of its will.
@@ -51,16 +64,13 @@ impl Shard {
             self.mqtt.wills.remove(former, ctx);
         }
 
-        if is_unowned {
-            self.mqtt.sessions_by_user.add(connect.user.as_deref(), 1);
-        }
         self.set_session_expiry(id, connect.expiry_secs, ctx);
         self.attach(new, &name, ctx)?;
         self.resume_filters(id, ctx);
 
         Ok(Answer::Connected {
             is_resumed: resumed.is_some(),
-            next_position,
+
             has_due_will: self.has_due_will(&connect.client_id, ctx.now),
             index: ctx.id.index,
         })
@@ -106,7 +116,7 @@ impl Shard {
     }
 
     fn check_connect(&self, connect: &MqttConnect, ctx: &Context) -> Result<(), OpError> {
-        let MqttConnect { consumer, client_id, user, will, credit, .. } = connect;
+        let MqttConnect { consumer, client_id, user, replaces, credit, .. } = connect;
         refuse_if!(self.place.shards.is_sharded(), Invalid::MqttWithShards);
         self.check_open(Entity::Queue(client_id.queue_name()))?;
         refuse_if!(self.consumers.contains_key(consumer), Invalid::ConsumerAttached(*consumer));
@@ -116,38 +126,13 @@ impl Shard {
 
         let session = self.session_named(client_id);
         refuse_if!(
-            session.is_some_and(|session| !session.admits(user.as_deref())),
+            session.is_some_and(|session| session.user != *replaces
+                && !session.admits(user.as_ref().map(|user| user.name.as_str()))),
             OpError::SessionOfAnotherUser(client_id.clone())
         );
 
-        if session.is_none() {
-            self.check_room_for_session(user.as_deref(), ctx)?;
-        }
-        if let Some(will) = will {
-            self.check_room_for_will(user.as_deref(), will)?;
-        }
-        Ok(())
-    }
-
-    /// A user may add a session while it has fewer than are still free. So one user can take half of the room, and is stopped long
-    /// before any smaller one.
-    fn check_room_for_session(&self, user: Option<&str>, ctx: &Context) -> Result<(), Limit> {
         let max = ctx.limits.queues_max;
-        let free = u64::from(max).saturating_sub(self.queue_names.len() as u64);
-        refuse_if!(free == 0, Limit::Queues { max });
-
-        let sessions = self.mqtt.sessions_by_user.get(user);
-        refuse_if!(sessions >= free, Limit::SessionsOfUser { sessions });
-        Ok(())
-    }
-
-    /// The memory for wills is divided like the room for sessions.
-    fn check_room_for_will(&self, user: Option<&str>, will: &MqttWill) -> Result<(), Limit> {
-        let free = WILL_BYTES_MAX.saturating_sub(self.mqtt.wills.memory_bytes());
-        refuse_if!(will.memory_bytes() > free, Limit::WillBytes { max: WILL_BYTES_MAX });
-
-        let bytes = self.mqtt.wills.memory_bytes_of(user);
-        refuse_if!(bytes >= free, Limit::WillBytesOfUser { bytes });
+        refuse_if!(session.is_none() && self.queue_names.len() >= max as usize, Limit::Queues { max });
         Ok(())
     }
 
@@ -170,15 +155,14 @@ impl Shard {
         !has_ended
     }
 
-    fn add_will(&mut self, connect: &MqttConnect, will: &MqttWill, ctx: &mut Context) -> u64 {
-        self.last_binding += 1;
-        let number = self.last_binding;
-
+    fn add_will(&mut self, number: u64, connect: &MqttConnect, will: &MqttWill, ctx: &mut Context) -> u64 {
         let stored = StoredWill {
             client_id: connect.client_id.clone(),
             user: connect.user.clone(),
             will: will.clone(),
             due_at: None,
+            is_lost_with_node: false,
+            is_restored: false,
         };
         self.mqtt.wills.insert(number, stored);
         ctx.touch(RowKey::Will(number));

@@ -38,7 +38,6 @@ impl Shard {
             }
         }
 
-        // Messages may have waited for a packet identifier.
         ctx.touch_queue(id);
         Ok(Answer::Done)
     }

@@ -4,6 +4,7 @@ mod connect;
 mod handshake;
 mod publish;
 mod subscribe;
+mod withhold;
 
 use crate::op_error::OpError;
 use crate::shard::{Session, Shard};

@@ -7,6 +7,7 @@ use crate::op::applied::{Answer, Appended, Effect, Reply};
 use crate::op::publishes::{PublishView, Publishes};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
+use crate::shard::mqtt::{Author, name_of};
 use crate::shard::{Block, BlockPart, RetainedMessage, Shard};
 use quorate_types::mqtt::{Qos, TopicPath};
 use quorate_types::{ConsumerId, simulation};
@@ -57,8 +58,13 @@ impl Shard {
         }
 
         // The client's next connection waits for the will, so even an invalid one must not stay.
-        wills.remove(number, ctx);
-        let publish = publishes.iter().next().ok_or(Invalid::NoTopics)?;
+        let Some((stored, publish)) = wills.remove(number, ctx).zip(publishes.iter().next()) else {
+            return Ok(Answer::Done);
+        };
+        if retained_name(&publish).is_some() && self.is_will_outdated(number, &stored) {
+            return Ok(Answer::Done);
+        }
+
         let publish = PublishView { allow_partial: false, ..publish };
         let checked = validate(&publish, ctx)?;
         let topic = self.topic_id(publish.topic)?;
@@ -68,7 +74,8 @@ impl Shard {
         simulation::reached("will published");
 
         if self.check_retained_change(&publish).is_ok() {
-            self.change_retained(&publish, &appended, fragment, ctx);
+            let author = Author { user: name_of(stored.user.as_ref()).into(), connection: 0 };
+            self.change_retained(&publish, &appended, author, fragment, ctx);
         }
         Ok(Answer::Done)
     }
@@ -95,7 +102,12 @@ impl Shard {
         self.check_retained_change(publish)?;
         let appended =
             self.append(&PublishView { allow_partial: qos == Qos::AtMostOnce, ..*publish }, fragment, ctx)?;
-        self.change_retained(publish, &appended, fragment, ctx);
+        if options_of(publish).retained != RetainedChange::None {
+            let session = self.session_of_connection(consumer)?;
+            let author =
+                Author { user: name_of(session.user.as_ref()).into(), connection: session.connection };
+            self.change_retained(publish, &appended, author, fragment, ctx);
+        }
 
         if qos == Qos::ExactlyOnce
             && !simulation::bug_enabled("the identifier of a message with QoS 2 is forgotten")
@@ -127,6 +139,7 @@ impl Shard {
         &mut self,
         publish: &PublishView<'_>,
         appended: &Appended,
+        author: Author,
         fragment: u32,
         ctx: &mut Context,
     ) {
@@ -144,7 +157,11 @@ impl Shard {
         let expires_at = (ttl_ms > 0).then(|| ctx.now.after(Duration::from_millis(ttl_ms)));
 
         if let Some(reference) = reference {
-            self.add_retained(RetainedMessage { name, expires_at }, reference, ctx);
+            self.add_retained(
+                RetainedMessage { name, expires_at, bytes: publish.fragment_bytes, author },
+                reference,
+                ctx,
+            );
         }
     }
 }

@@ -15,6 +15,9 @@ use quorate_types::{ConsumerId, QueueId, QueueName, TopicName};
 /// The most shared subscriptions of a session. Each needs a consumer.
 const SHARES_MAX: usize = 100;
 
+/// A session settles almost all of its messages in order. So the search for unneeded filters ends after this many needed ones.
+const NEEDED_FILTERS_MAX: usize = 8;
+
 impl Shard {
     /// Applies [`crate::MqttOp::Subscribe`].
     pub(crate) fn subscribe(
@@ -57,7 +60,7 @@ impl Shard {
 
         let from = self.next_position_of(id);
         if wants_retained {
-            self.enqueue_retained(id, filter, ctx);
+            self.enqueue_retained(id, subscription, ctx);
         }
 
         // Many clients repeat their filters after each reconnect. The former ones would stay until the backlog is settled.
@@ -90,7 +93,7 @@ impl Shard {
         &mut self,
         consumer: ConsumerId,
         filter: &TopicFilter,
-        is_revoked: bool,
+
         ctx: &mut Context,
     ) -> Reply {
         let id = self.queue_of_connection(consumer)?;
@@ -98,7 +101,7 @@ impl Shard {
         let (number, stored) = found.ok_or_else(|| OpError::MqttFilterNotFound(filter.clone()))?;
         let stored = stored.clone();
 
-        let until = if is_revoked { 0 } else { self.next_position_of(id) };
+        let until = self.next_position_of(id);
         self.end_filter(id, number, until, ctx);
 
         match filter.group() {
@@ -193,14 +196,21 @@ impl Shard {
         self.forget_if_settled(id, number, ctx);
     }
 
-    /// Removes the ended filters that apply to no unsettled message. A session settles its messages in order, so this stops at the
-    /// first filter that is still needed.
+    /// Removes the ended filters that apply to no unsettled message, oldest first.
     fn forget_settled_filters(&mut self, id: QueueId, ctx: &mut Context) {
-        while let Some(number) =
-            self.queues.get(&id).and_then(|queue| Some(queue.mqtt.as_ref()?.filters.ended().next()?.0))
-            && self.forget_if_settled(id, number, ctx)
+        let mut needed = 0;
+
+        while needed < NEEDED_FILTERS_MAX
+            && let Some(number) = self
+                .queues
+                .get(&id)
+                .and_then(|queue| Some(queue.mqtt.as_ref()?.filters.ended().nth(needed)?.0))
         {
-            ctx.count_steps(STEPS_PER_BINDING);
+            if self.forget_if_settled(id, number, ctx) {
+                ctx.count_steps(STEPS_PER_BINDING);
+            } else {
+                needed += 1;
+            }
         }
     }
 

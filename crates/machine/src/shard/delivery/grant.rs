@@ -115,7 +115,7 @@ impl Shard {
         if let Some(state) = self.queues.get_mut(&queue) {
             state.remove_consumer(consumer, ctx.now);
             self.lifetimes.update(state);
-            self.mqtt.wills.start_delay(state, ctx);
+            self.mqtt.wills.start_delay(state, consumer.suspended_after.is_some(), ctx);
             if let Some(identity) = consumer.identity {
                 state.identities.remove(&identity.token);
             }
@@ -339,8 +339,10 @@ fn create_lease(
     max: u64,
     ctx: &mut Context,
 ) -> Option<LeaseRun> {
-    let max = queue.take_turns(position, max, ctx).min(queue.free_packet_ids(position));
-    let run = queue.take_from_run(position, (0, max), ctx)?;
+    let max = queue.take_turns(position, max, ctx);
+    // The run can begin with withheld messages.
+    let start = if queue.withheld_below() > 0 { queue.ready.containing(position)?.0 } else { position };
+    let run = queue.take_from_run(start, (position - start, max), ctx)?;
     queue.mark_sent(position + run.count, ctx);
     queue.counters.delivered += run.count;
     ctx.touch(RowKey::Queue(queue.id));

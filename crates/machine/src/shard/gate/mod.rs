@@ -70,6 +70,8 @@ impl Shard {
             topic.release(offset, count, permit, ctx);
         }
 
+        queue.count_missed(cause, &removed, ctx);
+
         let consumer = match removed {
             Removed::Arriving(..) => return,
             Removed::Leased(_, lease) => Some(lease.consumer),

@@ -83,7 +83,7 @@ pub(super) fn allows(cause: Cause, holder: Holder<'_>, ctx: &Context) -> bool {
         // A message that arrives.
         Cause::Unrouted => matches!(holder, Holder::Topic(topic) if !topic.has_retention()),
         Cause::Refused => {
-            matches!(holder, In(queue, _, Arriving(_, admission)) if may_refuse(queue, *admission))
+            matches!(holder, In(queue, _, Arriving(_, admission)) if admission.may_be_refused_by(queue))
         }
         Cause::Cycle => match holder {
             In(queue, topic, Arriving(run, Admission::Move(_))) => {
@@ -95,9 +95,12 @@ pub(super) fn allows(cause: Cause, holder: Holder<'_>, ctx: &Context) -> bool {
             matches!(holder, In(queue, _, Arriving(..)) if queue.config.message_id_window.is_some())
                 || matches!(holder, Holder::Topic(topic) if topic.deduplicates())
         }
+        Cause::Unauthorized => {
+            matches!(holder, In(queue, ..) if queue.mqtt.is_some()) && request == Request::Screen
+        }
         Cause::Skipped => match holder {
             In(queue, ..) if queue.config.queue_type == QueueType::StreamReader => true,
-            In(queue, _, Arriving(..)) => queue.lacks_mqtt_client(),
+            In(queue, _, Arriving(..)) => queue.skips_qos_0(),
             In(queue, _, Leased(..)) => {
                 queue.config.queue_type.is_mqtt() && request == Request::Settle(Verdict::Skip)
             }
@@ -154,16 +157,6 @@ fn may_go_nowhere(queue: &Queue, topic: &Topic, dead: &DeadRun) -> bool {
             queue.deleting || topic.block_at(dead.run.offset).is_none_or(|(_, block)| !block.needs_route())
         }
     })
-}
-
-fn may_refuse(queue: &Queue, admission: Admission) -> bool {
-    match admission {
-        Admission::Partial => true,
-        Admission::Move(guarantee) => {
-            guarantee == Guarantee::AtMostOnce && queue.config.backlog.rejects_publishes()
-        }
-        Admission::Checked => false,
-    }
 }
 
 fn may_be_deleted(queue: &Queue, ctx: &Context) -> bool {

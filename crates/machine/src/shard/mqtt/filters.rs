@@ -5,6 +5,7 @@
 //! client has changed its subscriptions since.
 
 use crate::boxed_map::BoxedMap;
+use crate::shard::BindingCost;
 use quorate_types::mqtt::Qos;
 use quorate_types::mqtt::{SubscriptionOptions, TopicFilter, TopicPath};
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,14 @@ pub(crate) struct SessionFilter {
 }
 
 impl SessionFilter {
+    fn cost(&self) -> BindingCost {
+        if self.filter.group().is_some() {
+            BindingCost::default()
+        } else {
+            BindingCost::of(&self.filter.binding().into())
+        }
+    }
+
     pub(crate) fn positions(&self) -> Range<u64> {
         self.from..self.until.unwrap_or(u64::MAX)
     }
@@ -46,6 +55,8 @@ pub(crate) struct Filters {
     ///
     /// Routing does not search these. They have no bindings, so no limit on the work of a publish would count them.
     ended_texts: TextIndex<BTreeSet<(u64, u64)>>,
+    /// The cost of the bindings of the current filters, without shared subscriptions.
+    pub(super) cost: BindingCost,
 }
 
 /// Finds the texts of filters that may match a name.
@@ -91,6 +102,15 @@ impl Filters {
         Some((number, self.get(number)?))
     }
 
+    /// The current and the ended filters with this text, and their numbers. The newest is first.
+    pub(super) fn versions(&self, filter: &TopicFilter) -> impl Iterator<Item = (u64, &SessionFilter)> {
+        let ended = self.ended_texts.0.get(filter).into_iter().flatten().rev();
+
+        self.find(filter)
+            .into_iter()
+            .chain(ended.filter_map(|(_, number)| Some((*number, self.get(*number)?))))
+    }
+
     /// Adds a filter. No current filter may have its text.
     pub(crate) fn insert(&mut self, number: u64, stored: SessionFilter) {
         if let Some(until) = stored.until {
@@ -98,6 +118,7 @@ impl Filters {
             self.ended_texts.0.entry(stored.filter.clone()).or_default().insert((stored.from, number));
         } else {
             self.current_texts.0.insert(stored.filter.clone(), number);
+            self.cost.add(stored.cost());
         }
 
         self.by_number.insert(number, stored);
@@ -114,6 +135,7 @@ impl Filters {
         let stored = self.by_number.remove(&number)?;
         if !stored.until.is_some_and(|until| self.ended.remove(&(until, number))) {
             self.current_texts.0.remove(&stored.filter);
+            self.cost.subtract(stored.cost());
             return Some(stored);
         }
 

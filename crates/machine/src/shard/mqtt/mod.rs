@@ -3,21 +3,27 @@
 //! An *MQTT session* is a queue with a [`Session`]. A *shared subscription* is a queue that exists while a session has its
 //! filter. Both are bound to `amq.topic`, so their messages are routed, leased and stored like all others.
 
+mod arrivals;
 mod filters;
+mod lag;
 mod query;
 mod retained;
 mod retained_index;
 mod rows;
 mod session;
 mod shares;
-mod user_totals;
+mod usage;
 mod wills;
 
+pub use arrivals::NewArrivals;
 pub(crate) use filters::SessionFilter;
+pub(crate) use lag::Milestones;
 pub use query::{MqttFilters, MqttMatch, MqttSessionView, MqttStats, RetainedView};
-pub(crate) use retained_index::RetainedMessage;
+pub(crate) use retained_index::{Author, RetainedMessage};
 pub(crate) use session::Session;
 pub use session::{SESSION_PACKET_IDS, session_packet_id};
+pub use usage::DeviceUsage;
+pub(crate) use usage::name_of;
 pub use wills::DueWill;
 pub(crate) use wills::StoredWill;
 
@@ -28,7 +34,7 @@ use crate::rows::RowKey;
 use quorate_types::QueueId;
 use retained_index::RetainedIndex;
 use shares::Shares;
-use user_totals::UserTotals;
+
 use wills::Wills;
 
 /// The state of MQTT that is not part of a queue.
@@ -37,14 +43,12 @@ pub(crate) struct MqttState {
     pub(crate) wills: Wills,
     pub(crate) retained: RetainedIndex,
     pub(crate) shares: Shares,
-    pub(crate) sessions_by_user: UserTotals,
 }
 
 impl Shard {
     /// Ends the session of a queue that is being deleted. Its will becomes due, and it leaves its shared subscriptions.
     pub(super) fn end_mqtt_session(&mut self, id: QueueId, ctx: &mut Context) {
         let Some(session) = self.queues.get_mut(&id).and_then(|queue| queue.mqtt.take()) else { return };
-        self.mqtt.sessions_by_user.subtract(session.user.as_deref(), 1);
 
         if let Some(number) = session.will {
             self.mqtt.wills.make_due(number, ctx.now, ctx);
@@ -76,7 +80,7 @@ impl Shard {
             session.published.clear();
 
             if let Some(number) = session.will.take() {
-                self.mqtt.wills.make_due(number, ctx.now, ctx);
+                self.mqtt.wills.end_with_backup(number, ctx);
             }
             if !std::mem::take(&mut queue.consumers).is_empty() {
                 queue.mark_unused(ConsumerMode::Normal, ctx.now);

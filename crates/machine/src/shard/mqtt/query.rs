@@ -2,9 +2,10 @@
 
 use super::Session;
 use super::filters::Filters;
+use crate::MqttUser;
 use crate::shard::{Queue, Shard};
 use quorate_types::mqtt::{ClientId, Qos, SESSION_PREFIX, SubscriptionOptions, TopicFilter, TopicPath};
-use quorate_types::{ConsumerId, Millis, NodeId, TopicId};
+use quorate_types::{ConsumerId, Millis, NodeId, QueueName, TopicId};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ pub struct MqttSessionView {
     /// The name of the session.
     pub client_id: ClientId,
     /// The user to which it belongs. `None` if authentication is disabled.
-    pub user: Option<String>,
+    pub user: Option<MqttUser>,
     /// The node to which the client is connected. `None` while it is absent.
     pub node: Option<NodeId>,
     /// The log time since which the client is connected or absent.
@@ -30,6 +31,8 @@ pub struct MqttSessionView {
     pub waiting: u64,
     /// Number of messages that are leased to the connection.
     pub unacked: u64,
+    /// Number of messages that were lost because the session was full, or far behind.
+    pub missed: u64,
     /// The topic name of the will, until it is published.
     pub will_topic: Option<TopicPath>,
 }
@@ -126,6 +129,23 @@ impl Shard {
         self.session_queues(after).filter_map(|queue| self.view_session(queue))
     }
 
+    /// The queues of the sessions that have missed messages, and are still full or far behind. Takes time for each session.
+    pub fn full_mqtt_sessions(&self) -> impl Iterator<Item = &QueueName> {
+        let full = self.session_queues(None).filter(|queue| {
+            // A limit in bytes is rarely met exactly.
+            let is_full = queue
+                .config
+                .backlog
+                .exceeded_by(queue.counted_messages() + 1, queue.counted_bytes().saturating_mul(2))
+                .is_some();
+            queue.mqtt.as_ref().is_some_and(|session| session.missed > 0)
+                && (is_full
+                    || queue.dead_letters_block_publishes()
+                    || (!queue.consumers.is_empty() && queue.skips_qos_0()))
+        });
+        full.map(|queue| &queue.name)
+    }
+
     /// Looks up a session.
     pub fn mqtt_session(&self, client_id: &ClientId) -> Option<MqttSessionView> {
         self.view_session(self.find_queue(client_id.queue_name().as_str())?)
@@ -198,7 +218,10 @@ impl Shard {
         self.find_queue(client_id.queue_name().as_str())?.mqtt.as_deref()
     }
 
-    fn session_queues<'a>(&'a self, after: Option<&ClientId>) -> impl Iterator<Item = &'a Queue> + use<'a> {
+    pub(super) fn session_queues<'a>(
+        &'a self,
+        after: Option<&ClientId>,
+    ) -> impl Iterator<Item = &'a Queue> + use<'a> {
         let after = after.map(ClientId::queue_name);
         let start = after.as_ref().map_or(SESSION_PREFIX, |name| name.as_str());
 
@@ -224,11 +247,12 @@ impl Shard {
             subscriptions: session.filters.current_count() as u64,
             waiting: queue.counters.ready + queue.counters.delayed,
             unacked: queue.counters.leased,
+            missed: session.missed,
             will_topic: will.map(|stored| stored.will.topic.clone()),
         })
     }
 
-    fn view_retained(&self, offset: u64) -> Option<RetainedView> {
+    pub(super) fn view_retained(&self, offset: u64) -> Option<RetainedView> {
         let message = self.mqtt.retained.get(offset)?;
         let topic = self.topics.get(&self.mqtt.retained.topic?)?;
         let (first, block) = topic.block_at(offset)?;

@@ -11,14 +11,54 @@ use crate::names::RETAINED_TOPIC;
 use crate::op::publishes::{RunView, Runs};
 use crate::op_error::{Limit, refuse_if};
 use crate::rows::RowKey;
+use crate::shard::queue::search::clip;
 use crate::shard::timers::TimerTask;
-use crate::shard::{Admission, Block, ReadyRun, RoutingPlan, STEPS_PER_ROUTE, Shard, Topic};
+use crate::shard::{Admission, Block, Queue, ReadyRun, RoutingPlan, STEPS_PER_ROUTE, Shard, Topic};
 use quorate_topology::TopicConfig;
-use quorate_types::mqtt::{TopicFilter, TopicPath};
+use quorate_types::mqtt::{Subscription, TopicFilter, TopicPath};
 use quorate_types::{QueueId, TopicId, TopicName};
+use std::collections::BTreeSet;
 
 /// The most retained messages of a shard. Enqueuing all of them takes about as many steps as one operation may.
-const RETAINED_MAX: u64 = 250_000;
+pub(super) const RETAINED_MAX: u64 = 250_000;
+
+/// A subscription looks for waiting copies among this many versions of its filter. It adds a version only if it adds copies.
+const VERSIONS_MAX: usize = 32;
+
+impl Queue {
+    /// The most steps of [`Self::waiting_copies`].
+    pub(crate) fn steps_of_waiting_copies(&self, filter: &TopicFilter) -> u64 {
+        let versions =
+            self.mqtt.iter().flat_map(|session| session.filters.versions(filter).take(VERSIONS_MAX));
+
+        2 * versions
+            .map(|(_, stored)| stored.retained_until.saturating_sub(stored.from))
+            .sum::<u64>()
+            .min(self.backlog())
+    }
+
+    /// The offsets of the retained messages that an equal subscription has added, and that the session will still send.
+    fn waiting_copies(&self, subscription: &Subscription) -> BTreeSet<u64> {
+        let mut offsets = BTreeSet::new();
+        let Some(session) = &self.mqtt else { return offsets };
+        let versions = session.filters.versions(&subscription.filter).take(VERSIONS_MAX);
+
+        for (number, stored) in versions.filter(|(_, stored)| {
+            stored.options == subscription.options && stored.from < stored.retained_until
+        }) {
+            let runs = self.runs_ending_after(stored.from).map(|run| clip(run, stored.from));
+
+            // A client that subscribes twice on one connection expects the messages twice.
+            for (position, queued) in runs.take_while(|(position, _)| *position < stored.retained_until) {
+                let run = queued.messages();
+                if !queued.is_leased() || number < session.connection {
+                    offsets.extend(run.offset..run.offset + run.count.min(stored.retained_until - position));
+                }
+            }
+        }
+        offsets
+    }
+}
 
 impl Shard {
     /// Checks that a message with this name can be retained.
@@ -92,15 +132,19 @@ impl Shard {
         }
     }
 
-    /// Appends the retained messages that match a filter to a queue, in the order in which they were published.
-    pub(crate) fn enqueue_retained(&mut self, id: QueueId, filter: &TopicFilter, ctx: &mut Context) {
-        let offsets = self.find_retained(filter, ctx);
+    /// Appends the retained messages that match a filter to a queue, in the order in which they were published. Leaves out
+    /// those that are waiting already.
+    pub(crate) fn enqueue_retained(&mut self, id: QueueId, subscription: &Subscription, ctx: &mut Context) {
+        let offsets = self.find_retained(&subscription.filter, ctx);
         let retained = &self.mqtt.retained;
         let Some(topic) = retained.topic.and_then(|topic| self.topics.get_mut(&topic)) else { return };
         let Some(queue) = self.queues.get_mut(&id).expected() else { return };
         let queue_expiry = queue.config.ttl.map(|ttl| ctx.now.after(ttl));
 
-        for offset in offsets {
+        let waiting = queue.waiting_copies(subscription);
+        ctx.count_steps(queue.steps_of_waiting_copies(&subscription.filter));
+
+        for offset in offsets.into_iter().filter(|offset| !waiting.contains(offset)) {
             let expires_at = retained.get(offset).and_then(|message| message.expires_at);
             if expires_at.is_some_and(|at| at <= ctx.now) {
                 continue;

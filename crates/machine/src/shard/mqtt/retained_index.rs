@@ -1,5 +1,6 @@
 //! Finds retained messages by their topic names, by filters, and by the time at which they expire.
 
+use super::DeviceUsage;
 use crate::rows::RowKey;
 use quorate_types::mqtt::{TopicFilter, TopicPath};
 use quorate_types::{Millis, TopicId};
@@ -15,7 +16,7 @@ const SEPARATOR: char = '\0';
 const AFTER_SEPARATOR: char = '\u{1}';
 
 /// The memory of a retained message without its name, including the indexes.
-const MESSAGE_BYTES: u64 = 250;
+const MESSAGE_BYTES: u64 = 330;
 
 /// Cost in steps of one search among all names.
 const STEPS_PER_LOOKUP: u64 = 4;
@@ -25,6 +26,24 @@ const STEPS_PER_LOOKUP: u64 = 4;
 pub(crate) struct RetainedMessage {
     pub(crate) name: TopicPath,
     pub(crate) expires_at: Option<Millis>,
+    /// The stored size.
+    pub(crate) bytes: u32,
+    pub(crate) author: Author,
+}
+
+/// The client that has published a retained message.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Author {
+    /// Empty if authentication is disabled.
+    pub(crate) user: Box<str>,
+    /// See [`super::Session::connection`]. 0 for a will.
+    pub(crate) connection: u64,
+}
+
+impl RetainedMessage {
+    pub(super) fn memory_bytes(name: &TopicPath) -> u64 {
+        MESSAGE_BYTES + 2 * name.as_str().len() as u64
+    }
 }
 
 /// The retained messages of a shard, which are identified by their offsets in one topic.
@@ -35,7 +54,7 @@ pub(crate) struct RetainedIndex {
     by_offset: BTreeMap<u64, RetainedMessage>,
     by_key: BTreeMap<Box<str>, u64>,
     by_expiry: BTreeSet<(Millis, u64)>,
-    name_bytes: u64,
+    pub(super) by_user: BTreeMap<Box<str>, DeviceUsage>,
 }
 
 /// The result of a search.
@@ -52,7 +71,11 @@ impl RetainedIndex {
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
-        self.count() * MESSAGE_BYTES + 2 * self.name_bytes
+        self.by_user.values().map(|usage| usage.memory_bytes).sum()
+    }
+
+    pub(super) fn find(&self, name: &TopicPath) -> Option<&RetainedMessage> {
+        self.get(self.offset_of(name)?)
     }
 
     pub(super) fn get(&self, offset: u64) -> Option<&RetainedMessage> {
@@ -89,7 +112,7 @@ impl RetainedIndex {
 
     /// Adds a message whose name has none.
     pub(super) fn insert(&mut self, offset: u64, message: RetainedMessage) {
-        self.name_bytes += message.name.as_str().len() as u64;
+        *self.by_user.entry(message.author.user.clone()).or_default() += message.usage();
         self.by_key.insert(key(&message.name), offset);
         self.by_expiry.extend(message.expires_at.map(|at| (at, offset)));
         self.by_offset.insert(offset, message);
@@ -98,7 +121,15 @@ impl RetainedIndex {
     pub(super) fn remove(&mut self, offset: u64) {
         let Some(message) = self.by_offset.remove(&offset) else { return };
 
-        self.name_bytes -= message.name.as_str().len() as u64;
+        match self.by_user.get_mut(&message.author.user).filter(|usage| usage.retained > 1) {
+            Some(usage) => {
+                usage.retained -= 1;
+                usage.memory_bytes -= message.usage().memory_bytes;
+                usage.disk_bytes -= u64::from(message.bytes);
+            }
+            None => _ = self.by_user.remove(&message.author.user),
+        }
+
         self.by_key.remove(&key(&message.name));
         if let Some(at) = message.expires_at {
             self.by_expiry.remove(&(at, offset));
@@ -179,7 +210,15 @@ mod tests {
     fn index<'a>(names: impl IntoIterator<Item = &'a String>) -> RetainedIndex {
         let mut index = RetainedIndex::default();
         for (offset, name) in (0..).zip(names) {
-            index.insert(offset, RetainedMessage { name: TopicPath::parse(name).unwrap(), expires_at: None });
+            index.insert(
+                offset,
+                RetainedMessage {
+                    name: TopicPath::parse(name).unwrap(),
+                    expires_at: None,
+                    bytes: 1,
+                    author: Author::default(),
+                },
+            );
         }
         index
     }

@@ -101,5 +101,5 @@ fn has_valid_session(queue: &Queue) -> bool {
 
     is_session
         && ClientId::of_queue(queue.name.as_str()).is_some()
-        && queue.ready.iter().all(|(position, run)| (position < session.sent_below) == (run.attempts > 0))
+        && queue.ready.iter().all(|(position, run)| position >= session.sent_below || run.attempts > 0)
 }

@@ -1,22 +1,24 @@
 //! The part of a queue that makes it an MQTT session, and the rules in which such a queue differs from others.
 //!
 //! A client with QoS 2 remembers the packet identifier of a message until the broker releases it, and discards any other
-//! message with that identifier. So the identifier must be the same on every node, it must not be used twice, and a message
+//! message with that identifier. So the identifier must be the same on every node, and a message
 //! that may have been sent must stay until the client has answered.
 
 use super::MqttState;
 use super::filters::Filters;
+use crate::Unscreened;
 use crate::context::Context;
 use crate::message::options::MessageOptions;
 use crate::rows::RowKey;
-use crate::shard::{Queue, ReadyRun};
+use crate::shard::{Queue, ReadyRun, Removed};
+use crate::{Cause, MqttUser};
 use quorate_types::mqtt::{Qos, TopicPath};
 use quorate_types::{Millis, routing_keys};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The messages of a session use the packet identifiers from 1 to this one. The other half is for shared subscriptions.
+/// The messages of a session use the packet identifiers from 1 to this one. A connection chooses freely among the others.
 pub const SESSION_PACKET_IDS: u16 = 1 << 15;
 
 /// The packet identifier of the message at a position of a session's queue.
@@ -28,15 +30,25 @@ pub fn session_packet_id(position: u64) -> u16 {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Session {
     /// Only this user may connect. `None` if authentication is disabled.
-    pub(crate) user: Option<String>,
+    pub(crate) user: Option<MqttUser>,
+    /// The number of the last connection. Later connections, filters and wills of the shard have higher numbers.
+    pub(crate) connection: u64,
     /// When the last connection began or ended.
     pub(crate) since: Millis,
     /// The number of the last connection's will, which may already have been published.
     pub(crate) will: Option<u64>,
+    /// The size of the largest will so far. It stays in the budget of the user, so that the client can always return with it.
+    pub(crate) will_bytes: u64,
     /// Whether the client's next connection waits for [`crate::MqttOp::ConfirmFlush`].
     pub(crate) is_flush_requested: bool,
-    /// The ready messages below this position may have been sent. They do not expire, and are neither evicted nor purged.
+    /// All ready messages below this position may have been sent. Such messages do not expire, and are neither evicted nor purged.
     pub(crate) sent_below: u64,
+    /// The connection has [withheld](crate::MqttOp) the ready messages below this position.
+    pub(crate) withheld_below: u64,
+    /// `None` if the user may read all names.
+    pub(crate) unscreened: Option<Unscreened>,
+    /// Number of messages that were lost because the session was full, or far behind.
+    pub(crate) missed: u64,
     /// The identifiers of the client's messages with QoS 2 that are stored, and that the client has not released.
     pub(crate) published: BTreeSet<u16>,
     /// The positions of the deliveries with QoS 2 that the client has received, and has not completed.
@@ -49,7 +61,7 @@ pub(crate) struct Session {
 impl Session {
     /// Whether a user may connect to the session.
     pub(crate) fn admits(&self, user: Option<&str>) -> bool {
-        self.user.as_deref().zip(user).is_none_or(|(owner, user)| owner == user)
+        self.user.as_ref().zip(user).is_none_or(|(owner, user)| owner.name == user)
     }
 
     pub(crate) fn filters_mut(&mut self) -> &mut Filters {
@@ -67,14 +79,8 @@ impl Session {
 }
 
 impl MqttState {
-    /// Whether a new message waits in a session or a shared subscription while no client is connected. It does unless it would be
-    /// delivered with QoS 0.
-    pub(crate) fn keeps_while_absent(
-        &self,
-        queue: &Queue,
-        routing_key_list: &str,
-        options: MessageOptions,
-    ) -> bool {
+    /// Whether a session or a shared subscription would send a new message with QoS 1 or 2.
+    pub(crate) fn needs_ack(&self, queue: &Queue, routing_key_list: &str, options: MessageOptions) -> bool {
         if options.mqtt.is_some_and(|mqtt| mqtt.qos == Qos::AtMostOnce) {
             return false;
         }
@@ -92,29 +98,44 @@ impl Queue {
         self.mqtt.as_deref().filter(|_| self.consumers.is_empty())
     }
 
-    /// Whether this is a session or a shared subscription to which no client is connected.
-    pub(crate) fn lacks_mqtt_client(&self) -> bool {
-        self.config.queue_type.is_mqtt() && self.consumers.is_empty()
-    }
-
     /// See [`Session::sent_below`]. 0 in other queues.
     pub(crate) fn sent_below(&self) -> u64 {
         self.mqtt.as_ref().map_or(0, |session| session.sent_below)
     }
 
-    /// How many messages from the first ready `position` on can be leased without sharing a packet identifier.
-    pub(crate) fn free_packet_ids(&self, position: u64) -> u64 {
-        let Some(session) = &self.mqtt else { return u64::MAX };
-        let in_use = self.leases.keys().next().into_iter().chain(session.received.first());
-        let oldest = in_use.fold(position, |oldest, used| oldest.min(*used));
-
-        u64::from(SESSION_PACKET_IDS).saturating_sub(position - oldest)
+    /// See [`Session::withheld_below`]. 0 in other queues.
+    pub(crate) fn withheld_below(&self) -> u64 {
+        self.mqtt.as_ref().map_or(0, |session| session.withheld_below)
     }
 
-    /// Records that the messages below `end` are leased, and so may be sent.
-    pub(crate) fn mark_sent(&mut self, end: u64, ctx: &mut Context) {
+    /// See [`Session::unscreened`]. `None` in other queues.
+    pub(crate) fn unscreened(&self) -> Option<Unscreened> {
+        self.mqtt.as_ref()?.unscreened
+    }
+
+    /// Records that a consumer has released the message before `end`.
+    pub(crate) fn withhold_below(&mut self, end: u64) {
         if let Some(session) = &mut self.mqtt {
+            session.withheld_below = session.withheld_below.max(end);
+        }
+    }
+
+    /// Records that the messages before `end` are leased, and so may be sent.
+    pub(crate) fn mark_sent(&mut self, end: u64, ctx: &mut Context) {
+        if let Some(session) = self.mqtt.as_mut().filter(|session| session.withheld_below == 0) {
             session.sent_below = session.sent_below.max(end);
+            ctx.touch(RowKey::Queue(self.id));
+        }
+    }
+
+    /// Updates [`Session::missed`]. An absent client expects no message with QoS 0.
+    pub(crate) fn count_missed(&mut self, cause: Cause, removed: &Removed<'_>, ctx: &mut Context) {
+        let Some(session) = &mut self.mqtt else { return };
+        let is_behind =
+            cause == Cause::Skipped && matches!(removed, Removed::Arriving(..)) && !self.consumers.is_empty();
+
+        if is_behind || matches!(cause, Cause::Refused | Cause::OverLimit) {
+            session.missed = session.missed.saturating_add(removed.messages().count);
             ctx.touch(RowKey::Queue(self.id));
         }
     }
@@ -122,7 +143,6 @@ impl Queue {
     /// Makes the messages of an ended lease ready again.
     pub(crate) fn put_back(&mut self, position: u64, mut run: ReadyRun, ctx: &mut Context) {
         match &mut self.mqtt {
-            // A session's messages are sent in order, so no later one was sent either.
             Some(session) if run.attempts == 0 => session.sent_below = session.sent_below.min(position),
             Some(_) => run.label = run.label.without_expiry(),
             None => {}

@@ -3,39 +3,53 @@
 //! A will has a row of its own, because it can outlive its session. The payload of a message must be in a log entry, so the
 //! leader proposes each will when it is *due*.
 
-use super::user_totals::UserTotals;
 use crate::context::Context;
-use crate::op::{MqttOp, MqttWill};
+use crate::op::{MqttOp, MqttUser, MqttWill};
 use crate::rows::RowKey;
 use crate::shard::{Queue, Shard};
-use crate::{NewMessage, PublishBatch, ShardOp};
+use crate::{NewMessage, PublishBatch, Publishes, ShardOp};
 use bytes::Bytes;
 use quorate_types::mqtt::{self, ClientId};
 use quorate_types::{Millis, TopicName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// The memory of a will without its message, including the indexes.
 const WILL_BYTES: u64 = 500;
+
+/// The shard notices the failure of a node well within this time, even if it must elect a leader first.
+const DETECTION_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// A will that has not been published.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredWill {
     pub(crate) client_id: ClientId,
     /// `None` if authentication is disabled.
-    pub(crate) user: Option<String>,
+    pub(crate) user: Option<MqttUser>,
     pub(crate) will: MqttWill,
     /// `None` while the client is connected.
     pub(crate) due_at: Option<Millis>,
+    /// Whether the connection has ended with its node. The client may have noticed that earlier than the shard.
+    pub(crate) is_lost_with_node: bool,
+    /// See [`DueWill::is_restored`].
+    pub(crate) is_restored: bool,
 }
 
-/// The proposal that publishes a will.
+/// A will that the leader must publish or discard.
 #[derive(Clone, Debug)]
 pub struct DueWill {
-    /// [`MqttOp::PublishWill`].
-    pub op: ShardOp,
-    /// The operation's part of the [entry block](crate::block).
-    pub fragment: Bytes,
+    number: u64,
+    /// Its client.
+    pub client_id: ClientId,
+    /// The user whose permissions apply. `None` if authentication is disabled.
+    pub user: Option<MqttUser>,
+    /// The message.
+    pub will: MqttWill,
+    /// Whether the client's next connection waits for the will.
+    pub is_awaited: bool,
+    /// Whether the client was connected when a backup was taken. A restore creates the users last, so this one may not exist yet.
+    pub is_restored: bool,
 }
 
 /// The wills of a shard, numbered in the order of their connections.
@@ -45,7 +59,6 @@ pub(crate) struct Wills {
     by_client: BTreeSet<(ClientId, u64)>,
     by_due_time: BTreeSet<(Millis, u64)>,
     memory_bytes: u64,
-    bytes_by_user: UserTotals,
 }
 
 impl MqttWill {
@@ -67,10 +80,6 @@ impl Wills {
 
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.memory_bytes
-    }
-
-    pub(crate) fn memory_bytes_of(&self, user: Option<&str>) -> u64 {
-        self.bytes_by_user.get(user)
     }
 
     pub(crate) fn get(&self, number: u64) -> Option<&StoredWill> {
@@ -100,7 +109,7 @@ impl Wills {
     /// The caller must mark the row as changed.
     pub(crate) fn insert(&mut self, number: u64, stored: StoredWill) {
         self.memory_bytes += stored.will.memory_bytes();
-        self.bytes_by_user.add(stored.user.as_deref(), stored.will.memory_bytes());
+
         self.by_client.insert((stored.client_id.clone(), number));
         self.by_due_time.extend(stored.due_at.map(|at| (at, number)));
         self.by_number.insert(number, stored);
@@ -110,7 +119,7 @@ impl Wills {
         let stored = self.by_number.remove(&number)?;
 
         self.memory_bytes -= stored.will.memory_bytes();
-        self.bytes_by_user.subtract(stored.user.as_deref(), stored.will.memory_bytes());
+
         self.by_client.remove(&(stored.client_id.clone(), number));
         if let Some(at) = stored.due_at {
             self.by_due_time.remove(&(at, number));
@@ -128,13 +137,22 @@ impl Wills {
         }
     }
 
-    /// Must be called when a consumer has left a queue. If it was the connection of a session, the delay of its will starts.
-    pub(crate) fn start_delay(&mut self, queue: &Queue, ctx: &mut Context) {
-        let Some(number) = queue.absent_session().and_then(|session| session.will) else { return };
-
-        if let Some(delay) = self.get(number).map(|stored| stored.will.delay) {
-            self.make_due(number, ctx.now.after(delay), ctx);
+    /// Makes a will due in a backup.
+    pub(super) fn end_with_backup(&mut self, number: u64, ctx: &mut Context) {
+        if let Some(stored) = self.by_number.get_mut(&number) {
+            stored.is_restored = stored.due_at.is_none();
         }
+        self.make_due(number, ctx.now, ctx);
+    }
+
+    /// Must be called when a consumer has left a queue. If it was the connection of a session, the delay of its will starts.
+    pub(crate) fn start_delay(&mut self, queue: &Queue, is_lost_with_node: bool, ctx: &mut Context) {
+        let Some(number) = queue.absent_session().and_then(|session| session.will) else { return };
+        let Some(stored) = self.by_number.get_mut(&number) else { return };
+
+        stored.is_lost_with_node |= is_lost_with_node;
+        let due_at = ctx.now.after(stored.will.delay);
+        self.make_due(number, due_at, ctx);
     }
 }
 
@@ -145,7 +163,25 @@ impl Shard {
         let is_open = !self.is_closed() && !self.is_restoring();
 
         let due = wills.by_due_time.iter().take_while(move |(at, _)| is_open && *at <= now);
-        due.filter_map(move |(_, number)| proposal(*number, &wills.get(*number)?.will))
+        due.filter_map(move |&(_, number)| {
+            let StoredWill { client_id, user, will, is_restored, .. } = wills.get(number)?.clone();
+            let is_awaited = self
+                .find_queue(client_id.queue_name().as_str())
+                .is_some_and(|queue| !queue.consumers.is_empty());
+            Some(DueWill { number, client_id, user, will, is_awaited, is_restored })
+        })
+    }
+
+    /// Whether a newer connection has written the retained message of a will's name since the will should have been published.
+    pub(crate) fn is_will_outdated(&self, number: u64, stored: &StoredWill) -> bool {
+        let retained = &self.mqtt.retained;
+        let is_newer =
+            retained.find(&stored.will.topic).is_some_and(|message| message.author.connection > number);
+        let view = retained.offset_of(&stored.will.topic).and_then(|offset| self.view_retained(offset));
+        let lateness =
+            if stored.is_lost_with_node { DETECTION_TIME_MAX + stored.will.delay } else { Duration::ZERO };
+
+        is_newer && view.is_some_and(|view| Some(view.stored_at.after(lateness)) > stored.due_at)
     }
 
     /// Whether a will of this client is due at log time `now`. It must precede the messages of the client's next connection.
@@ -154,18 +190,28 @@ impl Shard {
     }
 }
 
-fn proposal(number: u64, will: &MqttWill) -> Option<DueWill> {
-    let mut batch = PublishBatch::default();
-    batch.push(&NewMessage {
-        topic: &TopicName::parse(mqtt::TOPIC).ok()?,
-        stored: &will.message,
-        // The list of routing keys consists only of the name, whose place in the message is unknown.
-        routing_key: 0..0,
-        further_routing_keys: will.topic.routing_key().as_str(),
-        options: will.options,
-        may_share_outcome: false,
-    });
+impl DueWill {
+    /// The operation that publishes the will, and its part of the [entry block](crate::block).
+    pub fn publication(&self) -> (ShardOp, Bytes) {
+        let mut batch = PublishBatch::default();
+        if let Ok(topic) = &TopicName::parse(mqtt::TOPIC) {
+            batch.push(&NewMessage {
+                topic,
+                stored: &self.will.message,
+                // The list of routing keys consists only of the name, whose place in the message is unknown.
+                routing_key: 0..0,
+                further_routing_keys: self.will.topic.routing_key().as_str(),
+                options: self.will.options,
+                may_share_outcome: false,
+            });
+        }
 
-    let (publishes, fragment) = batch.encode();
-    Some(DueWill { op: MqttOp::PublishWill { number, publishes }.into(), fragment })
+        let (publishes, fragment) = batch.encode();
+        (MqttOp::PublishWill { number: self.number, publishes }.into(), fragment)
+    }
+
+    /// The operation that removes the will without publishing it.
+    pub fn removal(&self) -> ShardOp {
+        MqttOp::PublishWill { number: self.number, publishes: Publishes::default() }.into()
+    }
 }

@@ -17,11 +17,14 @@ use crate::shard::Removed;
 use crate::shard::sets::wrapping_after;
 use crate::shard::{Queue, QueuedRun, ReadyRun, Shard};
 use quorate_topology::QueueType;
-use quorate_types::{QueueId, simulation};
+use quorate_types::{QueueId, QueueName, simulation};
 
 /// Due delayed messages enter a full queue. Once it is this many messages over its limit, the topics that lead to it refuse new
 /// delays, so that the limit still reaches the publishers.
 const OVERSHOOT_MAX: u64 = 100_000;
+
+/// The size of a backlog is estimated at this many of its positions.
+const SAMPLES_MAX: u64 = 7;
 
 /// Messages whose sizes the leader must read and propose in [`crate::ShardOp::Measure`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +33,17 @@ pub struct Unmeasured {
     pub queue: QueueId,
     /// The messages. Their numbers are their positions. Even an empty list needs a proposal.
     pub runs: Vec<PendingRun>,
+}
+
+/// The unsettled messages of a queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backlog {
+    /// The queue, which can be that of an MQTT session.
+    pub queue: QueueName,
+    /// Number of messages.
+    pub messages: u64,
+    /// Their stored size, estimated from a sample.
+    pub bytes: u64,
 }
 
 impl Queue {
@@ -81,13 +95,26 @@ impl Queue {
     /// Number of messages that count towards the limit.
     pub(crate) fn counted_messages(&self) -> u64 {
         let excluded = if self.config.backlog.excludes_leased { self.counters.leased } else { 0 };
-        self.backlog() - excluded
+        let withheld = if self.only_withholds() { self.counters.ready } else { 0 };
+        (self.backlog() - excluded - withheld).saturating_sub(self.unscreened().map_or(0, |new| new.messages))
     }
 
     /// Size of the messages that count towards the limit, if it limits bytes.
     pub(crate) fn counted_bytes(&self) -> u64 {
         let excluded = if self.config.backlog.excludes_leased { self.leased_bytes } else { 0 };
-        self.backlog_bytes().saturating_sub(excluded)
+        let withheld = if self.only_withholds() { self.ready.total(BYTES) } else { 0 };
+        [excluded, withheld, self.unscreened().map_or(0, |new| new.bytes)]
+            .into_iter()
+            .fold(self.backlog_bytes(), u64::saturating_sub)
+    }
+
+    /// Whether this is a session whose client waits for messages, and may read none of the ready ones. Those must not make it
+    /// refuse new messages.
+    fn only_withholds(&self) -> bool {
+        self.withheld_below() > 0
+            && self.config.backlog.rejects_publishes()
+            && !self.consumers.is_empty()
+            && self.front().is_none()
     }
 
     /// Size of the payloads of the unsettled messages that were measured.
@@ -98,7 +125,9 @@ impl Queue {
     /// The run that is evicted next, with its position. RabbitMQ evicts the message that it would deliver next.
     fn next_to_evict(&self) -> Option<(u64, QueuedRun)> {
         if self.mqtt.is_some() {
-            return self.unleased_ending_after(self.sent_below()).next();
+            return self
+                .unleased_ending_after(self.sent_below())
+                .find(|(_, queued)| queued.messages().attempts == 0);
         }
         if !self.config.backlog.excludes_leased {
             return self.first_run();
@@ -145,6 +174,26 @@ impl Queue {
 }
 
 impl Shard {
+    /// The queue or MQTT session whose messages take the most space. Takes time for each queue.
+    pub fn largest_backlog(&self) -> Option<Backlog> {
+        let estimates = self.live_queues().filter(|queue| queue.backlog() > 0).map(|queue| {
+            let first = queue.first_run().map_or(0, |(position, _)| position);
+            let step =
+                usize::try_from((queue.next_position - first).div_ceil(SAMPLES_MAX)).unwrap_or(usize::MAX);
+            let runs = (first..queue.next_position)
+                .step_by(step.max(1))
+                .filter_map(|position| queue.runs_ending_after(position).next());
+            let sample = Vec::from_iter(runs.map(|(_, queued)| queued.messages()));
+
+            let bytes: u64 = sample.iter().map(|run| self.stored_bytes(run)).sum();
+            let count: u64 = sample.iter().map(|run| run.count).sum();
+            ((bytes / count.max(1)).saturating_mul(queue.backlog()), queue)
+        });
+
+        let (bytes, queue) = estimates.max_by_key(|(bytes, _)| *bytes)?;
+        Some(Backlog { queue: queue.name.clone(), messages: queue.backlog(), bytes })
+    }
+
     /// Removes up to `count` messages from the start of the run at `position`. If they were leased, their consumer gets
     /// its credit back.
     pub(crate) fn take_first(

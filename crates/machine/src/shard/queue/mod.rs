@@ -25,6 +25,7 @@ use super::delivery::consumer::Consumer;
 use super::delivery::key_affinity::KeyAffinity;
 use super::delivery::round_robin::{Rank, RoundRobin};
 use super::lifetime::Abandonment;
+use super::mqtt::Milestones;
 use super::topic::users::TopicUsers;
 use crate::context::Context;
 use crate::message::counters::MessageCounters;
@@ -103,6 +104,8 @@ pub(crate) struct Queue {
     pub(crate) keys_indexed_below: u64,
     /// Set in the queue of an MQTT session, until it is deleted.
     pub(crate) mqtt: Option<Box<Session>>,
+    /// Used only by MQTT sessions and shared subscriptions.
+    pub(crate) milestones: Milestones,
     /// Ready runs, by first position. Only the methods in `changes.rs` may change the three maps of runs.
     #[serde(skip)]
     pub(crate) ready: PagedMap<ReadyRun>,
@@ -185,6 +188,7 @@ impl Queue {
             activity: QueueActivity::default(),
             keys_indexed_below: 0,
             mqtt: None,
+            milestones: Milestones::default(),
             ready: PagedMap::new(id.get()),
             leases: BTreeMap::new(),
             delayed: PagedMap::new(id.get()),
@@ -334,6 +338,11 @@ impl Queue {
         let position = self.next_position;
         self.next_position += run.count;
         self.counters.routed += run.count;
+        if let Some(unscreened) = self.mqtt.as_mut().and_then(|session| session.unscreened.as_mut()) {
+            unscreened.messages = unscreened.messages.saturating_add(run.count);
+            unscreened.bytes = unscreened.bytes.saturating_add(run.label.bytes_of(run.count));
+        }
+
         if due > ctx.now && self.config.queue_type != QueueType::StreamReader {
             simulation::reached("message scheduled");
             self.put(position, QueuedRun::Delayed(DelayedRun { run, due }), ctx);

@@ -37,8 +37,12 @@ impl From<Ranked> for Deadline {
 impl Queue {
     /// Position of the first ready run, by priority and then by position. `None` if no message is ready, or if a run in
     /// backoff holds it back. If only one consumer is active at a time, such a run holds back later messages of its
-    /// priority, and all messages of a lower priority. An MQTT session also waits for a free packet identifier.
+    /// priority, and all messages of a lower priority. An MQTT session passes over its withheld messages.
     pub(crate) fn front(&self) -> Option<u64> {
+        if let from @ 1.. = self.withheld_below() {
+            return self.ready_ending_after(from).next().map(|(start, _)| start.max(from));
+        }
+
         let front = match self.ready.first_by(BY_PRIORITY) {
             Some(front) if !self.is_turn_of_oldest(front.key) => front,
             _ => Ranked { rank: priority_rank(0), key: self.ready.first_key()? },
@@ -46,17 +50,15 @@ impl Queue {
         let backing_off =
             self.delayed.first_by(BY_BACKOFF).filter(|_| self.config.kind.has_single_active_consumer());
 
-        let can_lease =
-            backing_off.is_none_or(|waiting| front < waiting) && self.free_packet_ids(front.key) > 0;
-        can_lease.then_some(front.key)
+        backing_off.is_none_or(|waiting| front < waiting).then_some(front.key)
     }
 
     /// Position of the first ready run that a purge may remove.
     pub(crate) fn first_purgeable(&self) -> Option<u64> {
-        match self.sent_below() {
-            0 => self.ready.first_key(),
-            position => self.ready.starting_from(position).next().map(|(start, _)| start),
+        if self.mqtt.is_none() {
+            return self.ready.first_key();
         }
+        self.ready.starting_from(self.sent_below()).find(|(_, run)| run.attempts == 0).map(|(start, _)| start)
     }
 
     /// The ready or delayed run whose time to live ends first.
@@ -135,10 +137,7 @@ impl Queue {
 
     /// Whether an unsettled message has one of these positions.
     pub(crate) fn has_unsettled_in(&self, positions: Range<u64>) -> bool {
-        let runs =
-            merge(self.unleased_ending_after(positions.start), self.leases_ending_after(positions.start));
-
-        counts_in(runs, positions).next().is_some()
+        counts_in(self.runs_ending_after(positions.start), positions).next().is_some()
     }
 
     /// Number of ready messages that no unfinished purge covers.
@@ -166,9 +165,7 @@ impl Queue {
 
     /// The runs that start at or after `position`, in order of position.
     pub(crate) fn runs_from(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
-        let runs = merge(self.unleased_ending_after(position), self.leases_ending_after(position));
-
-        runs.skip_while(move |(start, _)| *start < position)
+        self.runs_ending_after(position).skip_while(move |(start, _)| *start < position)
     }
 
     /// All unsettled messages, in order of position.
@@ -193,6 +190,11 @@ impl Queue {
         let leases = containing.into_iter().chain(self.leases.range(position..));
 
         leases.map(|(start, lease)| (*start, QueuedRun::Leased(*lease)))
+    }
+
+    /// Like [`Self::ready_ending_after`], for all runs.
+    pub(crate) fn runs_ending_after(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
+        merge(self.unleased_ending_after(position), self.leases_ending_after(position))
     }
 
     /// Like [`Self::ready_ending_after`], for ready and delayed runs.

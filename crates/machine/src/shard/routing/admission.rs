@@ -39,6 +39,18 @@ impl Admission {
     pub(super) fn is_move(self) -> bool {
         matches!(self, Self::Move(_))
     }
+
+    /// A dead letter that must arrive is offered to a full MQTT session only if another destination stores it.
+    pub(crate) fn may_be_refused_by(self, queue: &Queue) -> bool {
+        match self {
+            Self::Partial => true,
+            Self::Move(Guarantee::AtMostOnce) => queue.config.backlog.rejects_publishes(),
+            Self::Move(Guarantee::KeptIfUnrouted | Guarantee::AtLeastOnce) => {
+                queue.mqtt.is_some() && queue.is_full()
+            }
+            Self::Move(Guarantee::Due) | Self::Checked => false,
+        }
+    }
 }
 
 /// The messages that count towards a backlog limit.
@@ -130,7 +142,6 @@ impl Shard {
         admission: Admission,
         ctx: &mut Context,
     ) -> u64 {
-        let may_refuse = matches!(admission, Admission::Partial | Admission::Move(Guarantee::AtMostOnce));
         let is_overfull = admission == Admission::Partial && self.overfull_behind(id).is_some();
         let mut admitted = 0;
 
@@ -143,7 +154,12 @@ impl Shard {
             }
 
             let mut room = if admission.is_move() { Room::of(queue) } else { Room::for_publishes(queue) };
-            let fitting = room.take(rest.count, rest.label.payload_bytes);
+            let mut fitting = room.take(rest.count, rest.label.payload_bytes);
+            if fitting > 0 && queue.unscreened().is_some() {
+                fitting = rest.count;
+            }
+
+            let may_refuse = admission.may_be_refused_by(queue);
             if fitting > 0 {
                 queue.enqueue(rest.part(0, fitting), due, ctx);
                 admitted += fitting;
@@ -219,6 +235,10 @@ impl Shard {
 
         for route in routing.topics.iter().flat_map(|reached| &reached.routes) {
             let Some(queue) = self.queues.get(&route.queue).expected() else { continue };
+            // One device must not stop a topic for all others.
+            if queue.mqtt.is_some() {
+                continue;
+            }
             refuse_if!(queue.dead_letters_block_publishes(), OpError::DeadLettersFull(queue.name.clone()));
             if let Some(overfull) = self.overfull_behind(queue.id) {
                 return Err(Room::of(overfull).refusal(overfull, route.messages.count, 0));

@@ -11,7 +11,7 @@ use crate::op::publishes::Runs;
 use crate::rows::RowKey;
 use crate::shard::Removed;
 use crate::shard::{Admission, MessageIdRecord, Target};
-use crate::shard::{Block, ReadyRun, Shard, Topic};
+use crate::shard::{Block, Queue, ReadyRun, Shard, Topic};
 use quorate_topology::QueueType;
 use quorate_types::QueueId;
 use quorate_types::{TopicId, simulation};
@@ -24,6 +24,8 @@ pub(super) struct StoredRoute {
     topic: TopicId,
     /// The offset of the route's first message.
     offset: u64,
+    /// The stored size of the messages.
+    bytes: u64,
     /// The time to live of the topic.
     ttl: Option<Duration>,
     /// Whether the route would send dead letters round in a cycle.
@@ -54,6 +56,19 @@ impl Shard {
         topic.next_offset += u64::from(count);
         ctx.touch(RowKey::Topic(id));
 
+        let ttl = topic.config.ttl;
+        let mut stored: Vec<_> = routes
+            .iter()
+            .map(|&route| StoredRoute {
+                route,
+                topic: id,
+                offset: first_offset + route.messages.start,
+                bytes: block.bytes_of(route.messages.start, route.messages.count),
+                ttl,
+                is_cycle: cycles.contains(&route.queue),
+            })
+            .collect();
+
         // Dead letters must not replace each other in a compacted topic.
         let keyed_runs = if block.is_dead_letter() { Runs::Listed(&[]) } else { runs };
 
@@ -79,17 +94,6 @@ impl Shard {
             ctx.receipt.record_taken(count.into());
         }
 
-        let ttl = topic.config.ttl;
-        let mut stored: Vec<_> = routes
-            .iter()
-            .map(|&route| StoredRoute {
-                route,
-                topic: id,
-                offset: first_offset + route.messages.start,
-                ttl,
-                is_cycle: cycles.contains(&route.queue),
-            })
-            .collect();
         if first_offset % 50 == 49 && simulation::bug_enabled("one publish in fifty is not routed") {
             stored.clear();
         }
@@ -125,7 +129,7 @@ impl Shard {
         let mut refused = Vec::new();
         let mut refusing = Vec::new();
 
-        for &StoredRoute { route, topic, offset, ttl, is_cycle } in routes {
+        for &StoredRoute { route, topic, offset, bytes, ttl, is_cycle } in routes {
             let queue_id = route.queue;
             let Some(queue) = self.queues.get_mut(&queue_id).expected() else { continue };
             if !admission.is_move() && !queue.usage.was_published_to {
@@ -135,36 +139,25 @@ impl Shard {
 
             let routed_before = queue.counters.routed;
 
-            // A reader of a stream can start at an offset that is not published yet.
-            let stream = (queue.config.queue_type == QueueType::StreamReader)
-                .then(|| self.topics.get(&topic))
-                .flatten();
-            let start = stream
-                .and_then(|stream| stream.selections(queue_id).next())
-                .map_or(0, |(_, offsets)| offsets.start);
+            let is_mqtt = queue.config.queue_type.is_mqtt();
+            let start = start_of_reader(queue, || self.topics.get(&topic));
+
+            // A full session misses the messages, and the publisher does not learn of it.
+            let is_session = queue.mqtt.is_some();
+            let admission = if is_session && !admission.is_move() { Admission::Partial } else { admission };
 
             for arrival in arrivals.of(route.messages, queue, ttl, &self.mqtt) {
                 let Arrival { messages, label, due, id, .. } = *arrival;
                 let offset = offset + (messages.start - route.messages.start);
                 let run = ReadyRun { topic, offset, count: messages.count, attempts: 0, label };
-                let cause = if is_cycle {
-                    Some(Cause::Cycle)
-                } else {
-                    arrival
-                        .may_be_skipped()
-                        .then(|| self.queues.get(&queue_id)?.skips(arrival, ctx.now))
-                        .flatten()
-                };
+                let queue = arrival.may_be_skipped().then(|| self.queues.get(&queue_id)).flatten();
+                let cause = is_cycle.then_some(Cause::Cycle).or_else(|| queue?.skips(arrival, ctx.now));
 
                 let skipped =
                     if cause.is_some() { run.count } else { start.saturating_sub(offset).min(run.count) };
                 if skipped > 0 {
-                    self.remove(
-                        queue_id,
-                        Removed::Arriving(run.part(0, skipped), admission),
-                        cause.unwrap_or(Cause::Skipped),
-                        ctx,
-                    );
+                    let removed = Removed::Arriving(run.part(0, skipped), admission);
+                    self.remove(queue_id, removed, cause.unwrap_or(Cause::Skipped), ctx);
                 }
                 if skipped == run.count {
                     continue;
@@ -172,7 +165,9 @@ impl Shard {
 
                 let admitted = skipped
                     + self.admit(queue_id, run.part(skipped, run.count - skipped), due, admission, ctx);
-                if let Some(rest) = MessageRange::between(messages.start + admitted, messages.end()) {
+                if let Some(rest) = MessageRange::between(messages.start + admitted, messages.end())
+                    && !is_session
+                {
                     refused.push(rest);
                     refusing.push(queue_id);
                 }
@@ -185,15 +180,32 @@ impl Shard {
                 }
             }
 
-            if admission.is_move()
-                && let Some(queue) = self.queues.get(&queue_id)
-            {
-                ctx.receipt.record_taken(queue.counters.routed - routed_before);
+            if admission.is_move() || is_mqtt {
+                self.record_taken(queue_id, routed_before, bytes, admission, ctx);
             }
         }
 
         self.remember_receivers(arrivals.routing, refusing, ctx);
         discarded_ranges(&union(refused))
+    }
+
+    fn record_taken(
+        &mut self,
+        id: QueueId,
+        routed_before: u64,
+        bytes: u64,
+        admission: Admission,
+        ctx: &mut Context,
+    ) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        let taken = queue.counters.routed - routed_before;
+
+        if admission.is_move() {
+            ctx.receipt.record_taken(taken);
+        }
+        if taken > 0 && queue.config.queue_type.is_mqtt() {
+            queue.record_arrival(bytes);
+        }
     }
 }
 
@@ -248,6 +260,13 @@ impl Topic {
         let keyed = if self.is_compacted() { keyed_ranges(runs) } else { Vec::new() };
         uncovered_ranges(routes, &keyed, count)
     }
+}
+
+/// The first offset that a queue wants. A reader of a stream can start at one that is not published yet.
+fn start_of_reader<'a>(queue: &Queue, topic: impl FnOnce() -> Option<&'a Topic>) -> u64 {
+    let stream = (queue.config.queue_type == QueueType::StreamReader).then(topic).flatten();
+
+    stream.and_then(|stream| stream.selections(queue.id).next()).map_or(0, |(_, offsets)| offsets.start)
 }
 
 /// The ranges of messages that have a key.

@@ -22,7 +22,7 @@ pub(super) struct Arrival {
     pub(super) due: Millis,
     /// Set if the queue deduplicates. The run then has one message.
     pub(super) id: KeyHash,
-    /// False if the queue belongs to MQTT, and the messages do not wait for an absent client.
+    /// False if the queue belongs to MQTT, and the messages do not wait for its absent or slow client.
     is_wanted: bool,
 }
 
@@ -55,7 +55,7 @@ impl RoutingPlan {
 impl Queue {
     /// Why the queue leaves out these messages without refusing them, if it does.
     pub(super) fn skips(&self, arrival: &Arrival, now: Millis) -> Option<Cause> {
-        if !arrival.is_wanted {
+        if !arrival.is_wanted && self.skips_qos_0() {
             return Some(Cause::Skipped);
         }
 
@@ -113,8 +113,7 @@ impl<'a> Arrivals<'a> {
         let runs = self.numbered.get_or_insert_with(|| NumberedRuns::new(self.runs));
         for (first, RunView { routing_key, count, options }) in runs.in_range(messages) {
             let step = if routing.splits_for(queue) { 1 } else { count };
-            let is_wanted =
-                !queue.lacks_mqtt_client() || mqtt.keeps_while_absent(queue, routing_key, options);
+            let is_wanted = !queue.skips_qos_0() || mqtt.needs_ack(queue, routing_key, options);
 
             for start in (first..first + u64::from(count)).step_by(step as usize) {
                 let next = arrival(MessageRange { start, count: step.into() }, options);
@@ -156,6 +155,6 @@ impl UsedOptions {
 
     /// Whether the runs of the publish can be treated differently in a queue.
     pub(super) fn matter_to(self, queue: &Queue) -> bool {
-        self.has_timing || (self.has_any && queue.config.routes_by_options()) || queue.lacks_mqtt_client()
+        self.has_timing || (self.has_any && queue.config.routes_by_options()) || queue.skips_qos_0()
     }
 }

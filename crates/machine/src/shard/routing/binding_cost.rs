@@ -24,7 +24,7 @@ const SIMPLE_WORDS_MAX: usize = 12;
 const SIMPLE_FLOATING_WORDS_MAX: usize = 4;
 
 /// The most words in all other patterns of a shard. Even if all of them match, a routing key of 80 words can be routed.
-const COMPLEX_WORDS_MAX: u64 = 50_000;
+pub(crate) const COMPLEX_WORDS_MAX: u64 = 50_000;
 
 /// The cost of one binding, or the sum for several.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub(crate) struct BindingCost {
     /// The other words of patterns. A search can visit each of them for each word of the routing key.
     pub(super) floating_words: u64,
     /// See [`COMPLEX_WORDS_MAX`].
-    complex_words: u64,
+    pub(crate) complex_words: u64,
 }
 
 impl BindingCost {
@@ -67,14 +67,14 @@ impl BindingCost {
         }
     }
 
-    pub(super) fn add(&mut self, other: Self) {
+    pub(crate) fn add(&mut self, other: Self) {
         self.memory_bytes += other.memory_bytes;
         self.fixed_words += other.fixed_words;
         self.floating_words += other.floating_words;
         self.complex_words += other.complex_words;
     }
 
-    pub(super) fn subtract(&mut self, other: Self) {
+    pub(crate) fn subtract(&mut self, other: Self) {
         self.memory_bytes -= other.memory_bytes;
         self.fixed_words -= other.fixed_words;
         self.floating_words -= other.floating_words;

@@ -111,6 +111,9 @@ impl Host {
             consumer,
             client_id,
             user: None,
+            replaces: None,
+            is_restricted: device == CARELESS_DEVICE && credit % 2 == 1,
+            discards_due_wills: false,
             clean_start: false,
             expiry_secs: u32::MAX,
             will: None,
@@ -326,8 +329,7 @@ impl Host {
         if consumer.mode.only_forwards() {
             self.publish(Some((consumer, ack)));
         } else if self.driver.state().queue_config(consumer.queue).unwrap().queue_type.is_mqtt() {
-            let verdict = self.pick(&[Verdict::Ack, Verdict::Skip]);
-            assert!(self.settle(&consumer, Settlement { verdict, ..ack }), "a device cannot settle");
+            self.act_as_device(&consumer, ack);
         } else {
             let verdict = self.pick(&[
                 Verdict::Ack,
@@ -343,6 +345,32 @@ impl Host {
             for attempt in (ack.attempt..).take(repeats) {
                 self.settle(&consumer, Settlement { verdict, attempt, ..ack.clone() });
             }
+        }
+    }
+
+    /// The user of a device may also lose a permission, and get it back.
+    fn act_as_device(&mut self, consumer: &ConsumerView, ack: Settlement) {
+        let verdict = self.pick(&[Verdict::Ack, Verdict::Skip, Verdict::Release, Verdict::Release]);
+        let position = ack.last;
+        assert!(self.settle(consumer, Settlement { verdict, ..ack }), "a device cannot settle");
+
+        match self.below(3) {
+            0 => assert!(self.run(MqttOp::Reoffer { consumer: consumer.consumer })),
+            1 => {
+                let op = MqttOp::Screen {
+                    queue: consumer.queue,
+                    unauthorized: vec![position, position + 1],
+                    screened: None,
+                };
+                self.propose(
+                    op,
+                    &Requests {
+                        unauthorized: Some((consumer.queue, position..position + 2)),
+                        ..Requests::default()
+                    },
+                );
+            }
+            _ => {}
         }
     }
 

@@ -220,7 +220,7 @@ impl Host {
         self.check(requests);
     }
 
-    fn propose(&mut self, op: impl Into<Op>, requests: &Requests) -> bool {
+    pub(super) fn propose(&mut self, op: impl Into<Op>, requests: &Requests) -> bool {
         let envelope = Envelope { origin: Origin::Unnumbered, op: op.into() };
 
         self.apply_for_leader(&Step { envelope, fragment: Bytes::new() }, requests);

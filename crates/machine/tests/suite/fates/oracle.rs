@@ -16,6 +16,7 @@ use std::time::Duration;
 pub(super) struct Requests {
     pub(super) published: Vec<Published>,
     pub(super) settled: Option<(QueueId, Range<u64>, Verdict)>,
+    pub(super) unauthorized: Option<(QueueId, Range<u64>)>,
     pub(super) sought: Option<QueueId>,
     pub(super) discarded: Option<QueueId>,
     pub(super) redriven: Option<QueueId>,
@@ -254,6 +255,11 @@ impl Change<'_> {
             copy.stored.deaths.first().and_then(|death| self.after.queue_named(death.queue.as_str()));
         matches!(self.verdict_on(id, copy), Some(Verdict::Ack | Verdict::Skip))
             || sought == Some(id)
+            || self
+                .requests
+                .unauthorized
+                .as_ref()
+                .is_some_and(|(queue, positions)| *queue == id && positions.contains(&copy.position))
             || cancelled == Some(copy.stored.place())
             || self.ledger.purges.get(&id).is_some_and(|end| copy.position < *end)
             || (discarded == Some(id) && !copy.stored.deaths.is_empty())
@@ -419,12 +425,23 @@ impl Change<'_> {
         self.new_copies(queue, number) > 0
             || self.replays(queue)
             || (may_be_refused && is_full)
+            || (self.requests.moved.is_none() && self.is_full_session(queue))
             || cycle.contains(&queue.view.name.as_str())
             || (config.message_id_window.is_some()
                 && message.options.message_id.is_some()
                 && cycle.is_empty())
             || (is_absent(queue) && (has_qos_0 || is_careless(queue)))
             || self.may_be_dropped(queue, &copy, Some(expiry))
+    }
+
+    /// Its dead letters can count towards its limit.
+    fn is_full_session(&self, queue: &QueueContent) -> bool {
+        let config = &queue.view.config;
+        let has_dead_letters = queue.view.counters.dead > 0
+            && (config.dead_letter_at_least_once || config.dead_letters.keeps_all);
+
+        config.queue_type == QueueType::MqttSession
+            && (has_dead_letters || (config.backlog.rejects_publishes() && self.may_overflow(queue)))
     }
 
     fn new_copies(&self, queue: &QueueContent, number: usize) -> usize {

@@ -171,10 +171,10 @@ impl LargeShard {
         }
 
         let hub = self.consumer(100);
+        trials.push(Trial::new("hub", MqttOp::Reoffer { consumer: hub }.into(), Bytes::new()));
         for text in ["state/0", "state/#", "+/0", "other/0/+", "$share/group/new"] {
             let filter = TopicFilter::parse(text).unwrap();
-            let unsubscribe =
-                MqttOp::Unsubscribe { consumer: hub, filter: filter.clone(), is_revoked: false };
+            let unsubscribe = MqttOp::Unsubscribe { consumer: hub, filter: filter.clone() };
 
             for op in [subscribe(hub, text, Qos::AtMostOnce), unsubscribe, MqttOp::DeleteRetained { filter }]
             {
@@ -313,6 +313,9 @@ fn connect(consumer: ConsumerId, device: &str) -> MqttOp {
         consumer,
         client_id,
         user: None,
+        replaces: None,
+        is_restricted: false,
+        discards_due_wills: false,
         clean_start: false,
         expiry_secs: u32::MAX,
         will: None,

@@ -130,3 +130,25 @@ def test_only_a_user_that_may_publish_everywhere_keeps_the_address_of_a_message(
 
     admin.put("permissions/forgery/forger", EVERYTHING)
     wait_for_lengths(channel, {"from": 0, "to": 1})
+
+
+def test_policymaker_borrows_no_upstream_and_no_secret(admin, add_host):
+    add_host("lent").queue_declare("payroll", durable=True)
+    pat = add_user(admin, "pat", "policymaker")
+    admin.put("permissions/lent/pat", EVERYTHING)
+    admin.put("parameters/federation-upstream/lent/news", {"value": {"uri": "amqp:///%2F"}})
+
+    def policy(key, name):
+        return {"pattern": "^payroll$", "definition": {key: name}}
+
+    for path, body in [
+        ("policies/lent/borrow", policy("federation-upstream", "news")),
+        ("policies/lent/borrow", policy("federation-upstream-set", "all")),
+        ("parameters/federation-upstream/lent/own", {"value": {"uri": "amqp://x:secret:eu@127.0.0.1"}}),
+    ]:
+        with pytest.raises(AssertionError, match="401|403"):
+            pat.put(path, body)
+
+    pat.put("parameters/federation-upstream-set/lent/mine", {"value": [{"upstream": "news"}]})
+    pat.put("policies/lent/borrow", policy("federation-upstream-set", "mine"))
+    eventually(lambda: check_link(admin, "lent", "the upstream of another user"))

@@ -6,6 +6,7 @@ import pytest
 
 from support.environment import raise_file_limit
 
+from . import device_abuses  # noqa: F401 (adds to ABUSES)
 from .abuses import ABUSES
 from .bystander import WAIT_MAX_S, Bystander
 from .tenant import Tenant

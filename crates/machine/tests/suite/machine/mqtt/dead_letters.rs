@@ -115,3 +115,43 @@ fn the_copy_of_a_replaced_retained_message_can_be_redriven() {
     assert_eq!(redrive(&mut shard), 1);
     assert_eq!(deliverable(&mut shard), [1, 3, 2]);
 }
+
+/// Lets messages expire in a queue whose dead letters must arrive under the name `t`. Returns how many still wait there.
+fn expire_in_a_queue(shard: &mut Fixture, numbers: &[u64]) -> u64 {
+    let publisher = shard.connect("publisher");
+    let source = shard.subscriber("source", "in");
+    shard.disconnect(source);
+    let settings = keeping_dead_letters().message_ttl(Duration::from_secs(1));
+    shard.set_policy(
+        "source",
+        settings.with("dead-letter-exchange", Some("amq.topic")).with("dead-letter-routing-key", Some("t")),
+    );
+
+    numbers.iter().for_each(|number| shard.send(publisher, "in", *number));
+    shard.driver.advance(2_000);
+    shard.driver.move_dead_letters();
+    shard.driver.queue(client_id("source").queue_name().as_str()).counters.dead
+}
+
+#[test]
+fn a_full_session_misses_a_dead_letter_only_if_another_stores_it() {
+    for has_other in [false, true] {
+        let mut shard = Fixture::new();
+        let full = shard.subscriber("full", "t");
+        shard.disconnect(full);
+        shard.set_policy("full", limit(1, "reject-publish"));
+        let other = shard.subscriber("other", if has_other { "t" } else { "u" });
+
+        let waiting = expire_in_a_queue(&mut shard, &[1, 2, 3]);
+        assert_eq!((waiting, shard.receive(other).len()), if has_other { (0, 3) } else { (2, 0) });
+    }
+}
+
+#[test]
+fn the_session_of_a_restricted_user_takes_no_last_copy_of_a_dead_letter() {
+    let mut shard = Fixture::new();
+    let (device, _) = shard.open("a", |request| request.is_restricted = true);
+    shard.subscribe(device, "t", Qos::AtLeastOnce, RetainHandling::Never);
+
+    assert_eq!(expire_in_a_queue(&mut shard, &[1]), 1);
+}

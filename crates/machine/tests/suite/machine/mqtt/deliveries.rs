@@ -1,8 +1,8 @@
 //! Packet identifiers, and the messages that a session must keep or refuse.
 
 use super::fixture::{Fixture, client_id, limit, with_qos};
-use crate::common::reason;
-use quorate_machine::{Answer, HandshakeStep, MessageOptions, SESSION_PACKET_IDS, ShardOp, Verdict};
+use crate::common::{self, Step, reason};
+use quorate_machine::{Answer, HandshakeStep, MessageOptions, MqttOp, SESSION_PACKET_IDS, ShardOp, Verdict};
 use quorate_types::mqtt::{Qos, RetainHandling, TOPIC};
 use quorate_types::{ConsumerId, Reason};
 use std::time::Duration;
@@ -73,33 +73,89 @@ fn a_grant_that_was_not_written_protects_no_message() {
 }
 
 #[test]
-fn a_full_session_causes_neither_loss_nor_duplicates_in_another() {
+fn a_full_session_misses_the_messages_that_others_receive() {
     let mut shard = Fixture::new();
     let full = shard.subscriber("full", "t");
     shard.disconnect(full);
     shard.set_policy("full", limit(1, "reject-publish"));
-
     let other = shard.subscriber("other", "t");
-    shard.send(other, "t", 1);
-    for _ in 0..3 {
-        let refused = shard.publish(other, "t", 2, with_qos(Qos::ExactlyOnce, 7));
-        assert_eq!(reason(&refused), Some(Reason::BacklogFull));
+
+    for (number, qos) in [(1, Qos::AtLeastOnce), (2, Qos::ExactlyOnce), (3, Qos::AtLeastOnce)] {
+        assert_eq!(common::appended(&shard.publish(other, "t", number, with_qos(qos, 7))).refused, []);
     }
-    shard.publish(other, "t", 3, with_qos(Qos::AtMostOnce, 0)).unwrap();
 
-    shard.purge("full").unwrap();
-    shard.publish(other, "t", 2, with_qos(Qos::ExactlyOnce, 7)).unwrap();
+    assert_eq!(shard.receive(other), [1, 2, 3]);
+    assert_eq!(shard.session("full").unwrap().missed, 2);
+    assert!(shard.driver.state().full_mqtt_sessions().eq([&client_id("full").queue_name()]));
+    assert_eq!(resume_and_receive(&mut shard, "full"), [1]);
+    assert_eq!(shard.driver.state().full_mqtt_sessions().count(), 0);
+}
 
-    assert_eq!(shard.receive(other), [1, 3, 2]);
-    assert_eq!(resume_and_receive(&mut shard, "full"), [2]);
+#[test]
+fn a_session_that_is_far_behind_skips_only_messages_with_qos_0() {
+    for (count, bytes) in [(10_000, 1), (1, 16_000_000)] {
+        let mut shard = Fixture::new();
+        let slow = shard.subscriber("slow", "t");
+        let body = vec![0; bytes];
+
+        for _ in 0..6 {
+            let (publish, fragment) = common::publish_with_bodies(
+                TOPIC,
+                &[("t", count, MessageOptions::default())],
+                [&body[..]; 2],
+            );
+            let step = Step { fragment, ..shard.driver.step(shard.node, publish) };
+            shard.driver.run_step(&step).0.unwrap();
+        }
+        shard.publish(slow, "t", 1, with_qos(Qos::AtMostOnce, 0)).unwrap();
+        assert_eq!(shard.driver.state().largest_backlog().unwrap().messages, 6 * u64::from(count));
+
+        while !shard.driver.state().leases_of(slow).is_empty() {
+            shard.driver.settle_part(slow, 0, 0, Verdict::Ack);
+        }
+        shard.publish(slow, "t", 2, with_qos(Qos::AtMostOnce, 0)).unwrap();
+        assert_eq!((shard.receive(slow), shard.session("slow").unwrap().missed), (vec![2], 1));
+    }
+}
+
+#[test]
+fn withheld_messages_block_no_others_and_keep_their_order() {
+    let mut shard = Fixture::new();
+    let consumer = shard.subscriber("a", "t");
+    for number in 0..4 {
+        shard.send(consumer, "t", number);
+        shard.withhold(consumer, &shard.held(consumer)[0]);
+    }
+    shard.restart();
+    shard.send(consumer, "t", 4);
+    assert_eq!(shard.receive(consumer), [4]);
+
+    let queue = shard.driver.queue(client_id("a").queue_name().as_str());
+    let unauthorized = vec![queue.next_position - 3];
+    shard.driver.run_leader(MqttOp::Screen { queue: queue.id, unauthorized, screened: None }).0.unwrap();
+    shard.run(MqttOp::Reoffer { consumer }).unwrap();
+    assert_eq!(shard.receive(consumer), [0, 1, 3]);
+}
+
+#[test]
+fn a_purge_removes_withheld_messages_but_no_later_one_that_may_have_been_sent() {
+    let mut shard = Fixture::new();
+    let consumer = shard.subscriber("a", "t");
+    shard.send(consumer, "t", 1);
+    shard.send(consumer, "t", 2);
+    shard.withhold(consumer, &shard.held(consumer)[0]);
+    shard.disconnect(consumer);
+
+    shard.purge("a").unwrap();
+    assert_eq!(resume_and_receive(&mut shard, "a"), [2]);
 }
 
 #[test]
 fn no_message_overtakes_a_refused_one_if_the_client_cannot_be_told() {
     let mut shard = Fixture::new();
-    let full = shard.subscriber("full", "t");
-    shard.disconnect(full);
-    shard.set_policy("full", limit(1, "reject-publish"));
+    shard.run(common::create_queue("full", Default::default())).unwrap();
+    shard.run(common::configure_queue("full", limit(1, "reject-publish"))).unwrap();
+    shard.run(common::bind(TOPIC, "full", "t")).unwrap();
 
     let other = shard.subscriber("other", "u");
     let publisher = shard.connect("publisher");
@@ -113,7 +169,7 @@ fn no_message_overtakes_a_refused_one_if_the_client_cannot_be_told() {
 }
 
 #[test]
-fn an_incomplete_delivery_keeps_its_packet_identifier_from_later_messages() {
+fn an_incomplete_delivery_stops_no_later_message() {
     let mut shard = Fixture::new();
     let (consumer, _) = shard.open("a", |request| request.credit = 1_000);
     shard.subscribe(consumer, "t", Qos::ExactlyOnce, RetainHandling::Never);
@@ -127,12 +183,10 @@ fn an_incomplete_delivery_keeps_its_packet_identifier_from_later_messages() {
     while !shard.driver.state().leases_of(consumer).is_empty() {
         shard.driver.settle_part(consumer, 0, 0, Verdict::Ack);
     }
-    assert_eq!(shard.session("a").unwrap().waiting, 1);
+    assert_eq!(shard.session("a").unwrap().waiting, 0);
 
     shard.restart();
     assert_eq!(shard.driver.state().mqtt_incomplete(&client_id("a")), [first]);
-    shard.handshake(consumer, HandshakeStep::Completed(first));
-    assert_eq!(shard.driver.state().leases_of(consumer)[0].position, first + u64::from(SESSION_PACKET_IDS));
 }
 
 #[test]
@@ -160,4 +214,46 @@ fn a_restored_session_takes_no_new_message_for_a_repetition() {
     shard.publish(consumer, "t", 2, with_qos(Qos::ExactlyOnce, 7)).unwrap();
 
     assert_eq!(shard.receive(consumer), [1, 2]);
+}
+
+#[test]
+fn forbidden_messages_displace_no_others() {
+    for (overflow, expected) in [("drop-head", [4, 5]), ("reject-publish", [0, 4])] {
+        let mut shard = Fixture::new();
+        let publisher = shard.connect("publisher");
+        let (device, _) = shard.open("a", |request| request.is_restricted = true);
+        shard.subscribe(device, "t", Qos::AtLeastOnce, RetainHandling::Never);
+        shard.disconnect(device);
+        shard.set_policy("a", limit(2, overflow));
+
+        (0..5).for_each(|number| shard.send(publisher, "t", number));
+        let new = shard.driver.state().mqtt_arrivals(|_| 0, |_| false).remove(0);
+        let unauthorized = Vec::from_iter(new.positions.end - 4..new.positions.end - 1);
+        shard
+            .driver
+            .run_leader(MqttOp::Screen { queue: new.queue, unauthorized, screened: new.unscreened })
+            .0
+            .unwrap();
+        assert_eq!(shard.session("a").unwrap().missed, 0);
+
+        shard.send(publisher, "t", 5);
+        shard
+            .driver
+            .run_leader(MqttOp::Screen { queue: new.queue, unauthorized: Vec::new(), screened: None })
+            .0
+            .unwrap();
+        assert_eq!(resume_and_receive(&mut shard, "a"), expected);
+    }
+}
+
+#[test]
+fn withheld_messages_do_not_fill_the_session_of_a_waiting_client() {
+    let mut shard = Fixture::new();
+    let consumer = shard.subscriber("a", "t");
+    shard.set_policy("a", limit(1, "reject-publish"));
+    shard.send(consumer, "t", 1);
+    shard.withhold(consumer, &shard.held(consumer)[0]);
+
+    shard.send(consumer, "t", 2);
+    assert_eq!(shard.receive(consumer), [2]);
 }

@@ -42,11 +42,7 @@ pub(super) struct Held {
 
 impl Fixture {
     pub(super) fn new() -> Self {
-        Self::with_limits(Limits::default())
-    }
-
-    pub(super) fn with_limits(limits: Limits) -> Self {
-        let mut driver = Driver::with_limits(SHARD, limits);
+        let mut driver = Driver::with_limits(SHARD, Limits::default());
         let node = driver.open_node_session(1, 1);
         driver.create_topic(node, TOPIC);
 
@@ -67,7 +63,10 @@ impl Fixture {
         MqttConnect {
             consumer: self.new_consumer(),
             client_id: client_id(client),
-            user: Some("ada".to_owned()),
+            user: Some("ada".into()),
+            replaces: None,
+            is_restricted: false,
+            discards_due_wills: false,
             clean_start: false,
             expiry_secs: FOREVER,
             will: None,
@@ -110,7 +109,7 @@ impl Fixture {
     }
 
     pub(super) fn unsubscribe(&mut self, consumer: ConsumerId, text: &str) -> Reply {
-        self.run(MqttOp::Unsubscribe { consumer, filter: filter(text), is_revoked: false })
+        self.run(MqttOp::Unsubscribe { consumer, filter: filter(text) })
     }
 
     pub(super) fn will(&mut self, name: &str, number: u64, options: MessageOptions, secs: u64) -> MqttWill {
@@ -161,9 +160,10 @@ impl Fixture {
         let mut numbers = Vec::new();
 
         for will in due {
-            numbers.push(number_in(&will.fragment, 0));
-            let envelope = Envelope { origin: Origin::Unnumbered, op: Op::Shard(will.op) };
-            let step = Step { envelope, fragment: will.fragment };
+            let (op, fragment) = will.publication();
+            numbers.push(number_in(&fragment, 0));
+            let envelope = Envelope { origin: Origin::Unnumbered, op: Op::Shard(op) };
+            let step = Step { envelope, fragment };
 
             self.driver.run_step(&step).0.unwrap();
             self.driver.run_step(&step).0.unwrap();
@@ -194,6 +194,10 @@ impl Fixture {
         let (result, _) =
             self.driver.settle(consumer, held.position, held.position, held.attempt, Verdict::Ack);
         assert_eq!(result.settled, 1);
+    }
+
+    pub(super) fn withhold(&mut self, consumer: ConsumerId, held: &Held) {
+        self.driver.settle(consumer, held.position, held.position, held.attempt, Verdict::Release);
     }
 
     /// Acks messages until no more arrive, and returns their numbers.

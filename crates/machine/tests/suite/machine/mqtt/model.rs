@@ -25,7 +25,8 @@ pub(super) struct Message {
 pub(super) struct Delivery {
     pub(super) number: u64,
     pub(super) granted: Qos,
-    pub(super) is_retained: bool,
+    /// For the copy of a retained message, the filter and the number of the connection that have asked for it.
+    pub(super) copied_for: Option<(&'static str, u32)>,
     expires_at: Option<u64>,
     is_sent: bool,
 }
@@ -44,6 +45,7 @@ pub(super) struct Session {
     /// Set if the session has a limit.
     pub(super) when_full: Option<&'static str>,
     expiry: u32,
+    connections: u32,
 }
 
 impl Session {
@@ -99,6 +101,7 @@ impl Model {
         let is_resumed = self.sessions.contains_key(client);
         let session = self.sessions.entry(client).or_default();
         (session.absent_since, session.expiry, session.will) = (None, expiry, will);
+        session.connections += 1;
         is_resumed
     }
 
@@ -129,11 +132,17 @@ impl Model {
         }
 
         for &(Message { number, name, .. }, expires_at) in &self.retained {
-            if matches(text, name) {
+            let is_waiting = session.deliveries.iter().any(|copy| {
+                (copy.number, copy.granted) == (number, granted)
+                    && copy.copied_for.is_some_and(|(filter, connection)| {
+                        filter == text && (!copy.is_sent || connection < session.connections)
+                    })
+            });
+            if matches(text, name) && !is_waiting {
                 session.deliveries.push(Delivery {
                     number,
                     granted,
-                    is_retained: true,
+                    copied_for: Some((text, session.connections)),
                     expires_at,
                     is_sent: false,
                 });
@@ -141,23 +150,16 @@ impl Model {
         }
     }
 
-    /// Whether a full session makes a publish fail as a whole.
-    pub(super) fn refuses(&self, message: Message) -> bool {
-        let is_refused = |session: &Session| session.granted(message).is_some() && session.refuses();
-
-        message.qos > Qos::AtMostOnce && self.sessions.values().any(is_refused)
-    }
-
-    pub(super) fn publish(&mut self, message: Message, is_will: bool) {
+    pub(super) fn publish(&mut self, message: Message) {
         let Message { number, name, retained, ttl, .. } = message;
         let expires_at = ttl.map(|ttl| self.now + ttl);
 
         for session in self.sessions.values_mut() {
-            if let Some(granted) = session.granted(message).filter(|_| is_will || !session.refuses()) {
+            if let Some(granted) = session.granted(message).filter(|_| !session.refuses()) {
                 session.deliveries.push(Delivery {
                     number,
                     granted,
-                    is_retained: false,
+                    copied_for: None,
                     expires_at,
                     is_sent: false,
                 });

@@ -175,11 +175,11 @@ impl Pair {
 
         let has_qos_2 = message.qos == Qos::ExactlyOnce;
         let is_repeated = has_qos_2 && model.sessions[client].published.contains(&packet_id);
-        assert_eq!(reply.is_ok(), is_repeated || !model.refuses(message), "{reply:?}");
+        reply.unwrap();
 
-        if reply.is_ok() && !is_repeated {
+        if !is_repeated {
             model.sessions.get_mut(client).unwrap().published.extend(has_qos_2.then_some(packet_id));
-            model.publish(message, false);
+            model.publish(message);
         }
     }
 
@@ -192,7 +192,7 @@ impl Pair {
         // The wills of different clients have no order.
         for number in shard.publish_wills() {
             let will = model.due_wills.remove(&number).unwrap_or_else(|| panic!("will {number} is not due"));
-            model.publish(will, true);
+            model.publish(will);
             model.settle();
         }
         assert!(model.due_wills.is_empty(), "not published: {:?}", model.due_wills);
@@ -219,7 +219,9 @@ impl Pair {
             let expected = session.deliveries.iter().take(CREDIT as usize);
             assert_eq!(
                 Vec::from_iter(held.map(|held| (held.number, held.matched.map(|m| (m.qos, m.is_retained))))),
-                Vec::from_iter(expected.map(|next| (next.number, Some((next.granted, next.is_retained))))),
+                Vec::from_iter(
+                    expected.map(|next| (next.number, Some((next.granted, next.copied_for.is_some()))))
+                ),
             );
         }
     }

@@ -83,8 +83,11 @@ fn repeated_subscriptions_cannot_pile_up_copies_without_limit() {
     for number in 0..2_500 {
         shard.publish(consumer, &format!("t/{number}"), number, retaining(RetainedChange::Replace)).unwrap();
     }
-    for _ in 0..101 {
-        shard.subscribe(consumer, "#", Qos::AtLeastOnce, RetainHandling::Always);
+    for identifier in (1..=101).map(Some) {
+        let options = SubscriptionOptions { identifier, ..SubscriptionOptions::default() };
+        let subscription =
+            Subscription { filter: filter("#"), options, retain_handling: RetainHandling::Always };
+        shard.run(MqttOp::Subscribe { consumer, subscription }).unwrap();
     }
 
     let options = SubscriptionOptions::default();
@@ -94,4 +97,16 @@ fn repeated_subscriptions_cannot_pile_up_copies_without_limit() {
     assert_eq!(shard.session("a").unwrap().subscriptions, 1);
 
     shard.subscribe(consumer, "t/+", Qos::AtLeastOnce, RetainHandling::Never);
+}
+
+#[test]
+fn reconnects_add_no_copy_that_still_waits() {
+    let mut shard = Fixture::new();
+    let publisher = shard.connect("publisher");
+    for number in 0..150 {
+        shard.publish(publisher, &format!("t/{number}"), number, retaining(RetainedChange::Replace)).unwrap();
+    }
+
+    let connections = [(); 5].map(|()| shard.subscriber("a", "t/#"));
+    assert_eq!(shard.receive(connections[4]), Vec::from_iter(0..150));
 }

@@ -1,11 +1,13 @@
 //! The owner and the lifetime of a session, and the operations that are allowed on its queue.
 
-use super::fixture::{Fixture, client_id, filter, with_qos};
+use super::fixture::{Fixture, client_id, filter, retaining, with_qos};
 use crate::common::{self, reason};
-use quorate_machine::{Effect, MqttOp, SeekTo, Settlement, ShardOp, Start, Verdict};
+use quorate_machine::{
+    DeviceUsage, Effect, MqttConnect, MqttOp, RetainedChange, SeekTo, Settlement, ShardOp, Start, Verdict,
+};
 use quorate_topology::QueueConfig;
 use quorate_types::mqtt::{Qos, RetainHandling, TOPIC};
-use quorate_types::{ConsumerId, Limits, Reason};
+use quorate_types::{ConsumerId, Reason};
 
 #[test]
 fn a_new_connection_ends_the_former_one_and_receives_its_messages_again() {
@@ -61,7 +63,7 @@ fn another_user_can_neither_resume_nor_replace_a_session() {
 
     for clean_start in [false, true] {
         let mut request = shard.request("a");
-        (request.user, request.clean_start) = (Some("eve".to_owned()), clean_start);
+        (request.user, request.clean_start) = (Some("eve".into()), clean_start);
 
         assert_eq!(reason(&shard.run(MqttOp::Connect(request))), Some(Reason::PermissionDenied));
     }
@@ -71,24 +73,38 @@ fn another_user_can_neither_resume_nor_replace_a_session() {
 }
 
 #[test]
-fn one_user_leaves_room_for_the_sessions_of_others() {
-    let mut shard = Fixture::with_limits(Limits { queues_max: 6, ..Limits::default() });
-    for client in ["a", "b", "c"] {
-        shard.connect(client);
+fn session_passes_to_another_user_only_from_the_named_owner() {
+    let mut shard = Fixture::new();
+    let owner = shard.subscriber("a", "t");
+    shard.send(owner, "t", 1);
+
+    for (replaced, expected) in [("eve", Some(Reason::PermissionDenied)), ("ada", None)] {
+        let request =
+            MqttConnect { user: Some("bob".into()), replaces: Some(replaced.into()), ..shard.request("a") };
+        assert_eq!(reason(&shard.run(MqttOp::Connect(request))), expected);
     }
+    assert_eq!(
+        shard.session("a").map(|session| (session.user, session.unacked)),
+        Some((Some("bob".into()), 1))
+    );
+}
+
+#[test]
+fn usage_of_a_user_has_all_that_it_leaves_behind_and_a_return_adds_nothing() {
+    let mut shard = Fixture::new();
+    let device = shard.subscriber("a", "+/+/+/+/+");
+    shard.subscribe(device, "$share/g/t", Qos::AtLeastOnce, RetainHandling::Never);
+    shard.publish(device, "t", 1, retaining(RetainedChange::Replace)).unwrap();
     shard.restart();
 
-    let request = shard.request("d");
-    assert_eq!(reason(&shard.run(MqttOp::Connect(request))), Some(Reason::LimitReached));
+    let usage = shard.driver.state().device_usage()["ada"];
+    assert_eq!([usage.queues, usage.retained, usage.complex_words], [2, 1, 5]);
+    let request = MqttOp::Connect(shard.request("a"));
+    assert_eq!(shard.driver.state().device_demand(&request), DeviceUsage::default());
 
-    // The user can still resume and replace its sessions.
-    shard.connect("a");
-    shard.open("b", |request| request.clean_start = true);
-    shard.delete("c").unwrap();
-    shard.connect("d");
-
-    shard.open("e", |request| request.user = Some("bob".to_owned()));
-    shard.check();
+    shard.delete("a").unwrap();
+    shard.run(MqttOp::DeleteRetained { filter: filter("#") }).unwrap();
+    assert!(shard.driver.state().device_usage().is_empty());
 }
 
 #[test]
@@ -117,7 +133,7 @@ fn only_mqtt_can_create_bind_consume_and_rewind_a_session() {
 
     let queue = client_id("a").queue_name();
     let first = shard.held(consumer)[0].position;
-    let nack = Settlement { first, last: first, attempt: 1, verdict: Verdict::Release, failure: None };
+    let nack = Settlement { first, last: first, attempt: 1, verdict: Verdict::Nack, failure: None };
     let other = shard.new_consumer();
 
     for op in [
@@ -141,18 +157,6 @@ fn a_filter_keeps_the_binding_that_it_shares_with_a_removed_one() {
     shard.send(consumer, "t/x", 1);
 
     assert_eq!(shard.receive(consumer), [1]);
-}
-
-#[test]
-fn a_revoked_filter_applies_to_no_waiting_message() {
-    let mut shard = Fixture::new();
-    let consumer = shard.subscriber("a", "t");
-    shard.send(consumer, "t", 1);
-
-    shard.run(MqttOp::Unsubscribe { consumer, filter: filter("t"), is_revoked: true }).unwrap();
-
-    assert_eq!(shard.held(consumer)[0].matched, None);
-    shard.check();
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! When wills are published, and in which order.
 
-use super::fixture::{Fixture, client_id, limit, with_qos};
-use crate::common::{Step, reason};
-use quorate_machine::{Answer, Envelope, MqttConnect, MqttOp, MqttWill, Op, Origin};
+use super::fixture::{Fixture, client_id, retaining, with_qos};
+use crate::common::Step;
+use quorate_machine::{Answer, Envelope, MqttOp, Op, Origin, RetainedChange};
+use quorate_types::ConsumerId;
 use quorate_types::mqtt::Qos;
-use quorate_types::{ConsumerId, Reason};
 
 fn connect_with_will(shard: &mut Fixture, number: u64, delay_secs: u64) -> ConsumerId {
     let will = shard.will("gone", number, with_qos(Qos::AtLeastOnce, 0), delay_secs);
@@ -24,8 +24,9 @@ fn the_wills_of_a_client_are_published_in_the_order_of_its_connections() {
     assert!(matches!(connected, Ok(Answer::Connected { has_due_will: true, .. })));
 
     let second = shard.driver.state().due_wills(shard.driver.machine.now()).nth(1).unwrap();
-    let envelope = Envelope { origin: Origin::Unnumbered, op: Op::Shard(second.op) };
-    shard.driver.run_step(&Step { envelope, fragment: second.fragment }).0.unwrap();
+    let (op, fragment) = second.publication();
+    let envelope = Envelope { origin: Origin::Unnumbered, op: Op::Shard(op) };
+    shard.driver.run_step(&Step { envelope, fragment }).0.unwrap();
     shard.restart();
 
     assert_eq!(shard.publish_wills(), [1, 2]);
@@ -50,40 +51,38 @@ fn a_new_boot_of_its_node_ends_a_connection_and_starts_the_delay() {
 }
 
 #[test]
-fn a_will_reaches_a_full_session() {
-    let mut shard = Fixture::new();
-    let watcher = shard.subscriber("watcher", "gone");
-    shard.disconnect(watcher);
-    shard.set_policy("watcher", limit(1, "reject-publish"));
+fn only_a_late_will_leaves_the_retained_message_of_a_newer_connection() {
+    for has_node_failed in [false, true] {
+        let mut shard = Fixture::new();
+        let will = shard.will("state", 1, retaining(RetainedChange::Replace), 0);
+        let (former, _) = shard.open("first", |request| request.will = Some(will));
+        let newer = shard.connect("second");
+        shard.publish(newer, "state", 2, retaining(RetainedChange::Replace)).unwrap();
+        shard.driver.advance(1_000);
 
-    let device = connect_with_will(&mut shard, 2, 0);
-    shard.send(device, "gone", 1);
-    shard.disconnect(device);
-    shard.publish_wills();
-
-    let watcher = shard.connect("watcher");
-    assert_eq!(shard.receive(watcher), [1, 2]);
-    shard.check();
+        if has_node_failed {
+            shard.driver.open_node_session(1, 2);
+        } else {
+            shard.disconnect(former);
+        }
+        shard.restart();
+        shard.publish_wills();
+        assert_eq!(shard.retained()["state"], if has_node_failed { 2 } else { 1 });
+    }
 }
 
 #[test]
-fn one_user_leaves_room_for_the_wills_of_others() {
+fn the_leader_or_the_next_connection_can_discard_a_will() {
     let mut shard = Fixture::new();
-    let small = shard.will("gone", 1, with_qos(Qos::AtLeastOnce, 0), 0);
-    let large = MqttWill { message: vec![0; 16 << 20].into(), ..small.clone() };
-    let connections: Vec<ConsumerId> = (0..8)
-        .map(|n| shard.open(&format!("d{n}"), |request| request.will = Some(large.clone())).0)
-        .collect();
+    let watcher = shard.subscriber("watcher", "gone");
+    connect_with_will(&mut shard, 1, 0);
+    connect_with_will(&mut shard, 2, 0);
 
-    let request = MqttConnect { will: Some(small.clone()), ..shard.request("a") };
-    assert_eq!(reason(&shard.run(MqttOp::Connect(request.clone()))), Some(Reason::LimitReached));
-    shard.open("b", |request| {
-        request.user = Some("bob".to_owned());
-        request.will = Some(small);
-    });
+    let first = shard.driver.state().due_wills(shard.driver.machine.now()).next().unwrap();
+    shard.driver.run_leader(first.removal()).0.unwrap();
+    assert_eq!(shard.driver.state().mqtt_stats().wills, 1);
 
-    shard
-        .run(MqttOp::Configure { consumer: connections[0], discards_will: true, expiry_secs: None })
-        .unwrap();
-    shard.run(MqttOp::Connect(request)).unwrap();
+    shard.open("device", |request| request.discards_due_wills = true);
+    assert_eq!(shard.driver.state().mqtt_stats().wills, 0);
+    assert!(shard.held(watcher).is_empty());
 }

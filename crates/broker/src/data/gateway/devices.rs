@@ -1,0 +1,51 @@
+//! Checks the permissions of MQTT clients that are not connected to this node.
+
+use super::Gateway;
+use crate::auth::Caller;
+use quorate_machine::MqttUser;
+use quorate_types::mqtt::ClientId;
+use quorate_types::{GroupId, Reason, Refusal, VhostName};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The copy of the users follows its replica within about this time.
+const COPY_DELAY: Duration = Duration::from_millis(10);
+
+impl Gateway {
+    /// A caller with the current permissions of a session's or a will's user.
+    pub(crate) fn device(&self, user: Option<&MqttUser>, client_id: &ClientId) -> Caller {
+        self.links()
+            .access
+            .as_ref()
+            .zip(user)
+            .map_or(Caller::Unrestricted, |(access, user)| access.device(user, client_id))
+    }
+
+    /// Waits until this node knows every confirmed change of users and roles. Call it before a denial destroys anything.
+    ///
+    /// # Errors
+    /// A retryable refusal after the operation timeout.
+    pub(crate) async fn catch_up_with_users(&self) -> Result<(), Refusal> {
+        let Some(access) = &self.links().access else { return Ok(()) };
+        let deadline = self.deadline();
+        let replica = self.caught_up_replica(GroupId::SYSTEM, deadline).await?;
+
+        while Instant::now() < deadline {
+            if access.is_ready()
+                && replica.read(|machine| {
+                    machine.system().is_some_and(|system| access.changes_to(system).is_empty())
+                })
+            {
+                return Ok(());
+            }
+            sleep(COPY_DELAY).await;
+        }
+        Err(Refusal::new(Reason::NotReady, "this node has not loaded the newest users yet: try again"))
+    }
+
+    /// The virtual host of a shard, unless this node's replica of the system group lags.
+    pub(crate) fn vhost_of(&self, group: GroupId) -> Option<VhostName> {
+        let system = self.local_group(GroupId::SYSTEM).ok()?.group;
+        system.read(|machine| Some(machine.system()?.vhost_of(group)?.name.clone()))
+    }
+}

@@ -1,0 +1,111 @@
+//! Divides the room of a virtual host among the users of its MQTT devices.
+//!
+//! The rule is that of the [shares](super::shares), with a factor: a user may take [`ROOM_FACTOR`] times as much of a resource as it
+//! leaves free. So a fleet with one user can fill three quarters of a virtual host, and is stopped long before any smaller user.
+
+use quorate_machine::DeviceUsage;
+use quorate_types::{Reason, Refusal};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+const ROOM_FACTOR: u64 = 3;
+
+/// A user with so little is not the cause of a shortage.
+const SMALL_USAGE: DeviceUsage =
+    DeviceUsage { memory_bytes: 1 << 20, disk_bytes: 1 << 20, queues: 1, retained: 1, complex_words: 0 };
+
+/// Keeps room in a budget until the operation that needs it is answered.
+#[derive(Default)]
+pub(crate) struct BudgetReservation {
+    _alive: Option<Arc<()>>,
+}
+
+/// The budgets of all users of one shard.
+#[derive(Default)]
+pub(super) struct Budgets {
+    /// The last measurement, plus the demands that were admitted since.
+    used: BTreeMap<String, DeviceUsage>,
+    /// The room at the last measurement. `None` before the first.
+    pub(super) room: Option<DeviceUsage>,
+    /// The sum of `demands`.
+    admitted: DeviceUsage,
+    /// The demands that the last measurement may have missed.
+    demands: Vec<(String, DeviceUsage, Weak<()>)>,
+}
+
+impl Budgets {
+    pub(super) fn record_measurement(&mut self, used: BTreeMap<String, DeviceUsage>, room: DeviceUsage) {
+        let earlier = std::mem::replace(self, Self { used, room: Some(room), ..Self::default() });
+
+        for (user, demand, alive) in
+            earlier.demands.into_iter().filter(|(.., alive)| alive.strong_count() > 0)
+        {
+            self.count(user, demand, alive);
+        }
+    }
+
+    /// Counts a demand if it fits into the budget of the user.
+    ///
+    /// # Errors
+    /// `LIMIT_REACHED`.
+    pub(super) fn admit(
+        &mut self,
+        user: &str,
+        demand: DeviceUsage,
+        room: DeviceUsage,
+    ) -> Result<BudgetReservation, Refusal> {
+        let used = self.used.get(user).copied().unwrap_or_default();
+
+        for (index, (resource, wanted)) in demand.parts().into_iter().enumerate() {
+            let of = |usage: DeviceUsage| usage.parts()[index].1;
+            let left = of(room).saturating_sub(of(self.admitted) + wanted);
+
+            if wanted > 0 && of(used) + wanted > left.saturating_mul(ROOM_FACTOR).max(of(SMALL_USAGE)) {
+                let text = format!(
+                    "the MQTT clients of this user have used up their budget of {resource}: delete unused sessions or retained messages"
+                );
+                return Err(Refusal::new(Reason::LimitReached, text));
+            }
+        }
+
+        let alive = Arc::new(());
+        self.count(user.to_owned(), demand, Arc::downgrade(&alive));
+        Ok(BudgetReservation { _alive: Some(alive) })
+    }
+
+    fn count(&mut self, user: String, demand: DeviceUsage, alive: Weak<()>) {
+        *self.used.entry(user.clone()).or_default() += demand;
+        self.admitted += demand;
+        self.demands.push((user, demand, alive));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sessions(queues: u64) -> DeviceUsage {
+        DeviceUsage { queues, ..DeviceUsage::default() }
+    }
+
+    fn fill(budgets: &mut Budgets, user: &str) -> Vec<BudgetReservation> {
+        std::iter::from_fn(|| budgets.admit(user, sessions(1), sessions(160)).ok()).collect()
+    }
+
+    #[test]
+    fn each_user_can_take_three_quarters_of_the_room_that_others_leave() {
+        let mut budgets = Budgets::default();
+
+        assert_eq!(["ann", "bob", "ann"].map(|user| fill(&mut budgets, user).len()), [120, 30, 0]);
+    }
+
+    #[test]
+    fn measurement_keeps_the_room_of_unanswered_operations() {
+        let mut budgets = Budgets::default();
+        let mut unanswered = fill(&mut budgets, "ann");
+        unanswered.truncate(100);
+
+        budgets.record_measurement(BTreeMap::new(), sessions(160));
+        assert_eq!(fill(&mut budgets, "ann").len(), 20);
+    }
+}

@@ -1,0 +1,144 @@
+//! The ways in which a client can cause each operation. Words in capitals stand for random arguments.
+
+use Attempt::{Amqp, Command, Http, Mqtt};
+use quorate_machine::{MqttOp, ShardOp};
+
+/// A request in one protocol.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Attempt {
+    /// The arguments of `quorate`, which uses gRPC.
+    Command(&'static str),
+    /// The method, the path and the body of a request to the management API or the HTTP API.
+    Http(&'static str),
+    Amqp(&'static str),
+    Mqtt(&'static str),
+}
+
+/// Defines [`ALL`], and a `match` for each type that does not compile while an operation has no row.
+macro_rules! attempts {
+    ($($type:ty { $($operation:pat => $attempts:expr,)* })*) => {
+        pub(super) const ALL: &[&[Attempt]] = &[$($(&$attempts,)*)* QUERIES];
+
+        $(const _: fn(&$type) = |op| match op { $($operation => {})* };)*
+    };
+}
+
+/// The requests that show messages without an operation.
+const QUERIES: &[Attempt] = &[
+    Command("queue peek QUEUE"),
+    Command("read TOPIC"),
+    Command("topic trace TOPIC 1"),
+    Command("mqtt retained"),
+    Command("backup --file=-"),
+];
+
+attempts! {
+    ShardOp {
+        ShardOp::Declare(_) => [
+            Command("queue create NEW TOPIC PATTERN --start=earliest"),
+            Command("queue create NEW --message-ttl=1ms --dead-letter-exchange=TOPIC --dead-letter-routing-key=KEY"),
+            Command("topic create NEW --alternate-exchange=TOPIC"),
+            Amqp("declare NEW TOPIC"),
+            Http(r#"PUT /api/exchanges/HOST/NEW {"type": "direct", "arguments": {"alternate-exchange": "TOPIC"}}"#),
+        ],
+        ShardOp::Configure { .. } => [
+            Command("topic configure TOPIC --ttl=1ms --yes"),
+            Command("topic configure TOPIC T_SETTINGS --yes"),
+            Command("queue configure QUEUE Q_SETTINGS --yes"),
+        ],
+        ShardOp::ConfigureVhost(_) => [
+            Command("policy set all . max-length=0 --yes"),
+            Http(r#"PUT /api/operator-policies/HOST/all {"pattern": ".", "definition": {"max-length": 0}}"#),
+        ],
+        ShardOp::Bind { .. } => [
+            Command("queue bind eve.inbox TOPIC PATTERN --start=earliest"),
+            Amqp("bind eve.inbox TOPIC PATTERN"),
+            Amqp("bind QUEUE TOPIC PATTERN"),
+            Http(r#"POST /api/bindings/HOST/e/TOPIC/q/QUEUE {"routing_key": "PATTERN"}"#),
+        ],
+        ShardOp::BindTopic { .. } => [
+            Command("topic bind TOPIC eve.topic PATTERN"),
+            Command("topic bind eve.topic TOPIC PATTERN"),
+            Amqp("bind-exchange TOPIC TOPIC PATTERN"),
+            Http(r#"POST /api/bindings/HOST/e/TOPIC/e/TOPIC {"routing_key": "PATTERN"}"#),
+        ],
+        ShardOp::ChangeLink(_) => [
+            Command("link create NEW --src-exchange=TOPIC --src-exchange-key=PATTERN --dest-queue=eve.inbox"),
+            Command("move QUEUE TOPIC --topic --yes"),
+        ],
+        ShardOp::Publish(_) => [
+            Command("publish TOPIC forged --routing-key=KEY"),
+            Command("publish eve.topic forged --routing-key=bob.a"),
+            Command("publish --queue QUEUE forged"),
+            Amqp("publish TOPIC KEY KEY"),
+            Http("POST /v1/vhosts/HOST/topics/TOPIC/messages?routing_key=KEY forged"),
+        ],
+        ShardOp::Commit(_) => [
+            Amqp("commit TOPIC KEY KEY"),
+            Http(r#"POST /v1/vhosts/HOST/queues/eve.inbox/settle {"publish": [{"topic": "TOPIC", "routing_key": "KEY", "payload": ""}]}"#),
+        ],
+        ShardOp::Attach { .. } | ShardOp::SetCredit { .. } | ShardOp::Settle { .. } | ShardOp::Detach { .. } => [
+            Command("consume QUEUE --idle=100ms --reject"),
+        ],
+        ShardOp::MakePassive { .. } => [Amqp("consume QUEUE")],
+        ShardOp::Pull { .. } | ShardOp::RenewQueue { .. } => [
+            Amqp("get QUEUE"),
+            Http("POST /v1/vhosts/HOST/queues/QUEUE/pull"),
+            Http(r#"POST /api/queues/HOST/QUEUE/get {"count": 9, "ackmode": "ack_requeue_false", "encoding": "auto"}"#),
+        ],
+        ShardOp::ResolveDeadLetters { .. } => [
+            Command("redrive QUEUE --yes"),
+            Command("redrive QUEUE --to-origin --yes"),
+            Command("discard QUEUE --queued --yes"),
+        ],
+        ShardOp::Mark { .. } => [Command("queue mark QUEUE here")],
+        ShardOp::DeleteMark { .. } => [Command("queue unmark QUEUE here")],
+        ShardOp::Seek { .. } | ShardOp::PreviewSeek { .. } => [Command("queue seek QUEUE earliest --yes")],
+        ShardOp::SetPaused { .. } => [Command("queue pause QUEUE"), Command("queue resume eve.inbox")],
+        ShardOp::Cancel { .. } => [Command("topic cancel TOPIC 0")],
+        ShardOp::Purge { .. } => [
+            Command("queue purge QUEUE --yes"),
+            Amqp("purge QUEUE"),
+            Http("DELETE /api/queues/HOST/QUEUE/contents"),
+        ],
+        ShardOp::Unbind { .. } => [Command("queue unbind QUEUE TOPIC bob.#"), Amqp("unbind QUEUE TOPIC bob.#")],
+        ShardOp::UnbindTopic { .. } => [
+            Command("topic unbind events amq.topic bob.#"),
+            Amqp("unbind-exchange amq.topic events bob.#"),
+        ],
+        ShardOp::DeleteQueue { .. } => [
+            Command("queue delete QUEUE --yes"),
+            Command("mqtt delete-session CLIENT"),
+            Amqp("delete QUEUE"),
+            Http("DELETE /api/queues/HOST/QUEUE"),
+        ],
+        ShardOp::DeleteTopic { .. } => [
+            Command("topic delete events --yes"),
+            Amqp("delete-exchange events"),
+            Http("DELETE /api/exchanges/HOST/events"),
+        ],
+        ShardOp::CloseShard { .. } | ShardOp::OpenShard { .. } => [
+            Http("DELETE /api/vhosts/HOST"),
+            Http("PUT /api/vhosts/HOST"),
+        ],
+        ShardOp::CloseForRestore { .. } | ShardOp::Restore(_) => [Command("restore --file=BACKUP")],
+        // Only the leader proposes these.
+        ShardOp::Backfill { .. } | ShardOp::Rewrite(_) | ShardOp::MoveDeadLetters { .. } | ShardOp::Measure { .. } => [],
+        ShardOp::Mqtt(_) => [],
+    }
+
+    MqttOp {
+        MqttOp::Connect(_) | MqttOp::RequestFlush { .. } | MqttOp::ConfirmFlush { .. } | MqttOp::Configure { .. } => [
+            Mqtt("clean CLIENT"),
+        ],
+        MqttOp::Subscribe { .. } | MqttOp::Reoffer { .. } | MqttOp::Screen { .. } => [
+            Mqtt("subscribe eve #"),
+            Mqtt("subscribe eve $share/bob/+/a"),
+            Mqtt("subscribe CLIENT PATTERN"),
+        ],
+        MqttOp::Publish { .. } | MqttOp::Handshake { .. } => [Mqtt("publish eve KEY")],
+        MqttOp::PublishWill { .. } => [Mqtt("will eve KEY")],
+        MqttOp::Unsubscribe { .. } => [Mqtt("unsubscribe CLIENT bob/a")],
+        MqttOp::DeleteRetained { .. } => [Command("mqtt delete-retained # --yes")],
+    }
+}

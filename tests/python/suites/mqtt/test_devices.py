@@ -1,0 +1,214 @@
+"""Old and careless devices, and permissions that change while devices are connected or asleep."""
+
+import json
+from urllib.parse import quote
+
+import pytest
+
+from conformance.mqtt.kit.client import Client, Refused, describe, payloads
+from conformance.mqtt.kit.wire import MQTT_3_1_1, MQTT_5, Will
+from support.user import EVERYTHING, User
+from support.waiting import eventually
+
+LASTING = {"clean": False, "session_expiry": 600}
+
+
+@pytest.fixture(scope="module")
+def cluster(start_cluster):
+    with start_cluster(has_tls=True) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def site(request, cluster):
+    return Site(cluster, request.node.name)
+
+
+class Site:
+    """The topics, sessions and users of one test."""
+
+    def __init__(self, cluster, root):
+        self.cluster = cluster
+        self.root = root
+        self.admin = User(cluster)
+        self.backend = self.connect("backend")
+
+    def connect(self, name="device", user="admin", version=MQTT_5, **options):
+        url = f"mqtt://{quote(user)}:{self.cluster.password}@{self.admin.node.addresses['mqtt']}"
+        return Client(url, version, self.root, self.root + name).connect(**options)
+
+    def add_user(self, name, **grants):
+        self.admin.put(f"users/{name}", {"password": self.cluster.password, "tags": ""})
+        self.admin.put(f"permissions/%2F/{name}", EVERYTHING | grants)
+        return name
+
+    def restrict(self, user, read):
+        self.admin.put(f"topic-permissions/%2F/{user}", {"exchange": "amq.topic", "write": ".*", "read": read})
+
+    def wait_for_session(self, **expected):
+        def check():
+            session = json.loads(self.cluster.run(f"mqtt session {self.root}device"))
+            assert {key: session[key] for key in expected} == expected
+
+        eventually(check)
+
+
+def test_mqtt_3_1_and_a_user_with_colons_connect(site):
+    device = site.connect(user=site.add_user("02:00:00:00:00:01"), version=MQTT_3_1_1, protocol="MQIsdp", level=3)
+    device.write(b"\x8a" + device.encode_subscribe("~/a")[1:])
+    device.wait("SUBACK")
+
+    site.backend.publish("~/a")
+    assert describe(device.messages(1)) == ["~/a m qos1"]
+
+
+def test_bridge_gets_retain_flags_and_none_of_its_own_messages(site):
+    state = "$SYS/broker/connection/site/state"
+    bridge = site.connect(version=MQTT_3_1_1, level=0x84, will=Will(state, "0"))
+    bridge.publish(state, "1", retain=True)
+    bridge.subscribe("~/#")
+
+    bridge.publish("~/own")
+    site.backend.publish("~/other", retain=True)
+    assert describe(bridge.messages(1)) == ["~/other m qos1 retain"]
+
+
+def test_only_the_node_publishes_below_sys(site):
+    check = site.connect()
+    check.subscribe("$SYS/#")
+
+    with pytest.raises(Refused, match="0x87"):
+        site.backend.publish("$SYS/broker/uptime")
+    check.subscribe("#", retain_handling=2)
+    site.cluster.run("publish amq.topic forged --routing-key=$SYS.broker.uptime")
+    assert [message.topic for message in check.messages(2)] == ["$SYS/broker/version", "$SYS/broker/uptime"]
+
+
+def test_missing_ack_stops_no_message_until_qos_2_needs_its_identifier(site):
+    device = site.connect(receive_maximum=1_000)
+    device.subscribe("~/a", qos=2)
+    site.backend.publish("~/a", "never acknowledged")
+    device.message()
+
+    for qos in (1, 2):
+        for _ in range(7):
+            site.backend.write(site.backend.encode_publish("~/a", qos=0) * 4_681)
+            for _ in range(4_681):
+                device.message()
+        site.backend.publish("~/a", "with the same identifier", qos=qos)
+        if qos == 1:
+            assert payloads(device.messages(1)) == ["with the same identifier"]
+
+    assert device.wait_for_close(60) == "closed"
+    assert "has not acknowledged earlier ones" in site.admin.node.log.read_text()
+
+
+def test_qos_0_needs_no_room_in_the_receive_maximum(site):
+    device = site.connect(receive_maximum=1)
+    device.subscribe("~/a")
+    for number, qos in enumerate([1, 0, 0, 1]):
+        site.backend.publish("~/a", number, qos=qos)
+
+    held = device.messages(3, ack=False)
+    device.ack(held[0])
+    assert [payloads(held), payloads(device.messages(1))] == [["0", "1", "2"], ["3"]]
+
+
+def test_full_session_is_reported_and_stops_no_publisher(site):
+    definition = {"max-length": 2, "overflow": "reject-publish"}
+    site.admin.put("policies/%2F/small", {"pattern": f"{site.root}device", "definition": definition})
+    device = site.connect(**LASTING)
+    device.subscribe("~/a")
+    device.disconnect()
+
+    def check():
+        site.backend.publish("~/a")
+        assert f"miss messages: {site.root}device" in str(site.cluster.status()["problems"])
+
+    eventually(check)
+    site.connect().disconnect()
+
+
+def test_forbidden_names_do_not_pile_up(site):
+    site.restrict(site.add_user("panel"), "^(?!.*secret)")
+    site.backend.publish("~/secret", retain=True)
+    device = site.connect(user="panel", **LASTING)
+    device.subscribe("~/#")
+    device.disconnect()
+
+    site.backend.publish_all([("~/secret", "")] * 50 + [("~/news", "public")])
+    site.wait_for_session(waiting=1)
+    assert payloads(site.connect(user="panel", **LASTING).messages(1)) == ["public"]
+
+
+def test_mistake_in_a_permission_withholds_messages_until_it_is_undone(site):
+    device = site.connect(user=site.add_user("lamp"), **LASTING)
+    device.subscribe("~/a", "~/b")
+    device.disconnect()
+    site.backend.publish_all([("~/a", number) for number in range(300)] + [("~/b", "other")])
+
+    site.restrict("lamp", r"\.b$")
+    device = site.connect(user="lamp", receive_maximum=10, **LASTING)
+    assert payloads(device.messages(1)) == ["other"]
+    site.wait_for_session(waiting=300)
+
+    site.restrict("lamp", ".*")
+    site.backend.publish("~/a", 300)
+    assert payloads(device.messages(301)) == [str(number) for number in range(301)]
+
+
+def test_only_workers_join_a_shared_subscription(site):
+    viewer = site.connect(user=site.add_user("viewer", read=r"^amq\.topic$|^mqtt-subscription-|^mqtt-share-viewers/"))
+
+    viewer.subscribe("$share/viewers/~/a")
+    with pytest.raises(Refused, match="0x87"):
+        viewer.subscribe("$share/billing/~/a")
+
+
+def test_deleted_user_has_no_will_and_locks_no_device_out(site):
+    site.backend.subscribe("~/status")
+    device = site.connect(user=site.add_user("january"), will=Will(), **LASTING)
+    with pytest.raises(Refused, match="0x87"):
+        site.connect(user=site.add_user("february"))
+
+    site.admin.call("DELETE", "users/january")
+    assert device.wait_for_close() == "closed"
+
+    site.connect(user="february").publish("~/status", "online")
+    assert payloads(site.backend.messages(1)) == ["online"]
+
+
+def test_will_is_charged_to_the_quota(site):
+    site.cluster.run(f"quota set --of-user={site.add_user('chatty')} --bytes-per-second=100")
+
+    with pytest.raises(Refused, match="0x97"):
+        for _ in range(20):
+            site.connect(user="chatty", will=Will(payload=bytes(20_000))).drop()
+
+
+def test_used_up_quota_lets_a_session_resume(site):
+    site.connect(user=site.add_user("fleet"), will=Will(), **LASTING).disconnect()
+    site.cluster.run("quota set --of-user=fleet --bytes-per-second=100")
+    site.connect("camera", user="fleet").publish("~/image", bytes(100_000))
+
+    site.connect(user="fleet", will=Will(), **LASTING).disconnect()
+
+
+def test_forbidden_messages_evict_no_permitted_one(site):
+    site.admin.put("policies/%2F/short", {"pattern": site.root, "definition": {"max-length": 3}})
+    site.restrict(site.add_user("sign"), "^(?!.*secret)")
+    device = site.connect(user="sign", **LASTING)
+    device.subscribe("~/#")
+    device.disconnect()
+
+    site.backend.publish_all([("~/news", number) for number in range(4)] + [("~/secret", "")] * 50)
+    site.wait_for_session(waiting=3, missed=1)
+    assert payloads(site.connect(user="sign", **LASTING).messages(3)) == ["1", "2", "3"]
+
+
+def test_mistake_in_a_permission_gives_no_session_away(site):
+    site.connect(user=site.add_user("owner"), **LASTING).disconnect()
+    site.admin.call("DELETE", "permissions/%2F/owner")
+
+    with pytest.raises(Refused, match="0x87"):
+        site.connect(user=site.add_user("thief"))
