@@ -915,7 +915,9 @@ spec:
             severity: critical
           annotations:
             summary: The data disk of {{ $labels.instance }} is nearly full
-            description: Publishes through this node, and to groups that depend on it, are refused (DISK_LOW). Consuming continues.{{ with printf "topk(1, quorate_largest_backlog_bytes{instance=%q})" $labels.instance | query }} The largest backlog is in {{ first . | label "queue" }} of virtual host {{ first . | label "vhost" }}.{{ end }}
+            description: Publishes through this node, and to groups that depend on it, are refused (DISK_LOW). Consuming continues.{{
+              with printf "topk(1, quorate_largest_backlog_bytes{instance=%q})" $labels.instance | query }} The largest backlog
+              is in {{ first . | label "queue" }} of virtual host {{ first . | label "vhost" }}.{{ end }}
         - alert: QuorateLogDamaged
           expr: quorate_log_damaged_entries > 0
           for: 5m
