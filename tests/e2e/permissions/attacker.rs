@@ -22,7 +22,7 @@ pub(super) const PASSWORD: &str = "a-password-of-eve";
 const KEYS: [&str; 3] = ["bob.a", "bob.state", "eve.b"];
 const PATTERNS: [&str; 6] = ["#", "#", "*.a", "bob.#", "bob.a", "eve.#"];
 
-/// A client has received all that it can get when it has heard nothing for this long.
+/// After this time without a message, a client stops waiting.
 const SILENCE: Duration = Duration::from_millis(150);
 
 pub(super) struct Attacker<'a> {

@@ -163,7 +163,7 @@ impl AccessControl {
         Ok(self.caller(user, proof, remote))
     }
 
-    /// Checks a password that has not come in a header, so that the user's name may contain a colon.
+    /// Checks a user's password. Unlike in an HTTP header, the name may contain a colon.
     pub(super) async fn log_in(
         &self,
         user: &str,

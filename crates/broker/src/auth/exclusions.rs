@@ -34,7 +34,7 @@ pub(super) fn allows_pattern(regex: &str, pattern: &str, matches: impl Fn(&str) 
 
 /// Whether the negative look-ahead at `start` excludes no key with this prefix. `None` if that is unknown.
 fn is_irrelevant(regex: &str, start: usize, prefix: &str) -> Option<bool> {
-    // The excluded keys are those that match the expression up to the end of the look-ahead, without its negation.
+    // An excluded key matches the expression up to the end of the look-ahead, without its negation.
     let positive = format!("{}(?:{}", regex[..start].replace("(?!", "(?:|"), &regex[start + "(?!".len()..]);
     let behind = positive.len() - (regex.len() - start);
     let mut ends = positive.match_indices(')').map(|(end, _)| end).filter(|end| *end > behind);

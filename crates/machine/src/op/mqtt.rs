@@ -137,7 +137,7 @@ pub struct MqttConnect {
 /// the session's limit only after [`MqttOp::Screen`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unscreened {
-    /// Their number, including those that are settled already.
+    /// Their number. Some may be settled already.
     pub messages: u64,
     /// The size of their payloads, if the session has a limit in bytes.
     pub bytes: u64,

@@ -9,7 +9,7 @@ use std::fmt;
 
 const PROTOCOL_NAME: &str = "MQTT";
 
-/// The name of MQTT 3.1, whose packets are those of 3.1.1.
+/// The name of MQTT 3.1, which has the same packets as 3.1.1.
 const LEGACY_NAME: &str = "MQIsdp";
 
 /// A bridge of Mosquitto sets this bit in the protocol level.

@@ -30,7 +30,7 @@ pub struct MqttSession {
     /// The refusal that ends such a connection. No later message is submitted.
     pub(super) closing_refusal: Option<Refusal>,
     pub(super) has_will: bool,
-    /// The shared subscriptions of the session, also those that the user may not use now.
+    /// All shared subscriptions of the session, even if the user may not use them now.
     pub(super) shares: BTreeMap<TopicFilter, SubscriptionOptions>,
     /// Set if the connection has withheld a message. Completes when the permissions have changed since.
     pub(super) withheld_since: Option<BoxFuture<'static, ()>>,

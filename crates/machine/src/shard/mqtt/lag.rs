@@ -13,7 +13,7 @@ const MILESTONE_BYTES: u64 = 32 << 20;
 /// [`MILESTONE_BYTES`] have arrived. If the last two are unsettled, at least that much is waiting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Milestones {
-    /// The positions behind the last two milestones, oldest first. 0 if there is none.
+    /// The positions behind the last two milestones, oldest first. 0 until that milestone is reached.
     ends: [u64; 2],
     bytes_since: u64,
 }

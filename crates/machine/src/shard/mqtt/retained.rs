@@ -133,7 +133,7 @@ impl Shard {
     }
 
     /// Appends the retained messages that match a filter to a queue, in the order in which they were published. Leaves out
-    /// those that are waiting already.
+    /// a message if its copy is still waiting.
     pub(crate) fn enqueue_retained(&mut self, id: QueueId, subscription: &Subscription, ctx: &mut Context) {
         let offsets = self.find_retained(&subscription.filter, ctx);
         let retained = &self.mqtt.retained;
