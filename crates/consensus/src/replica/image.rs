@@ -136,7 +136,7 @@ impl Replica {
             return Ok((state.meta(), state.rows()));
         };
 
-        rows.extend(pages.into_iter().map(|(key, value)| Row { key, value }));
+        rows.extend(pages.map(|(key, value)| Row { key, value }));
         // Both parts are sorted, so this only merges them.
         rows.sort_by(|one, other| one.key.cmp(&other.key));
         plant_missing_row_bug(&mut rows);

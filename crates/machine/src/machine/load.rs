@@ -43,9 +43,12 @@ impl Machine {
     /// Returns the rows that hold the blocks and the waiting messages, in key order ([`crate::is_page_row`]).
     ///
     /// Right after [`Self::take_changes`], all values share their memory with the state. The call then takes about 0.1 µs
-    /// for each row, and a row has up to 256 messages.
-    pub fn pages(&self) -> Vec<(Vec<u8>, Bytes)> {
-        self.shard().into_iter().flat_map(Shard::pages).map(|(key, row)| (key.encode(), row)).collect()
+    /// for each row, and a row has up to 256 messages. The iterator encodes the keys, so a caller can release its lock first.
+    pub fn pages(&self) -> impl Iterator<Item = (Vec<u8>, Bytes)> + use<> {
+        let mut rows = Vec::new();
+        self.shard().into_iter().flat_map(Shard::pages).for_each(|row| rows.push(row));
+
+        rows.into_iter().map(|(key, row)| (key.encode(), row))
     }
 
     /// Rebuilds a state machine from its rows, which may be in any order. The result behaves exactly like the state
