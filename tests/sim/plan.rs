@@ -4,7 +4,9 @@
 use crate::faults::{FaultKind, Shortage, Sickness};
 use crate::promotion::Promotion;
 use crate::rng::Rng;
-use quorate_node::{AdvertiseConfig, Config, ConsensusOptions, LinksConfig, ListenConfig, StorageOptions};
+use quorate_node::{
+    AdvertiseConfig, Config, ConsensusOptions, DefaultUser, LinksConfig, ListenConfig, StorageOptions,
+};
 use quorate_types::NodeId;
 use quorate_wire::ChannelOptions;
 use std::collections::BTreeMap;
@@ -19,6 +21,9 @@ pub(crate) const AMQP_PORT: u16 = 5672;
 /// The MQTT port of every node.
 pub(crate) const MQTT_PORT: u16 = 1883;
 pub(crate) const PEER_PORT: u16 = 7421;
+
+/// The name and the password of the administrator. AMQP clients and links use them by default.
+pub(crate) const GUEST: &str = "guest";
 
 /// The configuration, faults and workload of one run.
 #[derive(Clone, Debug)]
@@ -100,6 +105,8 @@ pub(crate) struct Workload {
     pub(crate) mqtt: bool,
     /// Further topics and queues have settings from the whole table.
     pub(crate) mixture: bool,
+    /// Authentication is on, and the permissions of the mixture's device change.
+    pub(crate) users: bool,
 }
 
 impl Plan {
@@ -116,6 +123,7 @@ impl Plan {
             links: Rng::new(seed, "links").percent(40),
             mqtt: Rng::new(seed, "mqtt").percent(40),
             mixture: true,
+            users: Rng::new(seed, "users").percent(40),
             ..choose_workload(&mut rng)
         };
         let (shortage, dns_outage) = (choose_shortage(seed), Rng::new(seed, "names").percent(25));
@@ -161,7 +169,7 @@ impl Plan {
             voters: NODES,
             has_standby: false,
             promotion: None,
-            workload: Workload { mixture: false, ..self.workload },
+            workload: Workload { mixture: false, users: false, ..self.workload },
             ..self
         }
     }
@@ -206,7 +214,7 @@ impl Plan {
     /// The configuration of one node.
     pub(crate) fn config(&self, node: NodeId) -> Config {
         let host = |n: u64| format!("{}:{PEER_PORT}", host(NodeId::new(n)));
-        Config {
+        let config = Config {
             node,
             advertise: AdvertiseConfig {
                 client: Some(format!("{}:{CLIENT_PORT}", self::host(node))),
@@ -220,8 +228,25 @@ impl Plan {
             },
             peers: (1..=self.voters).map(|n| (NodeId::new(n), host(n))).collect(),
             ..self.config.clone()
-        }
+        };
+
+        if self.workload.users { with_users(config) } else { config }
     }
+}
+
+fn with_users(mut config: Config) -> Config {
+    config.auth.enabled = true;
+    config.auth.default_user = Some(DefaultUser {
+        name: GUEST.to_owned(),
+        password: GUEST.to_owned(),
+        virtual_host: "/".to_owned(),
+    });
+
+    // Authentication demands these settings. Only the production environment reads the files.
+    for file in [&mut config.tls.peer_cert, &mut config.tls.peer_key, &mut config.tls.peer_ca] {
+        *file = Some("unused.pem".into());
+    }
+    config
 }
 
 /// The host name of a node.
@@ -322,6 +347,7 @@ fn choose_workload(rng: &mut Rng) -> Workload {
         links: false,
         mqtt: false,
         mixture: false,
+        users: false,
     }
 }
 

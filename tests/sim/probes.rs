@@ -122,9 +122,8 @@ pub const PROBES: &[&str] = &[
 #[must_use]
 pub fn missing_probes(reached: &BTreeMap<String, u64>) -> Vec<&'static str> {
     let settings = table::ALL.iter().map(|setting| setting.key);
-    // Simulated clusters have no users. `tests/e2e/permissions` and the property test of fates reach that cause.
-    let causes = Cause::ALL.into_iter().filter(|cause| *cause != Cause::Unauthorized);
-    let required = PROBES.iter().copied().chain(causes.map(Cause::code)).chain(settings);
+
+    let required = PROBES.iter().copied().chain(Cause::ALL.map(Cause::code)).chain(settings);
 
     required.filter(|probe| reached.get(*probe).is_none_or(|count| *count == 0)).collect()
 }

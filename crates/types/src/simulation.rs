@@ -186,6 +186,12 @@ pub fn bug_enabled(bug: &'static str) -> bool {
     enabled
 }
 
+/// Whether a simulation is running on this thread. Always false in a release.
+#[inline(always)]
+pub fn is_running() -> bool {
+    ENABLED && FACTS.with_borrow(Option::is_some)
+}
+
 /// The number of records in a page: `usual`, unless the simulation uses small pages.
 #[inline(always)]
 pub fn page_size(usual: u64) -> u64 {

@@ -61,6 +61,8 @@ pub(crate) struct QueueRecord {
     pub(crate) emptied_at: Duration,
     /// The queue did not exist at the end.
     pub(crate) is_gone: bool,
+    /// If the user of a session has ever lost its permission, the messages that had arrived before.
+    pub(crate) permitted: Option<Vec<usize>>,
 }
 
 impl QueueRecord {
@@ -120,6 +122,7 @@ impl Ledger {
         let sent = &self.messages[number];
         if queue.acked.contains(&number)
             || sent.at <= queue.emptied_at
+            || queue.permitted.as_ref().is_some_and(|permitted| !permitted.contains(&number))
             || self.moved.contains(&(name.to_owned(), number))
         {
             return true;
@@ -140,12 +143,19 @@ impl Ledger {
 
             (queue.is_gone && has_lifetime)
                 || (sent.is_repeated && config.message_id_window.is_some())
-                || (sent.has_ttl && config.queue_type.is_mqtt())
+                || (config.queue_type.is_mqtt() && (sent.has_ttl || self.may_be_full(queue, config)))
                 || (sent.topic != queue.topic
                     && config.backlog.rejects_publishes()
                     && self.may_be_refused(number))
                 || reasons.iter().any(|reason| self.may_drop(config, &configs, *reason))
         })
+    }
+
+    /// Whether a session can have reached a limit at which it misses messages.
+    fn may_be_full(&self, queue: &QueueRecord, config: &QueueConfig) -> bool {
+        let (messages, bytes) = self.offered(queue);
+
+        config.backlog.rejects_publishes() && config.backlog.exceeded_by(messages, bytes).is_some()
     }
 
     /// The most messages and bytes that a queue can have held. A witness of a topic that routes by hash sees only some.

@@ -26,9 +26,9 @@ mod worker;
 use crate::determinism;
 use crate::net::SimNet;
 use crate::oracle::Oracle;
-use crate::plan::{CLIENT_PORT, NODES, Plan, Workload, host};
+use crate::plan::{CLIENT_PORT, GUEST, NODES, Plan, Workload, host};
 use crate::rng::{Rng, SeededEntropy};
-use quorate_client::{Client, ClientOptions};
+use quorate_client::{Client, ClientOptions, Credentials};
 use quorate_types::NodeId;
 use quorate_wire::ChannelOptions;
 use std::cell::{Cell, RefCell};
@@ -148,6 +148,7 @@ impl Shared {
             connect: Arc::new(SimNet::default()),
             // The definition of a link counts as a password, and the simulated network has no TLS.
             insecure: true,
+            credentials: Credentials::password(GUEST, GUEST).ok().filter(|_| self.workload.users),
             entropy: Arc::new(SeededEntropy::new(rng.next())),
             ..ClientOptions::default()
         };

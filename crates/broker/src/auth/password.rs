@@ -160,7 +160,7 @@ impl HashPermit {
         self,
         work: impl FnOnce(&mut Memory) -> T + Send + 'static,
     ) -> Result<T, Refusal> {
-        let task = tokio::task::spawn_blocking(move || {
+        let task = move || {
             // The hash continues if the caller disconnects, so the blocking task must own the permit.
             let permit = self;
             let spare = || permit.passwords.0.spare_memory.lock();
@@ -168,8 +168,13 @@ impl HashPermit {
             let result = work(&mut memory);
             spare().push(memory);
             result
-        });
-        task.await.map_err(|_| stopping())
+        };
+
+        // Another thread would make a simulation depend on real time.
+        if quorate_types::simulation::is_running() {
+            return Ok(task());
+        }
+        tokio::task::spawn_blocking(task).await.map_err(|_| stopping())
     }
 }
 

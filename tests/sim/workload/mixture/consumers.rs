@@ -1,7 +1,10 @@
 //! The consumers of the mixture. They are slow and careless while it has traffic, and then ack everything.
 
 use super::publisher::payload;
-use super::{BACK, CONSUMED, DEVICE, FRONT, LAST, LINKED, Mixture, POLL_INTERVAL, SESSION, SINK, STREAM};
+use super::{
+    BACK, CONSUMED, DEVICE, DEVICE_PASSWORD, FRONT, LAST, LINKED, Mixture, POLL_INTERVAL, SESSION, SINK,
+    STREAM,
+};
 use crate::oracle::Violation;
 use crate::oracle::fates::ROUTING_KEY;
 use crate::rng::Rng;
@@ -11,6 +14,7 @@ use quorate_amqp::client::Event;
 use quorate_amqp::codec::method::BasicConsume;
 use quorate_amqp::codec::{TableBuilder, Value};
 use quorate_client::{ConsumerOptions, Delivery};
+use quorate_mqtt::client::ConnectOptions;
 use quorate_mqtt::codec::{Qos, Version};
 use std::rc::Rc;
 use std::time::Duration;
@@ -43,8 +47,7 @@ impl Mixture {
 
     pub(super) async fn subscribe_device(&self, rng: &mut Rng) {
         loop {
-            if let Ok(mut connection) =
-                mqtt::Connection::open(mqtt::persistent(DEVICE, Version::V5), false, rng).await
+            if let Ok(mut connection) = mqtt::Connection::open(device(), false, rng).await
                 && connection.subscribe(ROUTING_KEY, Qos::AtLeastOnce).await.is_ok()
             {
                 return;
@@ -125,8 +128,7 @@ impl Mixture {
     }
 
     async fn receive_as_device(&self, rng: &mut Rng) -> Result<(), Interruption> {
-        let mut connection =
-            mqtt::Connection::open(mqtt::persistent(DEVICE, Version::V5), false, rng).await?;
+        let mut connection = mqtt::Connection::open(device(), false, rng).await?;
 
         while !(self.has_traffic() && rng.percent(5)) {
             if let Some(quorate_mqtt::client::Event::Message(message)) =
@@ -174,5 +176,13 @@ impl Mixture {
             self.shared.oracle.borrow_mut().report(Violation::new("content", detail));
         }
         found.map(|(number, _)| number)
+    }
+}
+
+fn device() -> ConnectOptions<'static> {
+    ConnectOptions {
+        user: Some(DEVICE),
+        password: Some(DEVICE_PASSWORD),
+        ..mqtt::persistent(DEVICE, Version::V5)
     }
 }

@@ -32,7 +32,9 @@ const CONSUMED: [(&str, &str); 3] = [("mix-a", FRONT), ("mix-b", FRONT), ("mix-c
 const STREAM: &str = "mix-stream";
 const LINKED: &str = "mix-linked";
 const SINK: &str = "mix-sink";
+/// The client ID and the user of the device.
 const DEVICE: &str = "mix";
+const DEVICE_PASSWORD: &str = "simulated";
 pub(crate) const SESSION: &str = "mqtt-subscription-mixqos1";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

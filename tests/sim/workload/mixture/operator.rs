@@ -1,6 +1,9 @@
 //! Creates the mixture, changes it under traffic, and corrects its settings in the end.
 
-use super::{BACK, CONSUMED, FRONT, LAST, LINKED, Mixture, POLL_INTERVAL, SESSION, SINK, STREAM};
+use super::{
+    BACK, CONSUMED, DEVICE, DEVICE_PASSWORD, FRONT, LAST, LINKED, Mixture, POLL_INTERVAL, SESSION, SINK,
+    STREAM,
+};
 use crate::oracle::fates::{QueueRecord, ROUTING_KEY, TopicRecord};
 use crate::rng::Rng;
 use crate::trace;
@@ -12,7 +15,7 @@ use quorate_topology::{Declaration, Family, Form, ObjectType, QueueType, Setting
 use quorate_types::simulation::reached;
 use quorate_types::{Reason, mqtt};
 use quorate_wire::v1;
-use serde_json::{Map, json};
+use serde_json::{Map, Value, json};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -62,6 +65,10 @@ impl Mixture {
     pub(super) async fn operate(&self, rng: &mut Rng) {
         while self.has_traffic() {
             sleep(rng.ms(100, 1_200)).await;
+            if rng.percent(25) {
+                self.let_device_read(rng.percent(40)).await;
+            }
+
             let Some(name) = rng.pick(&self.queue_names()) else { return };
             let object = self.ledger.borrow().queues[name].declarations[0].object_type(Family::Queue);
 
@@ -97,7 +104,9 @@ impl Mixture {
             // An earlier change that arrives late can undo the correction.
             for name in self.queue_names().into_iter().filter(|name| *name != STREAM && round % 20 == 0) {
                 self.set_policy(name, route.clone()).await.ok();
-                if name != SESSION {
+                if name == SESSION {
+                    self.let_device_read(true).await;
+                } else {
                     self.configure(name, &corrected).await.ok();
                 }
             }
@@ -176,9 +185,48 @@ impl Mixture {
         self.persist(async || self.client.put_link(&link_key(), &shovel.to_string(), None).await.map(drop))
             .await;
 
+        if self.shared.workload.users {
+            self.add_user_of_device().await;
+        }
         self.subscribe_device(rng).await;
         self.persist(async || self.client.bind_topic(FRONT, mqtt::TOPIC, ROUTING_KEY).await).await;
         self.add_record(SESSION, FRONT, Declaration::internal(QueueType::MqttSession, Settings::new()));
+    }
+
+    async fn add_user_of_device(&self) {
+        let file = json!({
+            "users": [{ "name": DEVICE, "password": DEVICE_PASSWORD, "tags": [] }],
+            "permissions": [{ "user": DEVICE, "vhost": self.vhost, "configure": ".*", "write": ".*", "read": ".*" }],
+        });
+
+        self.persist(async || self.import(&file).await).await;
+    }
+
+    async fn let_device_read(&self, may_read: bool) {
+        if !(self.shared.workload.users && self.has_one_shard()) {
+            return;
+        }
+        if !may_read {
+            let witnessed = self.ledger.borrow().topics[FRONT].witnessed.clone();
+            self.record(SESSION, |queue| {
+                queue.permitted.get_or_insert(witnessed);
+            });
+        }
+
+        let permission = v1::TopicPermission {
+            vhost: self.vhost.to_owned(),
+            topic: mqtt::TOPIC.to_owned(),
+            write: String::new(),
+            read: if may_read { ".*" } else { "^other$" }.to_owned(),
+        };
+        self.client.set_topic_permission(DEVICE, permission).await.ok();
+    }
+
+    async fn import(&self, definitions: &Value) -> Result<(), CallError> {
+        let file = definitions.to_string().into();
+        let request = v1::ImportDefinitionsRequest { file, allow_deletion: true, ..Default::default() };
+
+        self.client.import_definitions(request).await.map(drop)
     }
 
     fn draw(&self, object: ObjectType, topics: &[&str], rng: &mut Rng) -> Settings {
@@ -230,16 +278,9 @@ impl Mixture {
         let definition =
             Map::from_iter(settings.iter().map(|(key, value)| (key.to_owned(), value.to_json())));
         let policy = json!({ "vhost": self.vhost, "name": name, "pattern": format!("^{name}$"), "definition": definition });
-        let file = json!({ "policies": [policy] }).to_string().into();
 
         self.record(name, |queue| queue.policies.push(settings.clone()));
-        self.client
-            .import_definitions(v1::ImportDefinitionsRequest {
-                file,
-                allow_deletion: true,
-                ..Default::default()
-            })
-            .await?;
+        self.import(&json!({ "policies": [policy] })).await?;
         record_probes(&settings);
         Ok(())
     }

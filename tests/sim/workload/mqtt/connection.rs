@@ -4,7 +4,7 @@
 
 use crate::net::{self, TracedStream};
 use crate::oracle::Violation;
-use crate::plan::{MQTT_PORT, NODES, host};
+use crate::plan::{GUEST, MQTT_PORT, NODES, host};
 use crate::rng::Rng;
 use crate::trace;
 use crate::workload::Shared;
@@ -85,7 +85,12 @@ impl Connection {
         trace::detail(format_args!("MQTT {} connects to {node}", options.client_id));
 
         let socket = within(DIAL_TIMEOUT, async { Ok(net::open(&node, MQTT_PORT).await?) }).await?;
-        let options = ConnectOptions { keep_alive_s: KEEP_ALIVE_S, ..options };
+        let options = ConnectOptions {
+            keep_alive_s: KEEP_ALIVE_S,
+            user: options.user.or(Some(GUEST)),
+            password: options.password.or(Some(GUEST)),
+            ..options
+        };
         let client = within(SILENCE_MAX, Client::connect(socket, options)).await?;
 
         if has_session && !client.session_present() {
