@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quorate_machine::{
     Answer, Commit, CommitSettle, ConfigureMode, ConsumerIdentity, ConsumerMode, ConsumerToken, ConsumerView,
     DeadLetterRange, Declare, DeleteConditions, Entity, KeyHash, MessageOptions, MqttConnect, MqttOp,
-    MqttOptions, NewMessage, PublishBatch, QueueView, SeekTo, Settlement, ShardOp, Start, Verdict,
+    MqttOptions, MqttUser, NewMessage, PublishBatch, QueueView, SeekTo, Settlement, ShardOp, Start, Verdict,
 };
 use quorate_topology::generate::{SettingsGenerator, payload_bytes};
 use quorate_topology::{
@@ -107,12 +107,14 @@ impl Host {
     pub(super) fn connect(&mut self, device: &str, credit: u32) {
         let consumer = self.new_consumer();
         let client_id = ClientId::parse(device).unwrap();
+        let user = MqttUser { name: self.pick(&["ann", "bob"]).to_owned(), roles: None };
+        let is_restricted = self.below(3) == 0;
         self.run(MqttOp::Connect(MqttConnect {
             consumer,
+            replaces: self.driver.state().mqtt_session(&client_id).and_then(|session| session.user),
             client_id,
-            user: None,
-            replaces: None,
-            is_restricted: device == CARELESS_DEVICE && credit % 2 == 1,
+            user: Some(user),
+            is_restricted,
             discards_due_wills: false,
             clean_start: false,
             expiry_secs: u32::MAX,
@@ -135,6 +137,17 @@ impl Host {
         self.request(ShardOp::Settle { consumer: consumer.consumer, settlements: vec![settlement] }, requests)
     }
 
+    /// Reports that the users of all sessions may read their new messages.
+    pub(super) fn screen(&mut self, stay_restricted: bool) {
+        for new in self.driver.state().mqtt_arrivals(|_| 0, |_| true) {
+            let screened = new.unscreened.filter(|_| stay_restricted);
+            self.propose(
+                MqttOp::Screen { queue: new.queue, unauthorized: Vec::new(), screened },
+                &Requests::default(),
+            );
+        }
+    }
+
     fn new_consumer(&self) -> ConsumerId {
         ConsumerId { session: self.session, number: self.driver.log.len() as u64 }
     }
@@ -142,7 +155,7 @@ impl Host {
     fn lead(&mut self) {
         let millis = self.pick(&[1, 60, 200, 600, 4_000]);
 
-        match self.below(10) {
+        match self.below(11) {
             0..3 => self.wait(millis),
             3..6 => {
                 self.driver.time += millis;
@@ -151,6 +164,10 @@ impl Host {
             6 => drop(self.move_messages(3)),
             7 => drop(self.measure() | self.scan()),
             8 => drop(self.rewrite()),
+            9 => {
+                let stay_restricted = self.below(2) == 0;
+                self.screen(stay_restricted);
+            }
             _ => {
                 if let Some(step) = common::move_proposal(&self.driver, 100) {
                     self.apply_for_leader(&step, &Requests::default());
@@ -335,6 +352,7 @@ impl Host {
                 Verdict::Ack,
                 Verdict::Reject,
                 Verdict::Reject,
+                Verdict::Nack,
                 Verdict::Nack,
                 Verdict::Return,
                 Verdict::Release,

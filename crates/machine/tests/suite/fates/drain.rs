@@ -162,6 +162,7 @@ impl Host {
 
     fn attach_everywhere(&mut self) {
         DEVICES.into_iter().for_each(|device| self.connect(device, 1_000));
+        self.screen(false);
 
         for view in self.driver.state().queues() {
             self.run(ShardOp::SetPaused { queue: view.name.clone(), paused: false, user: None });

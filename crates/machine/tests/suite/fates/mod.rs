@@ -33,11 +33,17 @@ fn run(seed: u64) -> BTreeSet<String> {
 
 #[test]
 fn rule_1_every_message_arrives_or_has_a_cause_that_its_user_chose() {
-    let probes = BTreeSet::from_iter((0..100).flat_map(run));
+    let settings = quorate_topology::table::ALL.iter().map(|setting| setting.key);
+    let mut missing = Vec::from_iter(settings.chain(Cause::ALL.map(Cause::code)));
 
-    let expected =
-        quorate_topology::table::ALL.iter().map(|setting| setting.key).chain(Cause::ALL.map(Cause::code));
-    assert_eq!(Vec::from_iter(expected.filter(|name| !probes.contains(*name))), [""; 0], "never occurred");
+    // A rare cause can need more than the first seeds.
+    for seed in 0..300 {
+        if seed < 100 || !missing.is_empty() {
+            let probes = run(seed);
+            missing.retain(|name| !probes.contains(*name));
+        }
+    }
+    assert_eq!(missing, [""; 0], "never occurred");
 }
 
 #[test]

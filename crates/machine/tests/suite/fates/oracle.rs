@@ -59,6 +59,8 @@ pub(super) struct Change<'a> {
 struct Arrival<'a> {
     number: usize,
     may_be_refused: bool,
+    /// Whether a full MQTT session may miss it.
+    may_miss_sessions: bool,
     /// The queues that it must not enter, because it has died there and no consumer has rejected it since.
     cycle: &'a [&'a str],
 }
@@ -168,7 +170,7 @@ impl Change<'_> {
                 is_after_delay: false,
                 may_be_duplicate,
             };
-            let arrival = Arrival { number, may_be_refused: is_refused, cycle: &[] };
+            let arrival = Arrival { number, may_be_refused: is_refused, may_miss_sessions: true, cycle: &[] };
 
             let routes = self.before.routes(sending);
             assert!(
@@ -372,6 +374,7 @@ impl Change<'_> {
         let arrival = Arrival {
             number: copy.stored.number,
             may_be_refused: !is_due && !must_stay_somewhere,
+            may_miss_sessions: false,
             cycle: &cycle,
         };
 
@@ -386,7 +389,14 @@ impl Change<'_> {
                 let is_only_delayed =
                     leads_nowhere(self.before, &Routes { is_dead_end: true, ..routes.clone() }, &cycle);
                 let is_safe = is_stored && (!is_only_delayed || self.will_wait_for_route(arrival.number));
-                self.has_arrived(&arrival, &routes) && (is_safe || !must_stay_somewhere)
+                let mut others = routes.clone();
+                others.queues.retain(|id, from| {
+                    self.after.queue(*id).is_none_or(|queue| self.has_entered(&arrival, queue, from))
+                });
+                let may_miss_sessions = !is_due && !leads_nowhere(self.before, &others, &cycle);
+
+                self.has_arrived(&Arrival { may_miss_sessions, ..arrival }, &routes)
+                    && (is_safe || !must_stay_somewhere)
             })
     }
 
@@ -409,7 +419,7 @@ impl Change<'_> {
     }
 
     fn has_entered(&self, arrival: &Arrival<'_>, queue: &QueueContent, from: &[TopicId]) -> bool {
-        let Arrival { number, may_be_refused, cycle } = *arrival;
+        let Arrival { number, may_be_refused, may_miss_sessions, cycle } = *arrival;
         let config = &queue.view.config;
         let message = &self.ledger.messages[number];
 
@@ -425,7 +435,7 @@ impl Change<'_> {
         self.new_copies(queue, number) > 0
             || self.replays(queue)
             || (may_be_refused && is_full)
-            || (self.requests.moved.is_none() && self.is_full_session(queue))
+            || (may_miss_sessions && self.is_full_session(queue))
             || cycle.contains(&queue.view.name.as_str())
             || (config.message_id_window.is_some()
                 && message.options.message_id.is_some()
@@ -437,11 +447,16 @@ impl Change<'_> {
     /// Its dead letters can count towards its limit.
     fn is_full_session(&self, queue: &QueueContent) -> bool {
         let config = &queue.view.config;
-        let has_dead_letters = queue.view.counters.dead > 0
-            && (config.dead_letter_at_least_once || config.dead_letters.keeps_all);
+        let dead = Vec::from_iter(queue.copies.iter().filter(|copy| copy.is_dead()));
+        let bytes: u64 = dead.iter().map(|copy| self.ledger.size_of(&copy.stored)).sum();
+        let is_blocked = !dead.is_empty()
+            && (dead.len() as u64 >= config.dead_letters.messages_max
+                || bytes >= config.dead_letters.bytes_max);
+        let owes_a_move = config.dead_letter_at_least_once && dead.iter().any(|copy| copy.awaits_move());
 
         config.queue_type == QueueType::MqttSession
-            && (has_dead_letters || (config.backlog.rejects_publishes() && self.may_overflow(queue)))
+            && (is_blocked
+                || (config.backlog.rejects_publishes() && (owes_a_move || self.may_overflow(queue))))
     }
 
     fn new_copies(&self, queue: &QueueContent, number: usize) -> usize {
@@ -550,6 +565,9 @@ pub(super) fn leads_nowhere(snapshot: &Snapshot, routes: &Routes, cycle: &[&str]
     topics.all(|topic| !topic.view.config.has_retention())
         && queues.all(|queue| {
             let is_dead_end = routes.is_dead_end && queue.view.config.queue_type == QueueType::Delay;
-            is_dead_end || is_careless(queue) || cycle.contains(&queue.view.name.as_str())
+            is_dead_end
+                || is_careless(queue)
+                || queue.is_restricted
+                || cycle.contains(&queue.view.name.as_str())
         })
 }

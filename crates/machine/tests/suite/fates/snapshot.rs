@@ -14,6 +14,8 @@ pub(super) struct Snapshot {
 pub(super) struct QueueContent {
     pub(super) view: QueueView,
     pub(super) copies: Vec<QueuedCopy>,
+    /// Whether this is an MQTT session whose user may not read all names.
+    pub(super) is_restricted: bool,
 }
 
 pub(super) struct TopicContent {
@@ -87,7 +89,9 @@ impl QueueContent {
                 }
             }
         }
-        Self { view, copies }
+        let sessions = driver.state().mqtt_arrivals(|_| 0, |_| true);
+        let is_restricted = sessions.iter().any(|new| new.queue == view.id && new.unscreened.is_some());
+        Self { view, copies, is_restricted }
     }
 }
 
