@@ -44,6 +44,8 @@ pub(crate) struct ConnectionTask {
     call: Option<Call>,
     notices: Notices,
     has_access_changed: bool,
+    /// Whether the client's next connection waits until this one has read all its input.
+    is_flush_requested: bool,
 }
 
 impl ConnectionTask {
@@ -68,6 +70,7 @@ impl ConnectionTask {
             call: None,
             notices: Notices::new(),
             has_access_changed: false,
+            is_flush_requested: false,
         });
 
         Box::pin(async move { admission.run_in_turns(task.run()).await })
@@ -111,6 +114,7 @@ impl ConnectionTask {
         has_progressed |= self.poll_input(context, now);
         has_progressed |= self.poll_calls(context);
         has_progressed |= self.poll_session(context);
+        has_progressed |= self.poll_flush_request();
         self.report_failures();
 
         self.socket.queue(self.protocol.take_output());
@@ -128,15 +132,22 @@ impl ConnectionTask {
         Poll::Pending
     }
 
+    /// A request counts as progress, because input can have arrived since this round read the socket.
+    fn poll_flush_request(&mut self) -> bool {
+        let is_new = self.session.as_ref().is_some_and(|session| session.take_flush_request());
+        self.is_flush_requested |= is_new;
+        is_new
+    }
+
     /// Answers the client's next connection if the socket has no input left. Call it after a round without progress.
     fn start_flush_confirmation(&mut self) -> bool {
         // Without budget, Tokio reports no input even if the socket has some.
         let has_read_all = self.may_read() && has_budget_remaining();
-        let Some(session) = self.session.take_if(|session| has_read_all && session.take_flush_request())
-        else {
+        let Some(session) = self.session.take_if(|_| has_read_all && self.is_flush_requested) else {
             return false;
         };
 
+        self.is_flush_requested = false;
         self.call = Some(calls::confirm_flush(session));
         true
     }
@@ -225,14 +236,14 @@ impl ConnectionTask {
         let Some(shard) = self.shard.as_ref().filter(|_| self.protocol.has_waiting_publishes()) else {
             return 1;
         };
-        let shortage = shard.shortage();
+        let shortage = shard.device_shortage();
 
         if shortage.is_some() != self.protocol.is_blocked() {
             self.protocol.set_blocked(shortage.is_some());
             self.client.admission.details().set_blocked(shortage.is_some());
 
-            if let Some(shortage) = shortage {
-                self.client.report_refused_publish(&shortage.refusal);
+            if let Some(refusal) = shortage {
+                self.client.report_refused_publish(&refusal);
             }
         }
         shard.batch_messages_max() as usize

@@ -146,6 +146,14 @@ impl ShardClient {
         })
     }
 
+    /// Like [`Self::shortage`], for an MQTT client. It also waits while the backlogs of its user are far beyond their budget.
+    pub fn device_shortage(&self) -> Option<Refusal> {
+        let of_user =
+            || self.gateway.pressure().check_devices(self.location.group, self.client.caller.user()).err();
+
+        self.shortage().map(|shortage| shortage.refusal).or_else(of_user)
+    }
+
     /// A request that is refused for another reason takes nothing from the rate quotas.
     async fn admit(&self, demand: Demand, retry_after: &mut Option<Duration>) -> Result<(), Refusal> {
         if demand.messages == 0 {

@@ -10,6 +10,12 @@ use std::sync::{Arc, Weak};
 
 const ROOM_FACTOR: u64 = 3;
 
+/// Backlogs can grow beyond the budget. At this factor, the user's devices must wait with their publishes.
+const OVERDRAFT_FACTOR: u64 = 5;
+
+/// The same as the smallest share of a virtual host.
+const OVERDRAFT_BYTES_MIN: u64 = 4 << 20;
+
 /// A user with so little is not the cause of a shortage.
 const SMALL_USAGE: DeviceUsage =
     DeviceUsage { memory_bytes: 1 << 20, disk_bytes: 1 << 20, queues: 1, retained: 1, complex_words: 0 };
@@ -61,10 +67,7 @@ impl Budgets {
             let left = of(room).saturating_sub(of(self.admitted) + wanted);
 
             if wanted > 0 && of(used) + wanted > left.saturating_mul(ROOM_FACTOR).max(of(SMALL_USAGE)) {
-                let text = format!(
-                    "the MQTT clients of this user have used up their budget of {resource}: delete unused sessions or retained messages"
-                );
-                return Err(Refusal::new(Reason::LimitReached, text));
+                return Err(used_up(resource));
             }
         }
 
@@ -73,11 +76,34 @@ impl Budgets {
         Ok(BudgetReservation { _alive: Some(alive) })
     }
 
+    /// # Errors
+    /// `LIMIT_REACHED` if the user takes much more memory or disk space than its budget.
+    pub(super) fn check_overdraft(&self, user: &str, room: DeviceUsage) -> Result<(), Refusal> {
+        let Some(used) = self.used.get(user) else { return Ok(()) };
+
+        for (resource, used, left) in [
+            ("memory", used.memory_bytes, room.memory_bytes),
+            ("disk space", used.disk_bytes, room.disk_bytes),
+        ] {
+            if used > left.saturating_mul(OVERDRAFT_FACTOR).max(OVERDRAFT_BYTES_MIN) {
+                return Err(used_up(resource));
+            }
+        }
+        Ok(())
+    }
+
     fn count(&mut self, user: String, demand: DeviceUsage, alive: Weak<()>) {
         *self.used.entry(user.clone()).or_default() += demand;
         self.admitted += demand;
         self.demands.push((user, demand, alive));
     }
+}
+
+fn used_up(resource: &str) -> Refusal {
+    let text = format!(
+        "the MQTT clients of this user have used up their budget of {resource}: delete unused sessions or retained messages"
+    );
+    Refusal::new(Reason::LimitReached, text)
 }
 
 #[cfg(test)]
@@ -97,6 +123,18 @@ mod tests {
         let mut budgets = Budgets::default();
 
         assert_eq!(["ann", "bob", "ann"].map(|user| fill(&mut budgets, user).len()), [120, 30, 0]);
+    }
+
+    #[test]
+    fn only_a_user_far_beyond_its_budget_must_stop_publishing() {
+        let disk = |megabytes: u64| DeviceUsage { disk_bytes: megabytes << 20, ..DeviceUsage::default() };
+        let mut budgets = Budgets::default();
+        budgets.record_measurement([("ann".into(), disk(60)), ("bob".into(), disk(40))].into(), disk(0));
+
+        assert_eq!(
+            ["ann", "bob", "cy"].map(|user| budgets.check_overdraft(user, disk(10)).is_ok()),
+            [false, true, true]
+        );
     }
 
     #[test]

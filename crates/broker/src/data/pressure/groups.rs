@@ -1,5 +1,6 @@
 //! Measures the state of each group, and decides what fits into its [share](super::shares).
 
+use super::devices::Budgets;
 use super::shares::{CONSUMER_RESERVE_BYTES, RESERVE_BYTES, Reservation, Share};
 use super::{BudgetReservation, MEASURE_INTERVAL, Pressure, State, insert_or_clear};
 
@@ -104,16 +105,37 @@ impl Pressure {
         user: Option<&str>,
         demand: DeviceUsage,
     ) -> Result<BudgetReservation, Refusal> {
+        if demand == DeviceUsage::default() {
+            return Ok(BudgetReservation::default());
+        }
+
+        self.with_budgets(group, |budgets, room| budgets.admit(user.unwrap_or_default(), demand, room))
+    }
+
+    /// Checks that a user's MQTT devices may publish.
+    ///
+    /// # Errors
+    /// `LIMIT_REACHED`.
+    pub(crate) fn check_devices(&self, group: GroupId, user: Option<&str>) -> Result<(), Refusal> {
+        self.with_budgets(group, |budgets, room| budgets.check_overdraft(user.unwrap_or_default(), room))
+    }
+
+    /// `check` also receives the current room. Everything passes before the first measurement.
+    fn with_budgets<T: Default>(
+        &self,
+        group: GroupId,
+        check: impl FnOnce(&mut Budgets, DeviceUsage) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
         let mut state = self.state.lock();
         let free_bytes = state.free_memory_for(group);
         let disk_bytes = state.free_bytes.saturating_sub(self.watermarks.disk_free_bytes_min);
-
-        let share = state.shares.get_mut(&group).filter(|_| demand != DeviceUsage::default());
+        let share = state.shares.get_mut(&group);
         let Some((room, share)) = share.and_then(|share| Some((share.budgets.room?, share))) else {
-            return Ok(BudgetReservation::default());
+            return Ok(T::default());
         };
+
         let room = DeviceUsage { memory_bytes: share.unused_bytes(free_bytes), disk_bytes, ..room };
-        share.budgets.admit(user.unwrap_or_default(), demand, room)
+        check(&mut share.budgets, room)
     }
 
     /// Waits until a group has room for a publish. Keep the result until the publish is answered. It is `None` if the group has

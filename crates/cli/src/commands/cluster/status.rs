@@ -68,7 +68,11 @@ fn redundancy_text(status: &v1::StatusResponse) -> String {
         };
         lines.push(format!("the lag of standby {} is {lag}", standby.id));
     }
-    lines.extend(status.describe_largest_backlog());
+    lines.extend(
+        status
+            .describe_largest_backlog()
+            .filter(|text| status.problems.iter().all(|problem| problem.text != *text)),
+    );
     lines.join("\n")
 }
 

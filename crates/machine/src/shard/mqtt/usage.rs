@@ -5,9 +5,9 @@ use super::retained::RETAINED_MAX;
 use super::retained_index::RetainedMessage;
 use crate::machine::footprint::{FILTER_BYTES, PACKED_RUN_BYTES, QUEUE_BYTES};
 use crate::shard::routing::binding_cost::COMPLEX_WORDS_MAX;
-use crate::shard::{BindingCost, Queue, Shard};
+use crate::shard::{BindingCost, Queue, Shard, Topic};
 use crate::{Footprint, MqttConnect, MqttOp, MqttUser};
-use quorate_types::mqtt::{TopicFilter, TopicPath};
+use quorate_types::mqtt::{self, TopicFilter, TopicPath};
 use quorate_types::{ConsumerId, Limits};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::AddAssign;
@@ -18,12 +18,15 @@ const SMALL_BYTES: u64 = 2 << 10;
 /// A session may keep this many versions of each filter for free. Many clients subscribe again after each reconnect.
 const FREE_VERSIONS: usize = 3;
 
+/// The sizes of all backlogs are estimated from about this many samples, and from at least one each.
+const SAMPLES: u64 = 10_000;
+
 /// An amount of each resource that devices can use up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeviceUsage {
     /// The memory of sessions with their backlogs and filters, of wills, and of retained messages.
     pub memory_bytes: u64,
-    /// The stored size of wills and retained messages.
+    /// The stored size of backlogs, wills and retained messages.
     pub disk_bytes: u64,
     /// Sessions and shared subscriptions.
     pub queues: u64,
@@ -43,12 +46,6 @@ impl DeviceUsage {
             ("retained messages", self.retained),
             ("filters with many wildcards", self.complex_words),
         ]
-    }
-
-    fn of_queue(queue: &Queue) -> Self {
-        let mut footprint = Footprint::default();
-        footprint.add_queue(queue);
-        Self { memory_bytes: footprint.bytes(), queues: 1, ..Self::default() }
     }
 
     fn of_bindings(cost: BindingCost) -> Self {
@@ -83,14 +80,20 @@ impl Shard {
         for (queue, session) in self.queues.values().filter_map(|queue| Some((queue, queue.mqtt.as_ref()?))) {
             let user = name_of(session.user.as_ref());
             let usage = by_user.entry(user).or_default();
-            *usage += DeviceUsage::of_queue(queue);
+            *usage += self.usage_of_queue(queue);
             *usage += DeviceUsage::of_bindings(session.filters.cost);
             *usage += DeviceUsage::of_will(session.will_bytes);
 
             for filter in session.filters.shared().filter(|filter| shares.insert((user, *filter))) {
-                *usage += self.share_of(filter).map(DeviceUsage::of_queue).unwrap_or_default();
+                *usage += self.share_of(filter).map(|share| self.usage_of_queue(share)).unwrap_or_default();
                 *usage += DeviceUsage::of_bindings(BindingCost::of(&filter.binding().into()));
             }
+        }
+
+        // A message is stored once, however many sessions wait for it. The rest are wills, which are also in memory.
+        let topic = self.topic_names.get(mqtt::TOPIC).and_then(|id| self.topics.get(&id));
+        for usage in by_user.values_mut() {
+            usage.disk_bytes = usage.disk_bytes.min(topic.map_or(0, Topic::bytes) + usage.memory_bytes);
         }
 
         for (_, stored) in self.mqtt.wills.iter().filter(|(_, stored)| stored.due_at.is_some()) {
@@ -136,6 +139,14 @@ impl Shard {
             },
             None => DeviceUsage::of_retained(name, bytes),
         }
+    }
+
+    fn usage_of_queue(&self, queue: &Queue) -> DeviceUsage {
+        let mut footprint = Footprint::default();
+        footprint.add_queue(queue);
+        let disk_bytes = self.estimate_backlog_bytes(queue, SAMPLES / self.queues.len() as u64);
+
+        DeviceUsage { memory_bytes: footprint.bytes(), disk_bytes, queues: 1, ..DeviceUsage::default() }
     }
 
     fn demand_of_connection(&self, connect: &MqttConnect) -> DeviceUsage {

@@ -176,22 +176,28 @@ impl Queue {
 impl Shard {
     /// The queue or MQTT session whose messages take the most space. Takes time for each queue.
     pub fn largest_backlog(&self) -> Option<Backlog> {
-        let estimates = self.live_queues().filter(|queue| queue.backlog() > 0).map(|queue| {
-            let first = queue.first_run().map_or(0, |(position, _)| position);
-            let step =
-                usize::try_from((queue.next_position - first).div_ceil(SAMPLES_MAX)).unwrap_or(usize::MAX);
-            let runs = (first..queue.next_position)
-                .step_by(step.max(1))
-                .filter_map(|position| queue.runs_ending_after(position).next());
-            let sample = Vec::from_iter(runs.map(|(_, queued)| queued.messages()));
-
-            let bytes: u64 = sample.iter().map(|run| self.stored_bytes(run)).sum();
-            let count: u64 = sample.iter().map(|run| run.count).sum();
-            ((bytes / count.max(1)).saturating_mul(queue.backlog()), queue)
-        });
+        let estimates = self
+            .live_queues()
+            .filter(|queue| queue.backlog() > 0)
+            .map(|queue| (self.estimate_backlog_bytes(queue, SAMPLES_MAX), queue));
 
         let (bytes, queue) = estimates.max_by_key(|(bytes, _)| *bytes)?;
         Some(Backlog { queue: queue.name.clone(), messages: queue.backlog(), bytes })
+    }
+
+    /// The stored size of a backlog, from the sizes at `samples` of its positions.
+    pub(crate) fn estimate_backlog_bytes(&self, queue: &Queue, samples: u64) -> u64 {
+        let first = queue.first_run().map_or(queue.next_position, |(position, _)| position);
+        let step = (queue.next_position - first).div_ceil(samples.clamp(1, SAMPLES_MAX)).max(1);
+        let positions = (first..queue.next_position).step_by(usize::try_from(step).unwrap_or(usize::MAX));
+
+        let mut bytes = 0;
+        let mut count = 0;
+        for (_, queued) in positions.filter_map(|position| queue.runs_ending_after(position).next()) {
+            bytes += self.stored_bytes(&queued.messages());
+            count += queued.messages().count;
+        }
+        (bytes / count.max(1)).saturating_mul(queue.backlog())
     }
 
     /// Removes up to `count` messages from the start of the run at `position`. If they were leased, their consumer gets

@@ -96,3 +96,25 @@ def retired_device(tenant):
     connect(tenant, "publisher").publish_all([("prices", "")] * 5_000)
     check_other_user(tenant)
     return "5,000 messages pass a full session"
+
+
+@abuse
+def growing_backlogs(tenant):
+    for number in range(500):
+        device = connect(tenant, f"asleep{number}", **LASTING)
+        device.subscribe("orders/0")
+        device.disconnect()
+
+    # Different expiry times keep the messages from sharing their records.
+    publisher = connect(tenant, "publisher")
+    for count in range(0, 200_000, 50):
+        expiries = [100_000 + number * 7919 ** 2 % 10 ** 9 for number in range(50)]
+        publisher.write(b"".join(publisher.encode_publish("orders/0", message_expiry=expiry) for expiry in expiries))
+        try:
+            for _ in expiries:
+                publisher.wait("PUBACK")
+        except TimeoutError:
+            break
+
+    check_other_user(tenant)
+    return f"a device must wait after {count:,} messages to 500 sessions of its user"

@@ -107,6 +107,7 @@ fn a_session_that_is_far_behind_skips_only_messages_with_qos_0() {
             let step = Step { fragment, ..shard.driver.step(shard.node, publish) };
             shard.driver.run_step(&step).0.unwrap();
         }
+        shard.subscribe(slow, "t", Qos::AtLeastOnce, RetainHandling::Always);
         shard.publish(slow, "t", 1, with_qos(Qos::AtMostOnce, 0)).unwrap();
         assert_eq!(shard.driver.state().largest_backlog().unwrap().messages, 6 * u64::from(count));
 
@@ -256,4 +257,30 @@ fn withheld_messages_do_not_fill_the_session_of_a_waiting_client() {
 
     shard.send(consumer, "t", 2);
     assert_eq!(shard.receive(consumer), [2]);
+}
+
+#[test]
+fn a_backlog_counts_once_in_the_budget_however_many_sessions_share_it() {
+    let mut shard = Fixture::new();
+    for client in ["a", "b", "c"] {
+        let consumer = shard.subscriber(client, "t");
+        shard.disconnect(consumer);
+    }
+
+    for bytes in [1, 1 << 20, 1 << 20] {
+        let body = vec![0; bytes];
+        let (publish, fragment) =
+            common::publish_with_bodies(TOPIC, &[("t", 1, MessageOptions::default())], [&body[..]; 2]);
+        let step = Step { fragment, ..shard.driver.step(shard.node, publish) };
+        shard.driver.run_step(&step).0.unwrap();
+    }
+
+    let state = shard.driver.state();
+    assert_eq!(
+        [
+            state.largest_backlog().unwrap().bytes >> 20,
+            state.device_usage().into_values().next().unwrap().disk_bytes >> 20
+        ],
+        [2, 2]
+    );
 }
