@@ -131,7 +131,7 @@ async fn recovery_cuts_the_log_at_lost_headers_that_decided_a_route() -> Result<
     cluster.nodes[0].start()?;
     cluster.wait_ready().await?;
     let topic = cluster.client(0)?.describe_topic("orders").await?.topic.unwrap_or_default();
-    ensure!(topic.next_offset == 1, "{topic:?}");
+    ensure!(topic.published == 1, "{topic:?}");
     cluster.finish().await
 }
 

@@ -8,7 +8,7 @@ use crate::plan::{Plan, host};
 use crate::rng::{Rng, SeededEntropy};
 use crate::trace;
 use quorate_consensus::Group;
-use quorate_node::{Config, Environment, Node};
+use quorate_node::{Config, Environment, Node, Pauses};
 use quorate_storage::{SimDisk, SimStore};
 use quorate_types::{GroupId, NodeId};
 use std::cell::{Cell, RefCell};
@@ -43,6 +43,7 @@ pub(crate) struct SimNode {
     pub(crate) store: SimStore,
     pub(crate) clock: Arc<SimClock>,
     pub(crate) memory: Arc<SimMemory>,
+    pub(crate) pauses: Pauses,
     entropy: Arc<SeededEntropy>,
     pub(crate) control: Rc<ProcessControl>,
     /// A fault has hit the node's storage since its last start, so the node is allowed to fail.
@@ -202,6 +203,7 @@ impl SimNode {
             store: SimStore::new(rng.next()),
             clock: Arc::new(SimClock::default()),
             memory: Arc::new(SimMemory::default()),
+            pauses: Pauses::default(),
             entropy: Arc::new(SeededEntropy::new(Rng::new(plan.seed, &host(NodeId::new(n))).next())),
             control: Rc::new(control),
             may_fail: Rc::default(),
@@ -235,6 +237,7 @@ impl SimNode {
             entropy: Arc::clone(&self.entropy) as Arc<dyn quorate_types::Entropy>,
             memory: Arc::clone(&self.memory) as Arc<dyn quorate_types::Memory>,
             open_files: Default::default,
+            pauses: self.pauses.clone(),
         }
     }
 

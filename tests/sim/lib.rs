@@ -26,6 +26,7 @@ mod promotion;
 mod rng;
 mod run;
 mod scenario;
+mod survivors;
 mod trace;
 mod workload;
 mod world;

@@ -97,6 +97,36 @@ pub(crate) fn lose_peer_traffic(node: IpAddr, loss: PeerLoss) {
     PEER_LOSS.set(Some((node, loss)));
 }
 
+/// The link that all connections to the peer port of one node share.
+#[derive(Clone, Copy)]
+struct NarrowLink {
+    node: IpAddr,
+    bytes_per_second: u64,
+    busy_until: Duration,
+    sent_bytes: u64,
+}
+
+/// The connections of a narrow link take turns after this many bytes.
+const TURN_BYTES: usize = 4_000;
+
+thread_local! {
+    static NARROW_LINK: Cell<Option<NarrowLink>> = const { Cell::new(None) };
+}
+
+/// Limits the bytes per second that reach the peer port of one node, and ends an earlier limit.
+pub(crate) fn narrow_link(limit: Option<(IpAddr, u64)>) {
+    NARROW_LINK.set(limit.map(|(node, bytes_per_second)| NarrowLink {
+        node,
+        bytes_per_second,
+        busy_until: Duration::ZERO,
+        sent_bytes: 0,
+    }));
+}
+
+pub(crate) fn bytes_on_narrow_link() -> u64 {
+    NARROW_LINK.get().map_or(0, |link| link.sent_bytes)
+}
+
 /// A resolver whose servers do not answer gives up after this time, as glibc's does by default.
 const UNRESOLVED_AFTER: Duration = Duration::from_secs(10);
 
@@ -161,11 +191,13 @@ pub(crate) struct TracedStream {
     socket: TcpStream,
     /// A write was lost. TCP would repeat it forever, so no later byte arrives either.
     is_blocked: bool,
+    /// Ends when the last write has passed a narrow link.
+    sending: Option<Pin<Box<tokio::time::Sleep>>>,
 }
 
 impl TracedStream {
     fn new(socket: TcpStream) -> Self {
-        Self { socket, is_blocked: false }
+        Self { socket, is_blocked: false, sending: None }
     }
 
     fn loses(&self, bytes: usize) -> io::Result<bool> {
@@ -206,7 +238,23 @@ impl AsyncWrite for TracedStream {
             return Poll::Ready(Ok(bytes.len()));
         }
 
+        if let Some(sending) = &mut self.sending {
+            ready!(sending.as_mut().poll(cx));
+        }
+
+        let peer = self.socket.peer_addr()?;
+        let narrow = NARROW_LINK.get().filter(|link| peer == SocketAddr::new(link.node, PEER_PORT));
+        let bytes = if narrow.is_some() { &bytes[..bytes.len().min(TURN_BYTES)] } else { bytes };
         let written = ready!(Pin::new(&mut self.socket).poll_write(cx, bytes))?;
+
+        self.sending = narrow.map(|mut link| {
+            let now = crate::determinism::elapsed();
+            link.sent_bytes += written as u64;
+            link.busy_until = link.busy_until.max(now)
+                + Duration::from_micros(written as u64 * 1_000_000 / link.bytes_per_second);
+            NARROW_LINK.set(Some(link));
+            Box::pin(tokio::time::sleep(link.busy_until - now))
+        });
         trace::bytes(bytes.get(..written).unwrap_or_default());
         Poll::Ready(Ok(written))
     }

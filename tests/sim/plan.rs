@@ -54,6 +54,8 @@ pub struct Plan {
     pub(crate) small_pages: bool,
     /// At the end of the run, restore a backup and compare it with the original.
     pub(crate) restore: bool,
+    /// Unless the standby was stopped, end the run with clients that outlive its promotion, or a restore.
+    pub(crate) survivors: bool,
     /// The client workload.
     pub(crate) workload: Workload,
     config: Config,
@@ -151,6 +153,7 @@ impl Plan {
             shortage,
             dns_outage,
             sickness: choose_sickness(seed),
+            survivors: has_standby || Rng::new(seed, "survivors").percent(20),
             small_pages: Rng::new(seed, "pages").percent(50),
             restore: Rng::new(seed, "restore").percent(40),
             workload,
@@ -169,6 +172,7 @@ impl Plan {
             voters: NODES,
             has_standby: false,
             promotion: None,
+            survivors: false,
             workload: Workload { mixture: false, users: false, ..self.workload },
             ..self
         }

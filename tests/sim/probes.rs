@@ -46,6 +46,8 @@ pub const PROBES: &[&str] = &[
     "election started because the leader exited",
     "entry relocated out of an old segment",
     "fates of the mixture checked",
+    "clients outlived a promotion",
+    "clients outlived a restore",
     "fenced producer session refused",
     "identity file copy damaged",
     "key window full",

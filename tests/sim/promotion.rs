@@ -118,6 +118,18 @@ fn promote_and_check(world: &mut World<'_>, stopped: &StoppedStandby) -> Result<
         return Err(format!("the promotion was not refused while the voters ran: {too_early:?}"));
     }
 
+    replace_voters(world, &standby)?;
+    check_serves(world, &standby)?;
+    check_groups(world, &standby)?;
+    if world.corrupted().is_none_or(|index| !world.cluster.node(index).is_standby) {
+        check_has_copied(&standby, stopped, &states)?;
+    }
+    simulation::reached("standby promoted");
+    Ok(())
+}
+
+/// Kills all voters, promotes the stopped standby, and starts it.
+pub(crate) fn replace_voters(world: &mut World<'_>, standby: &SimNode) -> Result<(), String> {
     for voter in world.cluster.nodes.iter().filter(|node| !node.is_standby) {
         voter.retired.set(true);
         voter.kill(&mut world.sim);
@@ -129,18 +141,11 @@ fn promote_and_check(world: &mut World<'_>, stopped: &StoppedStandby) -> Result<
         .map_err(|error| format!("it failed: {error}"))?;
     standby.retired.set(false);
     standby.start(&mut world.sim);
-
-    check_serves(world, &standby)?;
-    check_groups(world, &standby)?;
-    if world.corrupted().is_none_or(|index| !world.cluster.node(index).is_standby) {
-        check_has_copied(&standby, stopped, &states)?;
-    }
-    simulation::reached("standby promoted");
     Ok(())
 }
 
 /// Runs `work` on a new host, and returns its result.
-fn finish<T: 'static>(
+pub(crate) fn finish<T: 'static>(
     world: &mut World<'_>,
     host: &str,
     work: impl Future<Output = T> + 'static,

@@ -202,6 +202,9 @@ fn run_phases(world: &mut World<'_>) {
     }
     if let Some(standby) = stopped_standby {
         promotion::check(world, &standby);
+    } else if world.plan.survivors {
+        cancel_storage_failures(world);
+        crate::survivors::check(world);
     } else if world.plan.dns_outage {
         check_failover_without_dns(world);
     } else if let Some(sickness) = world.plan.sickness {

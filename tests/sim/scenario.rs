@@ -216,6 +216,22 @@ impl Scenario {
         }
     }
 
+    /// Makes a node stutter for some time.
+    pub fn stutter(&mut self, node: u64, time: Duration) {
+        crate::faults::stutter(&mut self.world, node_index(node), time);
+    }
+
+    /// Limits the traffic from the other nodes to one node.
+    pub fn narrow_link(&mut self, node: u64, bytes_per_second: u64) {
+        crate::net::narrow_link(Some((self.world.sim.lookup(host_name(node)), bytes_per_second)));
+    }
+
+    /// Number of bytes that have passed that link.
+    #[must_use]
+    pub fn bytes_on_narrow_link(&self) -> u64 {
+        crate::net::bytes_on_narrow_link()
+    }
+
     /// Turns name resolution on or off.
     pub fn set_names_resolve(&mut self, resolve: bool) {
         crate::net::set_names_resolve(resolve);

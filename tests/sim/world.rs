@@ -35,6 +35,8 @@ const DURATION_MAX: Duration = Duration::from_secs(600);
 
 /// The state of one simulation. Nodes are identified by their index in the cluster.
 pub(crate) struct World<'a> {
+    /// Empty in a scenario.
+    workload_hosts: &'static [&'static str],
     pub(crate) plan: Plan,
     pub(crate) sim: Sim<'a>,
     pub(crate) cluster: Cluster,
@@ -81,6 +83,7 @@ impl World<'_> {
     pub(crate) fn new(plan: Plan) -> Self {
         let mut world = Self::without_clients(plan);
         workload::register(&mut world.sim, &world.shared);
+        world.workload_hosts = &HOSTS;
         world
     }
 
@@ -113,6 +116,7 @@ impl World<'_> {
 
         let restart_rng = Rng::new(plan.seed, "restarts");
         Self {
+            workload_hosts: &[],
             plan,
             sim,
             cluster,
@@ -154,7 +158,7 @@ impl World<'_> {
 
     /// Host names of all nodes and clients.
     pub(crate) fn all_hosts(&self) -> Vec<String> {
-        let clients = HOSTS.iter().map(|host| (*host).to_owned());
+        let clients = self.workload_hosts.iter().map(|host| (*host).to_owned());
         self.cluster.hosts().into_iter().chain(clients).collect()
     }
 

@@ -218,9 +218,12 @@ pub(crate) const SUITES: &[Suite] = &[
         name: "migrate",
         checks: "A migration from RabbitMQ under traffic and faults",
         due: Due::Release,
-        minutes: 3,
+        minutes: 8,
         tools: &[PYTHON, OPENSSL, RABBITMQ],
-        program: Pytest(Build::Test, "suites/amqp/test_migration.py -m slow -s"),
+        program: Pytest(
+            Build::Test,
+            "suites/amqp/test_migration.py suites/amqp/test_random_migrations.py -m slow -s",
+        ),
     },
     Suite {
         name: "frameworks",

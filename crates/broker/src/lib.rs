@@ -53,7 +53,7 @@ pub use data::links::{
 pub use data::message_options::publish_options;
 pub use data::{amqp_properties, host_settings};
 pub use environment::production::{EnvironmentError, SystemClock};
-pub use environment::{Environment, OpenFiles};
+pub use environment::{Environment, OpenFiles, Pauses};
 pub use leader::{LinkTerm, RunLinks};
 pub use lifecycle::{Failure, RebuildError, RunningBroker, StartError, cancel_rebuild, request_rebuild};
 pub use messaging::{

@@ -42,7 +42,7 @@ pub struct ConsensusOptions {
     /// expires. Default 16,384.
     pub append_connections_max: usize,
     /// Time after which an unanswered append, or a request for a copy of a damaged entry, fails. Default 3 s, so that a
-    /// slow fsync does not cause a retransmission. An append gets another second for each megabyte.
+    /// slow fsync does not cause a retransmission. It starts again whenever bytes of an append arrive.
     pub request_timeout: Duration,
     /// Time without progress after which a snapshot transfer is aborted and restarted. Default 20 s. The final install
     /// is limited only by [`Self::transfer_timeout`].

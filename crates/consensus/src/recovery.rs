@@ -14,9 +14,9 @@ use crate::replica::checkpointed_machine;
 use crate::type_config::{LeaderId, Membership, Payload, SnapshotMeta, StoredMembership, Vote, raft_log_id};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use quorate_machine::{Machine, entry};
+use quorate_machine::{Envelope, Machine, Origin, ShardOp, entry};
 use quorate_storage::{DamagedEntry, GroupStorage, Record, Row, Storage, StorageError};
-use quorate_types::{GroupId, LogId, Voter};
+use quorate_types::{GroupId, LogId, Millis, Voter};
 use std::collections::BTreeSet;
 
 /// A copy waits for the disk after this many bytes, which bounds its memory.
@@ -197,7 +197,8 @@ pub fn start_empty(
 }
 
 /// Creates the replica of group `to` from this node's stopped replica of group `from`, with `me` as its only voter. All entries
-/// of `from` are applied, committed or not. Atomic, and durable on return. Does nothing if `from` has no entries.
+/// of `from` are applied, committed or not, and a new timeline begins.
+/// Atomic, and durable on return. Does nothing if `from` has no entries.
 ///
 /// # Errors
 /// If the disk fails, or the state of `from` cannot be read.
@@ -206,6 +207,7 @@ pub fn copy_to_new_group(
     from: GroupId,
     to: GroupId,
     me: Voter,
+    now: Millis,
 ) -> BoxFuture<'_, Result<(), StartError>> {
     Box::pin(async move {
         let failed = |source| StartError::Storage { group: from, source };
@@ -215,8 +217,18 @@ pub fn copy_to_new_group(
         // A plan needs a log that begins right after the checkpoint.
         source.purge_to_checkpoint().await.map_err(failed)?;
         let Some(plan) = GroupRecovery::plan(storage, from, 0).await.map_err(failed)? else { return Ok(()) };
-        let machine = plan.newest_state().await?;
-        let Some(last) = machine.applied() else { return Ok(()) };
+        let mut machine = plan.newest_state().await?;
+        let Some(mut last) = machine.applied() else { return Ok(()) };
+
+        let op = ShardOp::BeginTimeline { at: now, is_copy: false }.into();
+        if let Ok(batch) = entry::decode(entry::encode_parts(
+            machine.now(),
+            &[Envelope { origin: Origin::Unnumbered, op }],
+            &[],
+        )) {
+            last.index += 1;
+            machine.apply(last, &batch);
+        }
 
         let live_blocks = machine.live_blocks();
         plan.copy_blocks(&live_blocks, &target).await.map_err(failed)?;

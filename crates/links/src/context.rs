@@ -3,7 +3,7 @@
 use crate::memory::NodeMemory;
 use crate::plan::Plan;
 use quorate_amqp_server::AmqpServer;
-use quorate_broker::{Broker, Client, LinkEnds, LinkMonitor, LinkTerm};
+use quorate_broker::{Broker, Client, LinkEnds, LinkMonitor, LinkTerm, LinkVersion};
 use quorate_machine::{LinkId, LinkKey};
 use quorate_types::VhostName;
 use ring::digest::{SHA256, digest};
@@ -20,6 +20,8 @@ pub(crate) struct Node {
 /// The handles that one link uses.
 #[derive(Clone)]
 pub(crate) struct LinkContext {
+    /// See [`Plan::version`].
+    pub(crate) version: Option<LinkVersion>,
     pub(crate) term: LinkTerm,
     pub(crate) broker: Broker,
     pub(crate) amqp: Arc<AmqpServer>,
@@ -61,6 +63,7 @@ impl LinkContext {
             client: term.client_of(plan.owner.as_ref()),
             key: plan.key.clone(),
             id: plan.id,
+            version: plan.version.clone(),
             monitor,
             stop: CancellationToken::new(),
             is_restored: plan.is_restored,
@@ -70,6 +73,11 @@ impl LinkContext {
     /// Names the link in the names of its queues, without revealing its ID.
     pub(crate) fn public_id(&self) -> String {
         public_id(&self.id)
+    }
+
+    /// Reports that the link has tried to bind its queue. The request that has changed the link waits for that.
+    pub(crate) fn record_preparation(&self) {
+        self.monitor.update(|status| status.prepared_for.clone_from(&self.version));
     }
 }
 

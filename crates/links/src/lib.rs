@@ -12,6 +12,7 @@ mod moves;
 mod plan;
 mod shovel;
 mod supervisor;
+mod task;
 mod webhook;
 
-pub use hooks::{SYNTAX, runner};
+pub use hooks::{SYNTAX, local_vhosts, runner};

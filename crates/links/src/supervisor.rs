@@ -1,18 +1,19 @@
 //! Runs one task for each link of a shard, and follows the changes of the links.
 
-use crate::context::{Ending, LinkContext, Node};
-use crate::definition::Definition;
-use crate::federation::{self, FederatedObject};
+use crate::context::Node;
+use crate::task::Task;
+
+use crate::federation::{self, FederatedObject, retirement};
 use crate::plan::Plan;
 use futures::future::join_all;
-use quorate_broker::Requirement;
+
 use quorate_broker::{LinkState, LinkTerm};
 use quorate_machine::{Link, LinkChange, LinkId, LinkKey, LinkKind, Links};
-use quorate_types::Permission;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinHandle;
+
 use tokio::time::{Instant, sleep, timeout};
 
 /// The shortest time between two looks for changes, so that a busy shard does not wake this task for each entry.
@@ -21,22 +22,11 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const PAUSE_FACTOR: u32 = 100;
 /// A change of a policy waits 2 s for its links to stop.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// The time in which a link can finish its messages in flight. It loses none if it is dropped earlier.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How soon the end of a retiring link is noticed.
+const RETIREMENT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A link that needs an administrator stops within this time after that user was demoted.
-const PERMISSION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The time in which a deleted link can delete its queues.
-const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the status of a finished link stays in the list, so that a command can read its counters.
 const FINISHED_SHOWN_FOR: Duration = Duration::from_secs(60);
-
-/// The task of a link.
-struct Task {
-    plan: Arc<Plan>,
-    context: LinkContext,
-    handle: JoinHandle<()>,
-}
 
 /// Runs the links of a shard until the term ends.
 pub(crate) async fn run(node: Arc<Node>, term: LinkTerm) {
@@ -52,27 +42,39 @@ pub(crate) async fn run(node: Arc<Node>, term: LinkTerm) {
         let next_look_at = started_at + PAUSE_MAX.min(PAUSE_FACTOR * started_at.elapsed());
 
         if let Some((links, objects)) = current
-            && (!Arc::ptr_eq(&links, &known) || objects != known_objects)
+            && (!Arc::ptr_eq(&links, &known) || objects != known_objects || tasks.values().any(has_retired))
         {
             if !known.iter().any(|row| is_upstream(row)) && links.iter().any(|row| is_upstream(row)) {
                 term.spawn(federation::create_standard_exchanges(Arc::clone(&node), term.clone()));
             }
 
             let known_deleted: BTreeSet<_> = known.deleted().map(|row| row.id).collect();
-            let deleted: Vec<_> = links.deleted().filter(|row| !known_deleted.contains(&row.id)).collect();
-            let wanted = plans(&Vec::from_iter(links.iter()), &objects, &tasks, &term);
+            let (mut records, mut deleted): (Vec<_>, Vec<_>) =
+                links.deleted().partition(|row| retirement::names_in(row).is_some());
+            deleted.retain(|row| !known_deleted.contains(&row.id));
+
+            let mut wanted = plans(&Vec::from_iter(links.iter()), &objects, &tasks, &term);
+            let retiring = retiring_plans(&wanted, &links, &tasks, &term);
+            records.retain(|row| retiring.iter().all(|plan| plan.id != row.id));
+            wanted.extend(retiring);
 
             // These tasks start first, so that a new link with the same name replaces their status.
             let missed = missed_plans(&deleted, &links, &objects, &wanted, &tasks, &term);
             let mut removed: Vec<_> = missed.iter().map(|plan| Task::stopped(plan, &node, &term)).collect();
             removed.extend(follow(wanted, &mut tasks, &node, &term));
 
-            term.spawn(delete(removed, deleted.iter().map(|row| row.id).collect(), term.clone()));
+            term.spawn(delete(
+                removed,
+                deleted.iter().chain(&records).map(|row| row.id).collect(),
+                term.clone(),
+            ));
             known = links;
             known_objects = objects;
         }
 
-        if applied.changed().await.is_err() {
+        if tasks.values().any(|task| task.plan.exchange().is_some_and(|link| link.is_retiring)) {
+            timeout(RETIREMENT_CHECK_INTERVAL, applied.changed()).await.ok();
+        } else if applied.changed().await.is_err() {
             return;
         }
         pause(&term, &known, next_look_at).await;
@@ -104,6 +106,29 @@ fn plans(
 
     let stored = rows.iter().copied().filter(|row| !is_upstream(row)).map(|row| plan_of_row(row, tasks));
     stored.chain(derived.into_iter().map(Arc::new)).collect()
+}
+
+/// The links of exchanges that are no longer federated. Only the deletion of its upstream or its exchange discards the messages of a link.
+fn retiring_plans(
+    wanted: &[Arc<Plan>],
+    links: &Links,
+    tasks: &BTreeMap<LinkKey, Task>,
+    term: &LinkTerm,
+) -> Vec<Arc<Plan>> {
+    let keys = BTreeSet::from_iter(wanted.iter().map(|plan| &plan.key));
+    let unwanted = tasks.values().filter(|task| !keys.contains(&task.plan.key));
+    let records =
+        links.deleted().cloned().chain(unwanted.filter_map(|task| retirement::record_of(&task.plan, term)));
+
+    let unfinished =
+        records.filter(|row| !keys.contains(&row.key) && !tasks.get(&row.key).is_some_and(has_retired));
+    let plans =
+        unfinished.filter_map(|row| Some((row.id, Arc::new(federation::retiring_plan(&row, links, term)?))));
+    BTreeMap::from_iter(plans).into_values().collect()
+}
+
+fn has_retired(task: &Task) -> bool {
+    task.plan.row.is_none() && task.context.monitor.state() == LinkState::Finished
 }
 
 /// The plans of the `deleted` rows that have no task, for example because an earlier leader has run them.
@@ -172,8 +197,9 @@ fn follow(
 async fn delete(tasks: Vec<Task>, rows: Vec<LinkId>, term: LinkTerm) {
     let stopping = tasks.into_iter().map(|task| async move {
         let monitor = task.context.monitor.clone();
-        task.stop(None).await;
-        (monitor.state() == LinkState::Finished).then_some(monitor)
+        let has_row = task.plan.row.is_some();
+        task.delete().await;
+        (has_row && monitor.state() == LinkState::Finished).then_some(monitor)
     });
     let finished = join_all(stopping).await;
 
@@ -186,107 +212,4 @@ async fn delete(tasks: Vec<Task>, rows: Vec<LinkId>, term: LinkTerm) {
     if finished.iter().any(Option::is_some) {
         sleep(FINISHED_SHOWN_FOR).await;
     }
-}
-
-impl Task {
-    /// The new task waits for its predecessor, so that a link never runs twice on one node.
-    fn start(plan: Arc<Plan>, predecessor: Option<Self>, node: &Node, term: &LinkTerm) -> Self {
-        let context = LinkContext::new(node, term, &plan, predecessor.as_ref().map(|task| &task.context));
-
-        let own_plan = Arc::clone(&plan);
-        let own_context = context.clone();
-        let handle = term.spawn(async move {
-            if let Some(predecessor) = predecessor {
-                predecessor.stop(Some(&own_plan)).await;
-            }
-            run_plan(&own_plan, &own_context).await;
-        });
-
-        Self { plan, context, handle }
-    }
-
-    /// A task that runs nothing, through which the queues of a deleted link are deleted.
-    fn stopped(plan: &Arc<Plan>, node: &Node, term: &LinkTerm) -> Self {
-        let context = LinkContext::new(node, term, plan, None);
-
-        Self { plan: Arc::clone(plan), context, handle: term.spawn(async {}) }
-    }
-
-    /// Stops the link, and removes the queues and bindings that its successor does not use.
-    async fn stop(self, successor: Option<&Plan>) {
-        let Self { plan, context, handle } = self;
-        context.stop.cancel();
-        handle.await.ok();
-
-        // A later version may understand the successor, and then needs the queues.
-        let successor = successor.map(|plan| plan.definition.as_ref()).transpose();
-        let (Ok(definition), Ok(successor)) = (&plan.definition, successor) else { return };
-
-        if timeout(CLEAN_UP_TIMEOUT, definition.clean_up(successor, &context)).await.is_err() {
-            tracing::warn!(vhost = %context.term.vhost(), link = %plan.key, "cannot delete the queues of a link in time");
-        }
-    }
-}
-
-async fn run_plan(plan: &Plan, context: &LinkContext) {
-    let definition = match &plan.definition {
-        _ if plan.is_paused => return context.monitor.set_state(LinkState::Paused),
-        Err(reason) => return context.monitor.set_blocked(reason.clone()),
-        Ok(definition) => definition,
-    };
-    context.monitor.set_state(LinkState::Starting);
-    context.monitor.update(|status| status.runs_for.clone_from(&plan.version));
-
-    let too_late = async {
-        context.stop.cancelled().await;
-        sleep(STOP_TIMEOUT).await;
-    };
-    let ending = tokio::select! {
-        biased;
-        ending = Box::pin(run_while_permitted(plan, definition, context)) => ending,
-        () = too_late => Ending::Stopped,
-    };
-    context.monitor.update(|status| status.runs_for = None);
-
-    if let Some(row) = plan.row.as_ref().filter(|_| ending == Ending::Finished) {
-        context.monitor.set_state(LinkState::Finished);
-
-        while context.term.change(LinkChange::Finish(Arc::clone(row))).await.is_err()
-            && !context.stop.is_cancelled()
-        {
-            sleep(CHECK_INTERVAL).await;
-        }
-    }
-}
-
-/// A link that lacks a permission is blocked, and continues when the permission returns.
-async fn run_while_permitted(plan: &Plan, definition: &Definition, context: &LinkContext) -> Ending {
-    let administrators = plan.administrators();
-    let denial = || {
-        administrators.iter().find_map(|(user, reason)| {
-            let required = Requirement::OnAllNames(Permission::Administer, context.term.vhost().as_str());
-            let refusal = context.term.client_of(Some(user)).caller.check(required).err()?;
-            Some(format!("the link {reason}, so {user} needs {required} ({})", refusal.reason))
-        })
-    };
-
-    while !context.stop.is_cancelled() {
-        if let Some(reason) = denial() {
-            context.monitor.set_blocked(reason);
-            context.stop.run_until_cancelled(sleep(PERMISSION_CHECK_INTERVAL)).await;
-            continue;
-        }
-
-        let revoked = async {
-            while denial().is_none() {
-                sleep(PERMISSION_CHECK_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = revoked, if !administrators.is_empty() => {}
-            ending = Box::pin(definition.run(context)) => return ending,
-        }
-    }
-    Ending::Stopped
 }

@@ -81,7 +81,7 @@ pub use sessions::owner::SessionOwner;
 pub use sessions::producers::ProducerView;
 pub use shard::mqtt::{
     DeviceUsage, DueWill, MqttFilters, MqttMatch, MqttSessionView, MqttStats, NewArrivals, RetainedView,
-    SESSION_PACKET_IDS, session_packet_id,
+    SESSION_PACKET_IDS, UnknownIds, session_packet_id,
 };
 pub use shard::{
     BackfillView, Backlog, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView,

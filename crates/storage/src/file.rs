@@ -55,7 +55,10 @@ pub(crate) async fn replace(disk: &dyn Disk, path: &str, content: Bytes) -> Resu
 }
 
 /// Deletes a file if it exists. The deletion is durable after the next sync of the directory.
-pub(crate) async fn remove_if_exists(disk: &dyn Disk, path: &str) -> Result<()> {
+///
+/// # Errors
+/// If the disk fails.
+pub async fn remove_if_exists(disk: &dyn Disk, path: &str) -> Result<()> {
     match disk.remove(path).await {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(io("removing", path)(error)),
         _ => Ok(()),

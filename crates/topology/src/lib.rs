@@ -24,8 +24,8 @@ pub use config::{
 pub use declaration::{Declaration, Difference, ShownSetting, Source};
 pub use names::{
     LINK_QUEUE_PREFIX, REPLY_ADDRESS_PREFIX, STANDARD_EXCHANGES, STREAM_READER_PREFIX, exchange_name,
-    generate_name, generate_queue_name, is_link_queue, is_reply_address, is_reserved, is_standard_exchange,
-    is_stream_reader, is_stream_topic, stream_name, stream_topic,
+    generate_name, generate_queue_name, is_collecting_queue, is_link_queue, is_reply_address, is_reserved,
+    is_standard_exchange, is_stream_reader, is_stream_topic, stream_name, stream_topic,
 };
 pub use policy::{AppliedPolicies, Policy, PolicyKind, Upstreams};
 pub use settings::{

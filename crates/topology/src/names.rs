@@ -38,6 +38,11 @@ pub fn is_link_queue(name: &str) -> bool {
     name.starts_with(LINK_QUEUE_PREFIX)
 }
 
+/// Whether a shovel or a federated exchange collects its messages in the queue with this name.
+pub fn is_collecting_queue(name: &str) -> bool {
+    name.starts_with("quorate.link.") || (name.starts_with("federation: ") && name.contains(" -> quorate "))
+}
+
 /// Returns `prefix` followed by random characters.
 pub fn generate_name(prefix: &str, entropy: &dyn Entropy) -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";

@@ -24,6 +24,11 @@ pub fn split(socket: Socket) -> (FrameReader, FrameWriter) {
 pub struct FrameReader(FramedRead<ReadHalf<Socket>, LengthDelimitedCodec>);
 
 impl FrameReader {
+    /// Number of bytes that have arrived, and that [`Self::read`] has not returned yet.
+    pub fn buffered_bytes(&self) -> usize {
+        self.0.read_buffer().len()
+    }
+
     /// Waits for the next frame. Cancel safe.
     ///
     /// # Errors

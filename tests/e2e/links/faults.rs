@@ -138,13 +138,16 @@ async fn link_from_a_queue_to_itself_is_blocked_and_moves_nothing() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn link_from_a_stream_is_blocked_with_that_reason() -> Result<()> {
+async fn link_from_a_stream_is_refused_or_blocked_with_that_reason() -> Result<()> {
     let (cluster, mut application) = start().await?;
     let client = cluster.client(0)?;
+    let shovel = json!({ "src-queue": "audit", "src-predeclared": true, "dest-queue": "to" });
+    put(&client, "early", shovel.clone()).await?;
     application.declare("audit", json!({ "x-queue-type": "stream" })).await?;
+    wait_for_block(&client, "early", "is a stream").await?;
 
-    put(&client, "copy", json!({ "src-queue": "audit", "dest-queue": "to" })).await?;
-    wait_for_block(&client, "copy", "is a stream").await?;
+    let refusal = put(&client, "late", shovel).await.err().map(|error| error.to_string()).unwrap_or_default();
+    ensure!(refusal.contains("a stream cannot be the source"), "{refusal}");
 
     cluster.finish().await
 }

@@ -121,7 +121,7 @@ attempts! {
             Http("DELETE /api/vhosts/HOST"),
             Http("PUT /api/vhosts/HOST"),
         ],
-        ShardOp::CloseForRestore { .. } | ShardOp::Restore(_) => [Command("restore --file=BACKUP")],
+        ShardOp::CloseForRestore { .. } | ShardOp::Restore(_) | ShardOp::BeginTimeline { .. } => [Command("restore --file=BACKUP")],
         // Only the leader proposes these.
         ShardOp::Backfill { .. } | ShardOp::Rewrite(_) | ShardOp::MoveDeadLetters { .. } | ShardOp::Measure { .. } => [],
         ShardOp::Mqtt(_) => [],

@@ -17,7 +17,7 @@ mod process;
 mod sickness;
 
 pub(crate) use leader::{DISK_FREE_BYTES_MIN, Shortage, set_shortage};
-pub(crate) use network::Links;
+pub(crate) use network::{Links, stutter};
 pub use sickness::Sickness;
 
 use crate::rng::Rng;
@@ -96,6 +96,10 @@ pub enum FaultKind {
     ClientPartition,
     /// Several files of one disk are damaged or deleted at once.
     DamagedFiles,
+    /// A node is paused again and again, and hardly runs in between.
+    Stutter,
+    /// The link to a node carries few bytes per second.
+    NarrowLink,
 }
 
 impl FaultKind {
@@ -135,6 +139,8 @@ impl FaultKind {
         Self::ClientCrash,
         Self::ClientPartition,
         Self::DamagedFiles,
+        Self::Stutter,
+        Self::NarrowLink,
     ];
 }
 
@@ -159,6 +165,10 @@ pub(crate) enum Undo {
     Unstall(usize),
     /// Restore the capacity of a full disk.
     EndFullDisk(usize),
+    /// End the time in which a stuttering node runs. Its release is already scheduled.
+    Freeze(usize),
+    /// Restore the speed of a narrow link.
+    EndNarrowLink,
 }
 
 /// Injects a fault. Does nothing if the fault is not possible at the moment.
@@ -186,6 +196,8 @@ pub(crate) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) {
         | FaultKind::IsolateLeader
         | FaultKind::Loss
         | FaultKind::Delay
+        | FaultKind::Stutter
+        | FaultKind::NarrowLink
         | FaultKind::ClientPartition => network::inject(world, kind, rng),
         FaultKind::SlowDisk
         | FaultKind::StalledDisk
@@ -209,6 +221,8 @@ pub(crate) fn undo(world: &mut World<'_>, undo: &Undo) {
         Undo::StartClients(index) => clients::start(world, *index),
         Undo::Unblock(links) => network::unblock(world, links),
         Undo::Release(host) => network::release(world, host),
+        Undo::Freeze(index) => network::freeze_for_stutter(world, *index),
+        Undo::EndNarrowLink => crate::net::narrow_link(None),
         Undo::EndLoss => network::set_loss(world, 0.0),
         Undo::EndDelay => network::end_delay(world),
         Undo::EndSlowDisk(index) => disk::set_latency(world, *index, Duration::ZERO),

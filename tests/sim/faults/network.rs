@@ -9,6 +9,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use turmoil::Sim;
 
+/// A stuttering node stands still for most of each period.
+const STUTTER_PERIOD: Duration = Duration::from_millis(600);
+const STUTTER_PAUSE: Duration = Duration::from_millis(500);
+
 /// The blocked links and the hosts whose traffic is held. Both are reference-counted, because faults overlap.
 #[derive(Debug, Default)]
 pub(crate) struct Links {
@@ -67,6 +71,16 @@ pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> O
     let other = (one + 1 + rng.index(nodes.len() - 1)) % nodes.len();
     match kind {
         FaultKind::Pause => pause(world, one, duration),
+        FaultKind::Stutter => {
+            stutter(world, one, duration);
+            Some(format!("{} for {duration:?}", nodes[one]))
+        }
+        FaultKind::NarrowLink => {
+            let rate = rng.between(50, 1_000) * 1_000;
+            crate::net::narrow_link(Some((world.sim.lookup(nodes[one].as_str()), rate)));
+            world.undo_after(duration, Undo::EndNarrowLink);
+            Some(format!("{rate} B/s to {} for {duration:?}", nodes[one]))
+        }
         FaultKind::Loss => {
             let percent = rng.between(1, 10);
             #[expect(clippy::cast_precision_loss, reason = "the value is at most 10")]
@@ -134,13 +148,33 @@ fn all_except(nodes: &[String], one: usize) -> Vec<String> {
 /// Imitates a paused process: holds its traffic in both directions and stalls its disk. Unlike in a real pause, its
 /// timers keep running. `quorate prove` pauses real processes.
 fn pause(world: &mut World<'_>, node_index: usize, duration: Duration) -> Option<String> {
-    let host = world.cluster.node(node_index).host.clone();
+    freeze(world, node_index);
+    resume_after(world, node_index, duration);
+    Some(format!("{} for {duration:?}", world.cluster.node(node_index).host))
+}
+
+pub(crate) fn stutter(world: &mut World<'_>, node_index: usize, duration: Duration) {
+    for start in (0..).map(|round| round * STUTTER_PERIOD).take_while(|start| *start < duration) {
+        world.undo_after(start, Undo::Freeze(node_index));
+        resume_after(world, node_index, start + STUTTER_PAUSE);
+    }
+}
+
+pub(super) fn freeze_for_stutter(world: &mut World<'_>, node_index: usize) {
+    freeze(world, node_index);
+    world.cluster.node(node_index).pauses.record(STUTTER_PAUSE);
+}
+
+fn freeze(world: &mut World<'_>, node_index: usize) {
     let all_hosts = world.all_hosts();
-    world.links.hold(&world.sim, &host, &all_hosts);
-    world.cluster.node(node_index).disk.stall(true);
-    world.undo_after(duration, Undo::Release(host.clone()));
-    world.undo_after(duration, Undo::Unstall(node_index));
-    Some(format!("{host} for {duration:?}"))
+    let node = world.cluster.node(node_index);
+    world.links.hold(&world.sim, &node.host, &all_hosts);
+    node.disk.stall(true);
+}
+
+fn resume_after(world: &mut World<'_>, node_index: usize, time: Duration) {
+    world.undo_after(time, Undo::Release(world.cluster.node(node_index).host.clone()));
+    world.undo_after(time, Undo::Unstall(node_index));
 }
 
 pub(super) fn unblock(world: &mut World<'_>, links: &[(String, String)]) {

@@ -99,7 +99,16 @@ async fn entities(client: &Client, vhost: &str) -> Result<Vec<Entity>, Box<dyn E
     let mut entities = Vec::new();
 
     for topic in client.topics().await? {
-        let topic = v1::Topic { group: 0, shards: Vec::new(), ..topic };
+        // The copy continues with offsets that the original cannot have reached.
+        let first_offset = if topic.messages == 0 { 0 } else { topic.first_offset };
+        let topic = v1::Topic {
+            group: 0,
+            shards: Vec::new(),
+            first_offset,
+            next_offset: 0,
+            skipped_offsets: Vec::new(),
+            ..topic
+        };
         entities.push(Entity::Topic(Box::new(topic)));
     }
     for queue in client.queues().await? {

@@ -74,7 +74,7 @@ fn node_that_loses_large_frames_harms_no_client() {
 #[test]
 fn hanging_or_slow_disk_harms_no_client() {
     assert_survived(Sickness::HangingDisk, Some("DISK_HANGS"));
-    assert_survived(Sickness::SlowDisk, Some("DISK_SLOW"));
+    assert_survived(Sickness::SlowDisk, Some("NODE_SLOW"));
 }
 
 #[test]
@@ -348,5 +348,29 @@ fn exit_is_noticed_although_a_new_process_has_opened_the_port() {
         scenario.advance(Duration::from_millis(900));
         assert!(successor.is_done());
         scenario.finish(&successor).unwrap();
+    });
+}
+
+#[test]
+fn stuttering_leader_hands_over_and_does_not_get_its_shard_back_at_once() {
+    let _core = one_core();
+
+    Scenario::run(1, production_timeouts, |scenario| {
+        scenario.run_client(async |client: Client| client.create_vhost("second", 1).await).unwrap();
+        scenario.advance(Duration::from_secs(10));
+        let sick = scenario.leader(SHARD).unwrap();
+
+        scenario.stutter(sick, Duration::from_secs(8));
+        for _ in 0..3 {
+            scenario.advance(Duration::from_secs(7));
+            assert_ne!(scenario.leader(SHARD).unwrap(), sick);
+        }
+        assert!(
+            problems(scenario, sick)
+                .iter()
+                .any(|problem| problem.starts_with(&format!("NODE_SLOW node {sick}")))
+        );
+
+        scenario.wait_until(|scenario| scenario.leader(SHARD) == Some(sick));
     });
 }

@@ -3,7 +3,8 @@
 
 use crate::members::{consume, is_member, prepare, publish_steadily, remove_lost_node};
 use crate::one_core;
-use quorate_client::Client;
+use quorate_client::{Client, Message};
+use quorate_node::{Config, ConsensusOptions};
 use quorate_sim::Scenario;
 use std::time::Duration;
 
@@ -101,5 +102,45 @@ fn promoted_standby_has_the_messages_and_stops_the_nodes_that_return() {
             scenario.wait_until(|scenario| scenario.has_exited(node));
         }
         assert!(scenario.is_ready(STANDBY));
+
+        scenario.kill(STANDBY);
+        (1..=3).for_each(|node| scenario.start(node));
+        scenario.advance(Duration::from_secs(5));
+        assert!((1..=3).all(|node| scenario.has_exited(node)), "a replaced node runs again");
     });
+}
+
+#[test]
+fn standby_catches_up_over_a_narrow_link_by_entries_or_by_a_snapshot() {
+    const BYTES: usize = 1_500_000;
+    let _core = one_core();
+
+    for log_bytes in [1 << 30, 1] {
+        let configure = move |config: &mut Config| {
+            config.session_timeout = Config::default().session_timeout;
+            config.consensus = ConsensusOptions {
+                snapshot_bytes: log_bytes,
+                tail_bytes: log_bytes,
+                ..ConsensusOptions::default()
+            };
+        };
+
+        Scenario::run(1, configure, |scenario| {
+            scenario.run_client(prepare).unwrap();
+            scenario
+                .run_client(async |client: Client| {
+                    client.publisher(Default::default()).publish("t", Message::new(vec![7; BYTES])).await
+                })
+                .unwrap();
+            scenario.advance(Duration::from_secs(10));
+
+            assert_eq!(scenario.join_as_standby(), STANDBY);
+            scenario.narrow_link(STANDBY, 50_000);
+            scenario.advance(Duration::from_secs(42));
+
+            assert_eq!(lag_ms(scenario), Some(0));
+            let percent = 100 * scenario.bytes_on_narrow_link() / BYTES as u64;
+            assert!((100..130).contains(&percent), "{percent}");
+        });
+    }
 }

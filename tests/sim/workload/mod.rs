@@ -3,11 +3,11 @@
 //! They run on two client hosts, use the public client library, AMQP or MQTT, and report what they observe to the oracle.
 
 mod admin;
-mod amqp;
+pub(crate) mod amqp;
 mod compacted;
 mod consumer;
 pub(crate) mod mixture;
-mod mqtt;
+pub(crate) mod mqtt;
 mod pauser;
 mod producer;
 mod publisher;
@@ -132,10 +132,12 @@ impl Shared {
 
     /// Creates a client that knows all nodes, or only the given one.
     pub(crate) fn client(&self, rng: &mut Rng, only: Option<u64>) -> Option<Client> {
-        let nodes: Vec<String> = only
-            .map_or(1..=NODES, |only| only..=only)
-            .map(|n| format!("{}:{CLIENT_PORT}", host(NodeId::new(n))))
-            .collect();
+        self.client_of(rng, only.map_or(1..=NODES, |only| only..=only))
+    }
+
+    pub(crate) fn client_of(&self, rng: &mut Rng, nodes: impl IntoIterator<Item = u64>) -> Option<Client> {
+        let nodes: Vec<String> =
+            nodes.into_iter().map(|n| format!("{}:{CLIENT_PORT}", host(NodeId::new(n)))).collect();
         let options = ClientOptions {
             call_timeout: Duration::from_secs(4),
             attempt_timeout: Duration::from_secs(1),

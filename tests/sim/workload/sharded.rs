@@ -10,6 +10,7 @@ use super::admin::{retry_until_ok, topic_config};
 use super::publisher::{TIMEOUT, report_outcome};
 use super::{Phase, Shared, now};
 use crate::oracle::{MessageUid, ObservedDelivery, Outcome, SentMessage, Verdict, payload};
+use crate::plan::GUEST;
 use crate::rng::Rng;
 use futures::future::LocalBoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -17,6 +18,7 @@ use quorate_client::{
     Client, Commit, Consumer, ConsumerOptions, Delivery, Message, PublishError, Publisher, PublisherOptions,
     ReadOptions, Reason, Settings, Shards,
 };
+use quorate_wire::v1;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -96,6 +98,12 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64) {
 async fn set_up(shared: &Shared, client: &Client) -> ShardedVhost {
     let count = shared.workload.shards;
     retry_until_ok(async || client.create_vhost(VHOST, count).await.map(drop)).await;
+    if shared.workload.users {
+        let [configure, write, read] = [".*"; 3].map(str::to_owned);
+        let permissions = v1::Permissions { vhost: VHOST.to_owned(), configure, write, read };
+        retry_until_ok(async || client.set_permissions(GUEST, permissions.clone()).await).await;
+    }
+
     let groups = loop {
         match client.vhosts().await {
             Ok(all) if all.iter().any(|vhost| vhost.name == VHOST) => {

@@ -99,7 +99,9 @@ impl VirtualHost {
         self.check_may_consume(queue)?;
 
         // Workers poll empty queues all day. That must not write to the log.
-        let needs_pull = |shard: &Shard| self.needs_pull(shard, queue);
+        let now = self.shard.log_time();
+        let needs_pull =
+            |shard: &Shard| Ok(self.needs_pull(shard, queue)? || shard.must_record_poll(queue.as_str(), now));
         if self.read(needs_pull) != Ok(true) && !self.read_current(needs_pull).await? {
             return Ok(Pulled::default());
         }

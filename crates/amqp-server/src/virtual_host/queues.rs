@@ -159,7 +159,7 @@ impl VirtualHost {
             return Ok(true);
         }
 
-        Ok(self.call(ShardOp::RenewQueue { queue: name.clone() }).await?.is_ok())
+        Ok(self.call(ShardOp::RenewQueue { queue: name.clone(), is_poll: false }).await?.is_ok())
     }
 }
 

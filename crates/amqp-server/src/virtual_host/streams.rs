@@ -92,12 +92,15 @@ impl VirtualHost {
         reader: &QueueName,
     ) -> Result<Attachment, Exception> {
         let stream = self.queue(&request.queue);
-        let next_offset = self.read_current(|shard| {
-            shard.topic(&topic).map(|view| view.next_offset).ok_or_else(|| stream.not_found())
+        let last_offset = self.read_current(|shard| {
+            shard
+                .topic(&topic)
+                .map(|view| shard.offset_of_newest(view.id, 1))
+                .ok_or_else(|| stream.not_found())
         });
-        let next_offset = next_offset.await?;
+        let last_offset = last_offset.await?;
 
-        let start = start_of(request.stream_start, next_offset, self.shard.log_time());
+        let start = start_of(request.stream_start, last_offset, self.shard.log_time());
         let selectors = vec![Filter::match_all().into()];
         let bind = ShardOp::Bind { topic, queue: reader.clone(), selectors, start, create_topic: false };
         self.call_as_broker(bind).await?.map_err(|refusal| match refusal.reason {
@@ -120,10 +123,10 @@ impl VirtualHost {
     }
 }
 
-fn start_of(start: StreamStart, next_offset: u64, now: Millis) -> Start {
+fn start_of(start: StreamStart, last_offset: u64, now: Millis) -> Start {
     match start {
         StreamStart::Next => Start::Latest,
-        StreamStart::Last => Start::Offset(next_offset.saturating_sub(1)),
+        StreamStart::Last => Start::Offset(last_offset),
         StreamStart::Offset(offset) => Start::Offset(offset),
         StreamStart::Time(time) => Start::Time(time),
         StreamStart::Age(age) => {

@@ -82,6 +82,7 @@ fn to_proto(key: &LinkKey, status: Option<&LinkStatus>) -> v1::Link {
         pending: status.pending,
         discarded: status.discarded,
         remaining: status.remaining,
+        collected: status.collected,
         ..link
     }
 }

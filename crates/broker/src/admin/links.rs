@@ -1,14 +1,16 @@
 //! Checks new links, changes links, and lists the links of a shard.
 
 use crate::admin::outdated_links;
+use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::auth::Caller;
 use crate::auth::Requirement::{ChangePolicies, Global, MessagingIn, OnAllNames};
 use crate::data::gateway::Gateway;
 use crate::data::links::{LinkReport, LinkState, LinkStatus, ShardLinks};
 use crate::net::ConnectError;
 use quorate_machine::{Answer, Link, LinkChange, LinkKey, LinkKind, LinkPause, ShardOp};
+use quorate_topology::stream_topic;
 use quorate_types::Permission::Administer;
-use quorate_types::{GroupId, NAME_BYTES_MAX, Reason, Refusal, UserName};
+use quorate_types::{GroupId, NAME_BYTES_MAX, QueueName, Reason, Refusal, UserName};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
@@ -151,6 +153,29 @@ pub(crate) fn check_replacement(gateway: &Gateway, stored: &LinkList, new: &NewL
     )))
 }
 
+/// Refuses a link whose source is a stream of this cluster. `will_be_stream` gets the names of a virtual host and of a queue.
+///
+/// # Errors
+/// `INVALID_ARGUMENT`.
+pub(crate) async fn check_not_from_stream(
+    gateway: &Gateway,
+    new: &NewLink,
+    will_be_stream: impl FnOnce(&str, &str) -> bool,
+) -> Result<(), Refusal> {
+    let summary = (gateway.links().syntax.parse)(new.key.kind, &new.definition)?;
+    let Some((vhost, queue)) = summary.source_vhost.zip(summary.source_queue) else { return Ok(()) };
+    let Some(topic) = QueueName::parse(&queue).ok().as_ref().and_then(stream_topic) else { return Ok(()) };
+
+    let catalog =
+        Box::pin(Catalog::fetch(gateway, &vhost, 0, Names::of([topic.as_str()]), Names::NONE)).await;
+    if will_be_stream(&vhost, &queue) || catalog.is_ok_and(|catalog| catalog.topics.contains_key(&topic)) {
+        return Err(Refusal::invalid(
+            "a stream cannot be the source: it does not remember which messages were moved",
+        ));
+    }
+    Ok(())
+}
+
 /// Whether a derived link federates an exchange from this upstream.
 fn is_exchange_from(link: &LinkReport, upstream: &str) -> bool {
     let labels = &link.status.labels;
@@ -202,9 +227,7 @@ pub(crate) async fn change(
 ) -> Result<Answer, Refusal> {
     let answer = gateway.call(group, ShardOp::ChangeLink(change), gateway.deadline()).await?;
 
-    if answer != (Answer::Created { is_new: true }) {
-        outdated_links::wait_until_stopped(gateway, vhost, group).await;
-    }
+    outdated_links::wait_until_stopped(gateway, vhost, group).await;
     Ok(answer)
 }
 
@@ -256,7 +279,7 @@ pub(crate) async fn fetch(gateway: &Gateway, group: GroupId, secrets: Secrets) -
 
 fn explain_pause(pause: LinkPause) -> Option<&'static str> {
     match pause {
-        LinkPause::None | LinkPause::Requested => None,
+        LinkPause::None | LinkPause::Requested | LinkPause::Imported => None,
         LinkPause::DestinationGone => Some("its server has answered 410 Gone"),
     }
 }

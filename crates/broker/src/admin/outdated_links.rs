@@ -2,11 +2,11 @@
 
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::data::gateway::Gateway;
-use crate::data::links::{LinkStatus, ShardLinks};
-use quorate_machine::LinkKind;
+use crate::data::links::{LinkStatus, LinkVersion, ShardLinks};
+use quorate_machine::{Link, LinkKind};
 use quorate_topology::Upstreams;
 use quorate_types::{GroupId, Refusal};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -29,7 +29,8 @@ struct Federation<'a> {
     sets: BTreeMap<&'a str, Vec<String>>,
 }
 
-/// Waits until no link of a shard runs with a former definition, or for a policy that no longer applies.
+/// Waits until no link of a shard runs with a former definition, or for a policy that no longer applies. Also waits until
+/// each link collects the messages of its exchange.
 ///
 /// The change is already durable, so a failure to see its effect is no error.
 pub(crate) async fn wait_until_stopped(gateway: &Gateway, vhost: &str, group: GroupId) {
@@ -44,21 +45,23 @@ pub(crate) async fn wait_until_stopped(gateway: &Gateway, vhost: &str, group: Gr
 
 async fn any_runs(gateway: &Gateway, vhost: &str, group: GroupId) -> Result<bool, Refusal> {
     let links = gateway.query_links(group).await?;
-    if links.runs_former_version() {
+    if links.runs_former_version() || links.has_unprepared(gateway.links().syntax) {
         return Ok(true);
     }
 
     let statuses = links.reports.iter().map(|report| &report.status);
     let derived: Vec<_> =
         statuses.filter(|status| status.runs_for.is_some() && status.labels.contains_key(UPSTREAM)).collect();
-    if derived.is_empty() {
+    let upstreams =
+        Vec::from_iter(links.rows.iter().filter(|row| row.key.kind == LinkKind::FederationUpstream));
+    if upstreams.is_empty() {
         return Ok(false);
     }
 
-    let catalog =
-        Catalog::fetch(gateway, vhost, 0, names(&derived, EXCHANGE), names(&derived, QUEUE)).await?;
+    let catalog = Catalog::fetch(gateway, vhost, 0, Names::All, names(&derived, QUEUE)).await?;
     let federation = Federation::new(gateway, &links, &catalog);
-    Ok(!derived.iter().all(|status| federation.selects(status)))
+    Ok(!derived.iter().all(|status| federation.selects(status))
+        || upstreams.iter().any(|row| federation.has_unprepared(row, &links)))
 }
 
 fn names(links: &[&LinkStatus], label: &str) -> Names {
@@ -90,12 +93,31 @@ impl<'a> Federation<'a> {
             [EXCHANGE, QUEUE].into_iter().find_map(|label| Some((label, link.labels.get(label)?.as_str())));
         let Some((object, upstream)) = object.zip(link.labels.get(UPSTREAM)) else { return false };
 
+        self.has_upstream(object, upstream)
+    }
+
+    /// Whether an exchange has not yet tried to copy its bindings to this upstream.
+    fn has_unprepared(&self, upstream: &Link, links: &ShardLinks) -> bool {
+        let version = Some(LinkVersion::of(upstream));
+        let prepared = links.reports.iter().filter(|report| report.status.prepared_for == version);
+        let prepared = BTreeSet::from_iter(
+            prepared.filter_map(|report| Some(report.status.labels.get(EXCHANGE)?.as_str())),
+        );
+
+        self.objects.keys().any(|&(label, name)| {
+            label == EXCHANGE
+                && !prepared.contains(name)
+                && self.has_upstream((label, name), &upstream.key.name)
+        })
+    }
+
+    fn has_upstream(&self, object: (&str, &str), upstream: &str) -> bool {
         match self.objects.get(&object) {
             None => false,
             Some(Upstreams::All) => true,
             Some(Upstreams::One(name)) => name == upstream,
             Some(Upstreams::Set(name)) => {
-                self.sets.get(name.as_str()).is_some_and(|set| set.contains(upstream))
+                self.sets.get(name.as_str()).is_some_and(|set| set.iter().any(|member| member == upstream))
             }
         }
     }

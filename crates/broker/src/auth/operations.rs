@@ -98,7 +98,7 @@ impl<E> Rules<'_, E> {
             | ShardOp::Pull { .. }
             | ShardOp::Settle { .. } => Ok(()),
 
-            ShardOp::RenewQueue { queue } => self.inspect(queue.as_str()),
+            ShardOp::RenewQueue { queue, .. } => self.inspect(queue.as_str()),
             ShardOp::Purge { queue, .. } => self.on(self.configure_or(Consume), queue.as_str()),
             // The messages return to the queues in which they have failed, and only the shard knows those.
             ShardOp::ResolveDeadLetters {
@@ -129,6 +129,7 @@ impl<E> Rules<'_, E> {
             | ShardOp::CloseShard { .. }
             | ShardOp::CloseForRestore { .. }
             | ShardOp::OpenShard { .. }
+            | ShardOp::BeginTimeline { .. }
             | ShardOp::Restore(_)
             | ShardOp::ConfigureVhost(_) => self.need(Global(Administer)),
         }

@@ -18,6 +18,9 @@ use thiserror::Error;
 /// The file names of the two copies, in the order in which they are written and read. Each is replaced atomically, and
 /// the second only after the first is durable. So the first readable copy is never the older one.
 pub(crate) const COPY_PATHS: [&str; 2] = ["identity", "identity.copy"];
+/// This file exists once the node knows that its cluster continues without it. It holds the reason.
+pub(crate) const REPLACED_PATH: &str = "replaced";
+
 /// Also changes with the set of files in a data directory, so that an older directory is not mistaken for a damaged one.
 const VERSION: u32 = 3;
 
@@ -84,6 +87,9 @@ pub enum IdentityError {
     /// The node would stop the other nodes with its new cluster ID, and could not serve in their place.
     #[error("the recovery of this data directory was interrupted: run `quorate cluster recover` again")]
     UnfinishedRecovery,
+    /// The cluster continues without this node, which must not confirm messages beside it.
+    #[error("this node stays stopped, because {0}")]
+    Replaced(String),
     /// The identity file is not valid JSON of the expected shape.
     #[error("cannot parse the identity file: {0}")]
     Format(#[from] serde_json::Error),
@@ -113,6 +119,10 @@ impl Identity {
             Some(found) => found,
             None => Self::new(node, entropy),
         };
+        if let Some(reason) = file::read_checked(disk, REPLACED_PATH).await? {
+            return Err(IdentityError::Replaced(String::from_utf8_lossy(&reason).into_owned()));
+        }
+
         identity.boot = BootId::new(now.get().max(identity.boot.get() + 1));
         identity.save(disk).await?;
         Ok(identity)

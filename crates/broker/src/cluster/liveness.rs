@@ -37,6 +37,8 @@ pub(crate) struct Liveness {
 struct Inner {
     /// For each group: the deadline until which this node may deliver messages.
     deliver_until: BTreeMap<GroupId, Instant>,
+    /// For each group: when that permission has returned after it had expired.
+    resumed_at: BTreeMap<GroupId, Instant>,
     /// For each group: the leader's applied index in its last answer, and when the answered heartbeat was sent.
     leader_index: BTreeMap<GroupId, (u64, Instant)>,
     /// The last heartbeat received from each node. Used when this node leads a group.
@@ -86,6 +88,17 @@ impl Liveness {
         self.may_deliver_at(group, Instant::now())
     }
 
+    /// Whether deliveries are interrupted, or were a moment ago. Clients that have given up meanwhile are noticed only now.
+    pub(crate) fn is_interrupted(&self, group: GroupId) -> bool {
+        !self.may_deliver(group)
+            || self
+                .inner
+                .lock()
+                .resumed_at
+                .get(&group)
+                .is_some_and(|at| at.elapsed() < self.session_timeout / 5)
+    }
+
     /// Whether the current permission to deliver lasts beyond `time`.
     pub(crate) fn may_deliver_at(&self, group: GroupId, time: Instant) -> bool {
         self.inner.lock().deliver_until.get(&group).is_some_and(|until| time < *until)
@@ -126,6 +139,10 @@ impl Liveness {
     pub(crate) fn record_answer(&self, group: GroupId, sent_at: Instant) {
         let until = sent_at + self.session_timeout / 2;
         let mut inner = self.inner.lock();
+        if inner.deliver_until.get(&group).is_some_and(|until| *until <= Instant::now()) {
+            inner.resumed_at.insert(group, Instant::now());
+        }
+
         let entry = inner.deliver_until.entry(group).or_insert(sent_at);
         let became_deliverable = *entry <= Instant::now() && until > Instant::now();
         *entry = until.max(*entry);

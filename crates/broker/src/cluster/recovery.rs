@@ -2,17 +2,15 @@
 //! The recovery of a standby is its *promotion*.
 
 use crate::cluster::formation::{identify_peer, record_from_proto};
-use crate::cluster::identity::{Identity, IdentityError};
+use crate::cluster::identity::{Identity, IdentityError, REPLACED_PATH};
 use crate::cluster::peer_pool::PeerPool;
 use crate::environment::Environment;
 use bytes::Bytes;
 use futures::future::join_all;
 use quorate_consensus::StartError;
 use quorate_consensus::recovery::{GroupRecovery, start_empty};
-use quorate_machine::{
-    Envelope, LinkChange, NodeRecord, Op, Origin, Shard, ShardOp, System, SystemOp, entry,
-};
-use quorate_storage::{OpenError, Storage, StorageError};
+use quorate_machine::{Envelope, Link, NodeRecord, Op, Origin, Shard, ShardOp, System, SystemOp, entry};
+use quorate_storage::{OpenError, Storage, StorageError, file};
 use quorate_types::{ClusterId, GroupId, Millis, NodeId, ShardPlace, Shards};
 use std::collections::BTreeMap;
 use std::io;
@@ -62,6 +60,8 @@ pub struct RecoverableGroup {
     pub damaged_entries: usize,
     /// Number of entries that are discarded from the end of the log, because an entry is missing or unreadable.
     pub cut_entries: u64,
+    /// The links of the group.
+    pub links: Vec<Arc<Link>>,
 }
 
 /// An attempt to connect to another node of the cluster.
@@ -204,9 +204,23 @@ impl Recovery {
                 .filter(|index| plan.lost_blocks.contains(index))
                 .count(),
             cut_entries: plan.cut_entries,
+            links: state.shard().into_iter().flat_map(|shard| shard.links().iter()).cloned().collect(),
         });
         self.plans.insert(id, plan);
         Ok(())
+    }
+
+    /// Whether the log lacks writes that this node has synced.
+    pub fn has_lost_writes(&self) -> bool {
+        self.storage.log().has_lost_writes()
+    }
+
+    /// Describes the links with an end in another virtual host of the cluster. The two shards can go back to different moments.
+    pub fn links_between_shards(&self, vhosts_of: fn(&Link) -> Vec<String>) -> Vec<String> {
+        let links = self.groups.iter().flat_map(|group| group.links.iter().map(|link| (&group.vhost, link)));
+        let crossing = links.filter(|(own, link)| vhosts_of(link).iter().any(|vhost| vhost != *own));
+
+        crossing.map(|(vhost, link)| format!("{} of virtual host {vhost}", link.key)).collect()
     }
 
     /// The ID of the node that owns this directory.
@@ -333,25 +347,26 @@ impl Recovery {
 
         if forgets_others {
             for (id, _) in self.missing() {
-                start_empty(&self.storage, id, me, self.batch_for_only_node(id)).await?;
+                start_empty(&self.storage, id, me, self.first_batch(id, true)).await?;
             }
         }
         // The system group comes last, so that the repetition of an interrupted promotion is a promotion too.
         while let Some((id, plan)) = self.plans.pop_last() {
-            plan.run(me, forgets_others.then(|| self.batch_for_only_node(id)).flatten()).await?;
+            plan.run(me, self.first_batch(id, forgets_others)).await?;
         }
 
+        file::remove_if_exists(disk, REPLACED_PATH).await?;
         self.identity.is_recovering = false;
         self.identity.save(disk).await?;
         self.storage.close().await;
         Ok(cluster)
     }
 
-    /// The operations with which a group continues without the other nodes. They are part of the log before the node starts, so no
+    /// The operations with which a group continues. They are part of the log before the node starts, so no
     /// link can run first. `None` for a group that is deleted or being restored.
-    fn batch_for_only_node(&self, id: GroupId) -> Option<Bytes> {
+    fn first_batch(&self, id: GroupId, forgets_others: bool) -> Option<Bytes> {
         let ops: Vec<Op> = if id == GroupId::SYSTEM {
-            vec![SystemOp::KeepOnlyNode { survivor: self.identity.voter() }.into()]
+            vec![forgets_others.then(|| SystemOp::KeepOnlyNode { survivor: self.identity.voter() })?.into()]
         } else {
             let vhost = self.system.vhost_of(id).filter(|vhost| !self.system.is_restoring(vhost.id))?;
             let shards = Shards::new(u32::try_from(vhost.groups.len()).ok()?).ok()?;
@@ -359,7 +374,10 @@ impl Recovery {
 
             // The log may end before the shard was opened.
             let open = ShardOp::OpenShard { revision: vhost.revision, place: ShardPlace { shard, shards } };
-            vec![open.into(), ShardOp::ChangeLink(LinkChange::PauseAll).into()]
+            vec![
+                open.into(),
+                ShardOp::BeginTimeline { at: self.environment.clock.now(), is_copy: forgets_others }.into(),
+            ]
         };
 
         // This timestamp leaves the log time as it is.

@@ -6,8 +6,8 @@ use quorate_machine::{
     ConfigureMode, Declare, Entity, Shard, ShardOp, VhostConfig, VhostProperties, VhostSetting,
 };
 use quorate_topology::{
-    AppliedPolicies, Declaration, Family, Policy, PolicyKind, QueueType, Settings, is_link_queue,
-    stream_name, table,
+    AppliedPolicies, Declaration, Family, ObjectType, Policy, PolicyKind, QueueType, Settings,
+    is_collecting_queue, is_link_queue, stream_name, table,
 };
 use quorate_types::{DEFAULT_EXCHANGE, Refusal};
 
@@ -117,6 +117,9 @@ impl HostSettings {
             Entity::Queue(_) if queue_type.is_internal() && !queue_type.is_mqtt() => {
                 return AppliedPolicies::default();
             }
+            Entity::Queue(name) if is_collecting_queue(name.as_str()) => {
+                return self.policies_of_collecting_queue(name.as_str(), object_type);
+            }
             Entity::Queue(name) => name.as_str(),
         };
 
@@ -130,6 +133,29 @@ impl HostSettings {
             policies.definition = policies.definition.filtered(|key| key != table::ALTERNATE_EXCHANGE.key);
         }
         policies
+    }
+
+    /// Only a policy whose pattern begins with the first word of the name may remove the messages of a link. Any client can choose such a
+    /// name, so the length limits of other operator policies still apply, but they refuse new messages instead.
+    fn policies_of_collecting_queue(&self, name: &str, object: ObjectType) -> AppliedPolicies {
+        let is_meant = |policy: &Policy| {
+            name.split(['.', ':'])
+                .next()
+                .is_some_and(|word| policy.pattern.trim_start_matches('^').starts_with(word))
+        };
+        let operator_policy = self.operator_policies.find(name, object);
+
+        let limits = operator_policy.filter(|policy| !is_meant(policy)).map(|policy| {
+            let definition = policy
+                .definition
+                .filtered(|key| [table::MAX_LENGTH.key, table::MAX_LENGTH_BYTES.key].contains(&key));
+            Policy { definition: definition.overflow("reject-publish"), ..policy.clone() }
+        });
+        AppliedPolicies::new(
+            object,
+            self.policies.find_where(name, object, is_meant),
+            limits.as_ref().or(operator_policy),
+        )
     }
 }
 

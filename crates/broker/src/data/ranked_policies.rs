@@ -62,10 +62,18 @@ impl RankedPolicies {
     }
 
     pub(super) fn find(&self, name: &str, object: ObjectType) -> Option<&Policy> {
-        let candidates = self
-            .0
-            .iter()
-            .filter(|(policy, pattern)| name.starts_with(&pattern.prefix) && policy.fits(object));
+        self.find_where(name, object, |_| true)
+    }
+
+    pub(super) fn find_where(
+        &self,
+        name: &str,
+        object: ObjectType,
+        is_wanted: impl Fn(&Policy) -> bool,
+    ) -> Option<&Policy> {
+        let candidates = self.0.iter().filter(|(policy, pattern)| {
+            name.starts_with(&pattern.prefix) && policy.fits(object) && is_wanted(policy)
+        });
         let has_regex = candidates.clone().any(|(_, pattern)| pattern.steps() > 0);
         let search =
             || candidates.into_iter().find(|(_, pattern)| pattern.matches(name)).map(|(policy, _)| &**policy);

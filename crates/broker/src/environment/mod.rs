@@ -3,9 +3,11 @@
 
 mod files;
 mod memory;
+mod pauses;
 pub(crate) mod production;
 
 pub use files::OpenFiles;
+pub use pauses::Pauses;
 
 use crate::auth::TokenKeys;
 use quorate_storage::{Disk, OpenStore};
@@ -42,4 +44,6 @@ pub struct Environment {
     pub memory: Arc<dyn Memory>,
     /// Counts the open files of this process.
     pub open_files: fn() -> OpenFiles,
+    /// The time for which this process has stood still.
+    pub pauses: Pauses,
 }

@@ -94,6 +94,7 @@ impl Environment {
             entropy: Arc::new(SystemEntropy),
             memory: Arc::new(SystemMemory::new()),
             open_files: files::count_open_files,
+            pauses: super::Pauses::measure(),
         })
     }
 }

@@ -1,7 +1,7 @@
 //! Publishes the wills of MQTT clients when they are due.
 //!
 //! A will is part of the state, but the payload of a message must be in a log entry. So the leader proposes it. Its user must still
-//! be allowed to publish it. During a shortage it waits, unless the next connection of its client waits for it.
+//! be allowed to publish it. During a shortage it waits.
 
 use super::block_work::{LeaderTerm, Proposal, StepResult};
 use quorate_machine::{DueWill, Machine, MqttWill, RetainedChange};
@@ -18,8 +18,8 @@ const STEP_BYTES_MAX: usize = 4 << 20;
 /// The shortest time between two looks for work, so that a busy shard does not wake this task for each entry.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The same during a shortage, when each look visits all waiting wills.
-const SHORTAGE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The end of a shortage is no log entry, so the task looks for it this often.
+const SHORTAGE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// While the system group has no leader, permitted wills are published after this time.
 const USERS_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -30,16 +30,14 @@ pub(super) async fn run(term: &LeaderTerm) {
 
     while !term.has_ended() {
         applied.mark_unchanged();
-        let is_short = term.gateway.pressure().check(term.group.id()).is_err();
-        let wills = term.group.read(|machine| due_wills(machine, is_short));
-        if !wills.is_empty() {
-            term.run_step(decide(term, wills)).await;
+        if term.gateway.pressure().check(term.group.id()).is_err() {
+            sleep(SHORTAGE_CHECK_INTERVAL).await;
             continue;
         }
 
-        // The end of a shortage is no log entry.
-        if is_short {
-            sleep(SHORTAGE_CHECK_INTERVAL).await;
+        let wills = term.group.read(due_wills);
+        if !wills.is_empty() {
+            term.run_step(decide(term, wills)).await;
             continue;
         }
 
@@ -50,11 +48,11 @@ pub(super) async fn run(term: &LeaderTerm) {
     }
 }
 
-fn due_wills(machine: &Machine, is_short: bool) -> Vec<DueWill> {
+fn due_wills(machine: &Machine) -> Vec<DueWill> {
     let due = machine.shard().into_iter().flat_map(|shard| shard.due_wills(machine.now()));
     let mut bytes = 0;
 
-    let step = due.filter(|due| due.is_awaited || !is_short).take(STEP_WILLS_MAX).take_while(|due| {
+    let step = due.take(STEP_WILLS_MAX).take_while(|due| {
         let has_room = bytes < STEP_BYTES_MAX;
         bytes += due.will.message.len();
         has_room

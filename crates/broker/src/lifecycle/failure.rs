@@ -1,9 +1,18 @@
 //! Fatal failures of a running node, and the signal that reports them.
 
+use crate::cluster::identity::REPLACED_PATH;
+use parking_lot::Mutex;
 use quorate_consensus::{Supervisor, TaskPanic};
+use quorate_storage::{Disk, file};
 use quorate_types::{ClusterId, NodeId};
+use std::sync::Arc;
+use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// A disk that hangs must not keep a replaced node running.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a running node must stop. The process should then exit, so that its supervisor can restart it.
 #[derive(Clone, Debug, Error)]
@@ -65,13 +74,34 @@ pub enum Failure {
 
 /// Stores the first failure and wakes the tasks that wait for one. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct FailureSignal(watch::Sender<Option<Failure>>);
+pub(crate) struct FailureSignal {
+    first: watch::Sender<Option<Failure>>,
+    /// Taken by the first task that records the replacement of the node.
+    disk: Arc<Mutex<Option<Arc<dyn Disk>>>>,
+}
 
 impl FailureSignal {
+    pub(crate) fn new(disk: Arc<dyn Disk>) -> Self {
+        Self { disk: Arc::new(Mutex::new(Some(disk))), ..Self::default() }
+    }
+
+    /// Like [`Self::fail`], and keeps the node from starting again. It may then not reach the nodes that have told it.
+    pub(crate) async fn fail_for_good(&self, failure: Failure) {
+        let Some(disk) = self.disk.lock().take() else { return };
+
+        let reason = failure.to_string();
+        let written =
+            timeout(RECORD_TIMEOUT, file::replace_checked(&*disk, REPLACED_PATH, reason.as_bytes())).await;
+        if !matches!(written, Ok(Ok(()))) {
+            tracing::error!(?written, "cannot record that this node must stay stopped");
+        }
+        self.fail(failure);
+    }
+
     /// Reports that the node must stop. Only the first failure is kept.
     pub(crate) fn fail(&self, failure: Failure) {
         tracing::error!(%failure, "the node must stop");
-        self.0.send_if_modified(|current| {
+        self.first.send_if_modified(|current| {
             let is_first = current.is_none();
             current.get_or_insert(failure);
             is_first
@@ -86,7 +116,7 @@ impl FailureSignal {
 
     /// Returns a watch whose value is `None` until a failure is reported.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Failure>> {
-        self.0.subscribe()
+        self.first.subscribe()
     }
 }
 

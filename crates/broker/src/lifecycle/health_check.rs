@@ -3,6 +3,7 @@
 use crate::cluster::health::Symptoms;
 use crate::cluster::liveness::quorum_age;
 use crate::data::gateway::Gateway;
+use crate::environment::Pauses;
 use quorate_consensus::{Group, Registry};
 use quorate_storage::Storage;
 use quorate_types::GroupId;
@@ -24,6 +25,7 @@ pub(super) struct HealthCheck {
     pub(super) gateway: Gateway,
     pub(super) registry: Registry,
     pub(super) storage: Storage,
+    pub(super) pauses: Pauses,
 }
 
 /// A replica that has entries to apply.
@@ -45,8 +47,12 @@ impl HealthCheck {
             let due = self.registry.tick_schedule().next(CHECK_INTERVAL);
             sleep_until(due).await;
 
-            let mut symptoms =
-                Symptoms { task_delay: due.elapsed(), storage: self.storage.stats(), ..Symptoms::default() };
+            let mut symptoms = Symptoms {
+                task_delay: due.elapsed(),
+                pause: self.pauses.take(),
+                storage: self.storage.stats(),
+                ..Symptoms::default()
+            };
             // A standby has no clients or leaderships to give up, and the leaders measure its lag.
             if !self.gateway.is_standby() {
                 waits = self.check_groups(&waits, &mut symptoms);

@@ -139,7 +139,9 @@ impl Heartbeats {
         let sent_at = Instant::now();
         let answer = match timeout(liveness.session_timeout() / 4, client.heartbeat(request)).await {
             Ok(Ok(answer)) => answer.into_inner(),
-            Ok(Err(status)) if is_removed(&status) => return self.failure.fail(Failure::Removed),
+            Ok(Err(status)) if is_removed(&status) => {
+                return self.failure.fail_for_good(Failure::Removed).await;
+            }
             Ok(Err(_)) | Err(_) => return,
         };
         gateway.leader_clock().record_peer_time(peer.node, sent_at, Millis::new(answer.clock_ms));

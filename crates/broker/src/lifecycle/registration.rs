@@ -68,7 +68,9 @@ impl Registration {
             let request = RegisterRequest { join: self.join, standby: self.standby, ..request };
             match timeout_at(self.gateway.deadline(), client.register(request)).await {
                 Ok(Ok(_)) => return,
-                Ok(Err(status)) if is_removed(&status) => return self.failure.fail(Failure::Removed),
+                Ok(Err(status)) if is_removed(&status) => {
+                    return self.failure.fail_for_good(Failure::Removed).await;
+                }
                 Ok(Err(status)) => tracing::info!(%address, reason = status.message(), "not registered yet"),
                 Err(_) => tracing::info!(%address, "not registered yet: no answer"),
             }

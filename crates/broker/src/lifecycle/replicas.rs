@@ -106,7 +106,7 @@ impl Replicas {
             });
             if let Some((placements, is_removed)) = view.flatten() {
                 if is_removed {
-                    self.failure.fail(Failure::Removed);
+                    self.failure.fail_for_good(Failure::Removed).await;
                     return Ok(());
                 }
                 is_applied = self.apply_placement(&placements, is_current).await?;
@@ -172,7 +172,14 @@ impl Replicas {
 
         tracing::warn!(from = %source.group, to = %placement.group, "recovering a shard from this node's replica");
         self.stop(source.group, Instant::now()).await;
-        copy_to_new_group(&self.storage, source.group, placement.group, me).await
+        copy_to_new_group(
+            &self.storage,
+            source.group,
+            placement.group,
+            me,
+            self.gateway.leader_clock().wall(),
+        )
+        .await
     }
 
     /// Serves clients again if the drain has expired, or was undone through another node.

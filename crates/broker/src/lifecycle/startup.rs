@@ -76,7 +76,7 @@ pub(super) async fn start(
 
     let tls = [("client", &environment.client_tls), ("peer", &environment.peer_tls)];
     let tls = tls.into_iter().filter_map(|(port, tls)| Some((port, tls.clone()?))).collect();
-    let failure = FailureSignal::default();
+    let failure = FailureSignal::new(Arc::clone(&environment.disk));
     let startup = Startup {
         pages: Endpoints {
             metrics,
@@ -221,7 +221,7 @@ impl Startup {
         {
             Failure::Recovered { ours, node, theirs }
         } else {
-            Failure::LeftBehind { ours, node, theirs }
+            return self.failure.fail_for_good(Failure::LeftBehind { ours, node, theirs }).await;
         });
     }
 
@@ -446,6 +446,7 @@ impl Startup {
         spawn_supervised("state check", state_check::run(gateway.clone(), registry.clone()));
 
         let own_check = HealthCheck {
+            pauses: self.environment.pauses.clone(),
             gateway: gateway.clone(),
             registry: registry.clone(),
             storage: self.storage.clone(),

@@ -246,7 +246,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     let v1::Topic { messages, bytes, first_offset, .. } = topic;
     let mut text = format!("topic        {}", topic.name);
     text += &format!("\ntype         {}", topic.type_name());
-    text += &format!("\npublished    {}", topic.next_offset);
+    text += &format!("\npublished    {}", topic.published);
     text += &format!(
         "\nretained     {messages} messages, {}, from offset {first_offset}",
         format_rounded_size(bytes)
@@ -279,7 +279,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         text += &format!(
             "\nshard {:<7}published {}, retained {} messages, {}, from offset {}, group {}",
             shard.shard,
-            shard.next_offset,
+            shard.published,
             shard.messages,
             format_rounded_size(shard.bytes),
             shard.first_offset,
@@ -312,7 +312,7 @@ const COLUMNS: &[Column<v1::Topic>] = &[
     ("TOPIC", |topic| topic.name.clone()),
     ("TYPE", |topic| topic.type_name()),
     ("POLICY", |topic| policies_cell(&topic.policies)),
-    ("PUBLISHED", |topic| topic.next_offset.to_string()),
+    ("PUBLISHED", |topic| topic.published.to_string()),
     ("STORED", |topic| topic.messages.to_string()),
     ("SIZE", |topic| format_rounded_size(topic.bytes)),
     ("UNROUTED", |topic| topic.unrouted.to_string()),
@@ -335,6 +335,7 @@ fn document(topic: &v1::Topic) -> Value {
         "policies": topic.policies,
         "first_offset": topic.first_offset,
         "next_offset": topic.next_offset,
+        "published": topic.published,
         "messages": topic.messages,
         "bytes": topic.bytes,
         "unrouted": topic.unrouted,

@@ -14,6 +14,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use thiserror::Error;
 
+/// A node with this error exits with the status after which systemd does not start it again.
+const NODE_REPLACED: &str = "NODE_REPLACED";
+
 /// The exit status of the process. `quorate options` explains each value to users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
@@ -170,6 +173,7 @@ impl Failure {
             Self::Interrupted => ("INTERRUPTED", Exit::Retryable),
             Self::BackupInterrupted(_) => ("BACKUP_INTERRUPTED", Exit::Retryable),
             Self::SourceUnavailable(_) => ("SOURCE_UNAVAILABLE", Exit::Retryable),
+            Self::CannotStart { code: NODE_REPLACED, .. } => (NODE_REPLACED, Exit::Usage),
             Self::CannotStart { code, .. } => (code, Exit::CannotStart),
             Self::Ports(_) => ("NO_PORTS", Exit::CannotStart),
             Self::Process(ProcessError::Exited { exit, .. }) => match exit.code() {
@@ -226,6 +230,7 @@ impl From<StartError> for Failure {
             }
             StartError::Bind { .. } => "ADDRESS_UNUSABLE",
             StartError::Identity(IdentityError::WrongNode { .. }) => "WRONG_NODE",
+            StartError::Identity(IdentityError::Replaced(_)) => NODE_REPLACED,
             StartError::Damaged { .. } | StartError::Identity(IdentityError::Lost { .. }) => "DATA_DAMAGED",
             StartError::Identity(_) | StartError::Open(_) => "DATA_DIR_UNUSABLE",
         };

@@ -14,16 +14,20 @@ use quorate_wire::framed::{self, FrameReader, FrameWriter};
 use quorate_wire::peer::Frame;
 use quorate_wire::{APPEND_MARKER, Connection};
 use std::fmt;
+use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// The pause after a failed attempt to connect. Replication continues over gRPC.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How often a follower reports the progress of a request within the timeout of its leader.
+const REPORTS_PER_TIMEOUT: u32 = 10;
 
 /// One end of an append connection, after the handshake.
 pub(super) struct AppendConnection {
@@ -42,9 +46,7 @@ impl AppendConnection {
         }
 
         loop {
-            let attempt = timeout(client.peers.options.request_timeout, Self::try_open(&client));
-
-            match attempt.await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            match Self::try_open(&client).await {
                 Ok(connection) => return connection,
                 Err(error) => {
                     tracing::debug!(group = %client.replica.group, peer = %client.target, %error, "cannot open an append connection");
@@ -54,7 +56,11 @@ impl AppendConnection {
         }
     }
 
-    async fn try_open(client: &Client) -> io::Result<Self> {
+    pub(super) async fn try_open(client: &Client) -> io::Result<Self> {
+        timeout(client.peers.options.request_timeout, Self::shake_hands(client)).await?
+    }
+
+    async fn shake_hands(client: &Client) -> io::Result<Self> {
         let permit = client.peers.reserve_append_connection()?;
         let mut socket = client.peers.connect.open(&client.address).await?;
         socket.write_u8(APPEND_MARKER).await?;
@@ -96,7 +102,9 @@ impl RaftService {
         let replaced = Arc::clone(group.append_connection_replaced()).notified_owned();
 
         // openraft reads the requests in a task of its own, which ends when the stream of responses is dropped.
-        let requests = Requests { service: self, group: group.clone(), reader };
+        let progress = Arc::new(Notify::new());
+        let requests =
+            Requests { service: self, group: group.clone(), reader, progress: Arc::clone(&progress) };
         let requests =
             stream::unfold(requests, |mut requests| async { Some((requests.next().await?, requests)) });
 
@@ -104,10 +112,17 @@ impl RaftService {
             writer.send(Bytes::new()).await?;
 
             let mut responses = pin!(group.raft().stream_append(requests));
-            while let Some(Ok(response)) = responses.next().await {
-                writer.send(codec::encode_append_response(&response)).await?;
+            loop {
+                let frame = tokio::select! {
+                    biased;
+                    response = responses.next() => match response {
+                        Some(Ok(response)) => codec::encode_append_response(&response),
+                        _ => return Ok(()),
+                    },
+                    () = progress.notified() => Bytes::new(),
+                };
+                writer.send(frame).await?;
             }
-            Ok(())
         };
 
         tokio::select! {
@@ -124,17 +139,40 @@ struct Requests {
     service: RaftService,
     group: Group,
     reader: FrameReader,
+    /// Notified while a request is arriving slowly, so that the leader does not take that for silence.
+    progress: Arc<Notify>,
 }
 
 impl Requests {
     /// Returns `None` if the connection has ended, or the request is refused.
     async fn next(&mut self) -> Option<AppendRequest> {
-        let frame = self.reader.read().await.ok()?;
+        let frame = self.read().await.ok()?;
         let append = codec::decode_append(frame).inspect_err(|error| self.warn_malformed(error)).ok()?;
 
         self.group.record_leader_contact(append.vote);
         self.service.check_not_diverged(&self.group, &append).ok()?;
         Some(append)
+    }
+
+    /// Needs no timer, because each new byte wakes the task.
+    async fn read(&mut self) -> io::Result<Bytes> {
+        let interval = self.service.registry.peers.options.request_timeout / REPORTS_PER_TIMEOUT;
+        let mut reported_at = None;
+
+        poll_fn(|context| {
+            let before = self.reader.buffered_bytes();
+            let frame = pin!(self.reader.read()).poll(context);
+
+            if frame.is_pending()
+                && self.reader.buffered_bytes() != before
+                && reported_at.get_or_insert_with(Instant::now).elapsed() >= interval
+            {
+                reported_at = Some(Instant::now());
+                self.progress.notify_one();
+            }
+            frame
+        })
+        .await
     }
 
     fn warn_malformed(&self, error: &impl fmt::Display) {

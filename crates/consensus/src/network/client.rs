@@ -25,8 +25,8 @@ use quorate_wire::peer::raft_client::RaftClient;
 use quorate_wire::peer::{Frame, Link};
 use quorate_wire::{PEER_BYTES_MAX, Traffic, slow_transfer_time};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -71,6 +71,8 @@ pub(crate) struct Client {
     acknowledged_count: Arc<AtomicU64>,
     /// No append connection is opened before this time.
     pub(super) connect_after: Arc<Mutex<Option<Instant>>>,
+    /// Whether a call has failed, and append connections work. The calls of many groups may together be too much for the network.
+    pub(super) avoids_calls: Arc<AtomicBool>,
     pub(super) replica: Arc<Replica>,
 }
 
@@ -100,6 +102,7 @@ impl Client {
             is_for_heartbeats: false,
             acknowledged_count: Arc::default(),
             connect_after: Arc::default(),
+            avoids_calls: Arc::default(),
             replica: Arc::clone(replica),
         }
     }
@@ -124,20 +127,21 @@ impl Client {
         }
     }
 
-    /// The time that the response to an append of this size may take.
-    pub(super) fn append_timeout(&self, bytes: usize) -> Duration {
-        self.replica.options.request_timeout + slow_transfer_time(bytes)
-    }
-
-    /// Sends entries in a gRPC call.
+    /// Sends entries in a gRPC call. Its progress is unknown, so a large one is only the last resort.
     pub(super) async fn append(&self, request: AppendRequest) -> Result<AppendResponse, RpcError> {
         self.check_not_purged(&request)?;
 
         let frame = self.frame(codec::encode_append(&request).concat());
-        let option = RPCOption::new(self.append_timeout(frame.data.len()));
+        let option =
+            RPCOption::new(self.replica.options.request_timeout + slow_transfer_time(frame.data.len()));
         let mut stub = stub(self.bulk_channel.clone().map_err(unreachable)?);
 
-        let response = call("an append", option, stub.append(frame), codec::decode_append_response).await?;
+        let result = call("an append", option, stub.append(frame), codec::decode_append_response).await;
+        let response = result.inspect_err(|_| {
+            self.avoids_calls.store(true, Ordering::Relaxed);
+            *self.connect_after.lock() = None;
+        })?;
+
         self.check_for_lost_entries(&response);
         Ok(response)
     }

@@ -8,7 +8,7 @@ use crate::type_config::{Entry, Payload};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use quorate_types::simulation;
-use std::collections::VecDeque;
+
 use std::io;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -26,9 +26,9 @@ pub(super) struct Pipeline {
     connection: AppendConnection,
     has_input_ended: bool,
     has_received: bool,
-    /// The timeouts of the requests that were sent and have no response yet.
-    unanswered: VecDeque<Duration>,
-    /// When the stream times out. Each response restarts the timeout, and it applies only while requests are
+    /// Number of requests that were sent and have no response yet.
+    unanswered: usize,
+    /// When the stream times out. Each frame restarts the timeout, and it applies only while requests are
     /// unanswered. openraft has no timeout of its own here, so a lost response would stop replication forever.
     deadline: Instant,
     /// Index of the last entry that the leader has appended since its replica started, or 0.
@@ -47,7 +47,7 @@ impl Pipeline {
             connection,
             has_input_ended: false,
             has_received: false,
-            unanswered: VecDeque::new(),
+            unanswered: 0,
             deadline: Instant::now(),
             pacing: Pacing::default(),
             is_paced: false,
@@ -62,7 +62,7 @@ impl Pipeline {
     ) -> Result<Option<AppendResponse>, RpcError> {
         let confirm_early_bug = simulation::bug_enabled("confirm before commit");
 
-        while !self.has_input_ended || !self.unanswered.is_empty() {
+        while !self.has_input_ended || self.unanswered > 0 {
             let delay = if self.is_paced { self.pacing.delay() } else { Delay::None };
             let request = async {
                 self.connection.writer.flush().await?;
@@ -73,12 +73,12 @@ impl Pipeline {
             tokio::select! {
                 biased;
                 frame = self.connection.reader.read() => {
-                    let response = self.receive(frame.map_err(unreachable)?)?;
+                    let Some(response) = self.receive(frame.map_err(unreachable)?)? else { continue };
                     if !confirm_early_bug {
                         return Ok(Some(response));
                     }
                 }
-                () = sleep_until(self.deadline), if !self.unanswered.is_empty() => return Err(self.time_out()),
+                () = sleep_until(self.deadline), if self.unanswered > 0 => return Err(self.time_out()),
                 request = request, if !self.has_input_ended => {
                     let Some(request) = request.map_err(unreachable)? else {
                         self.has_input_ended = true;
@@ -106,32 +106,37 @@ impl Pipeline {
         timeout_error("an append")
     }
 
-    fn queue(&mut self, request: &AppendRequest) -> Result<(), RpcError> {
+    pub(super) fn queue(&mut self, request: &AppendRequest) -> Result<(), RpcError> {
         self.client.check_not_purged(request)?;
 
         let frame = codec::encode_append(request);
-        let timeout = self.client.append_timeout(frame.len());
+
         self.connection.writer.queue(&frame.into_parts().0);
 
-        if self.unanswered.is_empty() {
-            self.deadline = Instant::now() + timeout;
+        if self.unanswered == 0 {
+            self.deadline = Instant::now() + self.client.replica.options.request_timeout;
         }
-        self.unanswered.push_back(timeout);
+        self.unanswered += 1;
         self.record_sent(&request.entries);
         Ok(())
     }
 
-    fn receive(&mut self, frame: Bytes) -> Result<AppendResponse, RpcError> {
-        let response = codec::decode_append_response(frame).map_err(unreachable)?;
+    /// `None` for a report of progress.
+    fn receive(&mut self, frame: Bytes) -> Result<Option<AppendResponse>, RpcError> {
         self.has_received = true;
-        self.unanswered.pop_front();
-        self.deadline = Instant::now() + self.unanswered.front().copied().unwrap_or_default();
+        self.deadline = Instant::now() + self.client.replica.options.request_timeout;
+        if frame.is_empty() {
+            return Ok(None);
+        }
+
+        let response = codec::decode_append_response(frame).map_err(unreachable)?;
+        self.unanswered = self.unanswered.saturating_sub(1);
 
         self.client.check_for_lost_entries(&response);
         if let Ok(Some(matched)) = &response {
             self.pacing.record_acknowledged(matched.index, *self.client.replica.applied.borrow());
         }
-        Ok(response)
+        Ok(Some(response))
     }
 
     fn record_sent(&mut self, entries: &[Entry]) {

@@ -10,6 +10,7 @@ use crate::registry::RegistryState;
 use crate::replica::{BlockDropGuard, Image, live_blocks_of};
 use crate::type_config::{Raft, SnapshotMeta, Vote, log_id};
 use bytes::Bytes;
+use prost::Message as _;
 use quorate_storage::{GroupStorage, Row, StorageError};
 use quorate_types::LogId;
 use quorate_wire::peer::snapshot_frame::Frame;
@@ -183,8 +184,7 @@ async fn receive_and_install(
     let mut rows = Vec::new();
     let (mut blocks, mut unsynced_bytes) = (0, 0);
     let end = loop {
-        let frame = timeout(idle_timeout, frames.message()).await.map_err(|_| ReceiveError::Stalled)??;
-        match frame.and_then(|frame| frame.frame).ok_or(ReceiveError::Ended)? {
+        match next_frame(&mut frames, replies, idle_timeout).await? {
             Frame::Rows(chunk) => {
                 let received = chunk.rows.into_iter();
                 // The state keeps some values, and a part of the frame would keep the whole frame in memory.
@@ -204,7 +204,9 @@ async fn receive_and_install(
                 blocks += 1;
             }
             Frame::End(end) => break end,
-            Frame::Header(_) => return Err(ReceiveError::Incomplete("a second header")),
+            Frame::Header(_) | Frame::Piece(_) => {
+                return Err(ReceiveError::Incomplete("a frame is out of place"));
+            }
         }
     };
 
@@ -212,6 +214,33 @@ async fn receive_and_install(
     check_complete(storage, end, SnapshotEnd { rows: rows.len() as u64, blocks }, &live_blocks)?;
 
     target.install(vote, meta, rows, live_blocks).await
+}
+
+/// Acknowledges the pieces of a frame, and joins them.
+async fn next_frame(
+    frames: &mut Streaming<SnapshotFrame>,
+    replies: &Replies,
+    idle_timeout: Duration,
+) -> Result<Frame, ReceiveError> {
+    let mut encoded = Vec::new();
+
+    while encoded.len() <= quorate_wire::PEER_BYTES_MAX {
+        let frame = timeout(idle_timeout, frames.message()).await.map_err(|_| ReceiveError::Stalled)??;
+        let piece = match frame.and_then(|frame| frame.frame).ok_or(ReceiveError::Ended)? {
+            Frame::Piece(piece) => piece,
+            whole => return Ok(whole),
+        };
+
+        let ack = SnapshotReply { reply: Some(Reply::ReceivedBytes(piece.data.len() as u64)) };
+        replies.send(Ok(ack)).await.map_err(|_| ReceiveError::Ended)?;
+        encoded.extend_from_slice(&piece.data);
+
+        if piece.is_last {
+            let frame = SnapshotFrame::decode(Bytes::from(encoded)).ok().and_then(|frame| frame.frame);
+            return frame.ok_or(ReceiveError::Incomplete("a frame is malformed"));
+        }
+    }
+    Err(ReceiveError::Incomplete("a frame is too large"))
 }
 
 /// Checks that all rows and blocks that the sender counted have arrived, and that every live block is stored.

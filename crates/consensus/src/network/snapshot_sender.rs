@@ -6,14 +6,17 @@ use super::client::{Client, stub};
 use crate::codec::{self, DecodeError};
 use crate::replica::{Image, Replica};
 use crate::type_config::Vote;
+use bytes::Bytes;
+use prost::Message as _;
 use quorate_storage::StorageError;
 use quorate_types::{GroupId, LogId};
 use quorate_wire::peer::snapshot_frame::Frame;
 use quorate_wire::peer::snapshot_reply::Reply;
 use quorate_wire::peer::{
-    HeldBlock, Row, SnapshotBlock, SnapshotEnd, SnapshotFrame, SnapshotHeader, SnapshotReply, SnapshotRows,
+    HeldBlock, Row, SnapshotBlock, SnapshotEnd, SnapshotFrame, SnapshotHeader, SnapshotPiece, SnapshotReply,
+    SnapshotRows,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -27,6 +30,15 @@ use tonic::{Status, Streaming};
 
 /// A frame takes no further row once it has this many bytes of rows.
 const FRAME_ROW_BYTES: usize = 1 << 20;
+/// The largest part of a frame. It takes about a second at 256 kbit/s.
+const PIECE_BYTES: usize = 32 << 10;
+
+/// Longer than any round trip, and much shorter than the timeout of a ping.
+const WINDOW_TIME: Duration = Duration::from_secs(1);
+
+/// HTTP/2 allows no more in flight.
+const WINDOW_BYTES_MAX: u64 = quorate_wire::STREAM_WINDOW_BYTES as u64;
+
 /// Frames queued for the network. Limits the memory that a transfer needs in addition to its rows.
 const FRAMES_QUEUED_MAX: usize = 2;
 /// Minimum time for which the log is retained after a transfer. This covers the moment until openraft resumes
@@ -103,21 +115,25 @@ async fn transfer(
     let (mut stub, idle_timeout) = (stub(channel), replica.options.transfer_idle_timeout);
     let started = Instant::now();
     let (frames, queue) = mpsc::channel(FRAMES_QUEUED_MAX);
-    let sender = FrameSender { frames, replica };
-    sender.send(Frame::Header(header)).await?;
+    frames.try_send(SnapshotFrame { frame: Some(Frame::Header(header)) }).map_err(|_| SendError::Ended)?;
     let mut replies = timeout(idle_timeout, stub.snapshot(ReceiverStream::new(queue))).await??.into_inner();
     let peer_blocks = receive_held_blocks(&mut replies, idle_timeout).await?;
     let log_guard = replica.retain_log_after(last);
+    let mut sender = FrameSender { frames, replies, replica, window: Window::default() };
     let rows = image.rows.len() as u64;
     for chunk in chunks(image) {
         sender.send(Frame::Rows(chunk)).await?;
     }
     let blocks = sender.send_blocks(image, &peer_blocks).await?;
     sender.send(Frame::End(SnapshotEnd { rows, blocks })).await?;
+    while sender.window.in_flight > 0 {
+        sender.wait_for_ack().await?;
+    }
+
     // No idle timeout here: the receiver installs the snapshot in one durable write, which is slow for a large one.
-    let peer_vote = match next_reply(&mut replies).await? {
+    let peer_vote = match next_reply(&mut sender.replies).await? {
         Reply::Installed(vote) => codec::decode_vote(vote)?,
-        Reply::Held(_) => return Err(SendError::UnexpectedReply),
+        Reply::Held(_) | Reply::ReceivedBytes(_) => return Err(SendError::UnexpectedReply),
     };
     let group = replica.group.get();
     tracing::info!(group, rows, blocks, live = image.live_blocks.len(), elapsed = ?started.elapsed(), "snapshot sent");
@@ -157,7 +173,7 @@ async fn receive_held_blocks(
                     return Ok(peer_blocks);
                 }
             }
-            Reply::Installed(_) => return Err(SendError::UnexpectedReply),
+            Reply::Installed(_) | Reply::ReceivedBytes(_) => return Err(SendError::UnexpectedReply),
         }
     }
 }
@@ -169,22 +185,74 @@ async fn next_reply(replies: &mut Streaming<SnapshotReply>) -> Result<Reply, Sen
 /// Sends the frames of one transfer.
 struct FrameSender<'a> {
     frames: mpsc::Sender<SnapshotFrame>,
+    replies: Streaming<SnapshotReply>,
     replica: &'a Replica,
+    window: Window,
+}
+
+/// Keeps only as many bytes in flight as have arrived within [`WINDOW_TIME`]. A ping would wait behind more, and fail.
+#[derive(Default)]
+struct Window {
+    in_flight: u64,
+    acks: VecDeque<(Instant, u64)>,
+    recent_bytes: u64,
+}
+
+impl Window {
+    fn is_full(&self) -> bool {
+        self.in_flight >= self.recent_bytes.clamp(2 * PIECE_BYTES as u64, WINDOW_BYTES_MAX)
+    }
+
+    fn record_ack(&mut self, bytes: u64) {
+        let bytes = bytes.min(self.in_flight);
+        self.in_flight -= bytes;
+        self.recent_bytes += bytes;
+        self.acks.push_back((Instant::now(), bytes));
+
+        while let Some((_, old)) = self.acks.pop_front_if(|(at, _)| at.elapsed() > WINDOW_TIME) {
+            self.recent_bytes -= old;
+        }
+    }
 }
 
 impl FrameSender<'_> {
-    /// Queues a frame for the network. Fails if the queue stays full for the idle timeout.
-    async fn send(&self, frame: Frame) -> Result<(), SendError> {
-        let frame = SnapshotFrame { frame: Some(frame) };
-        let queued = timeout(self.replica.options.transfer_idle_timeout, self.frames.send(frame)).await?;
-        queued.map_err(|_| SendError::Ended)
+    /// Queues a frame for the network, in pieces. Fails if the receiver is silent for the idle timeout.
+    async fn send(&mut self, frame: Frame) -> Result<(), SendError> {
+        let mut rest = Bytes::from(SnapshotFrame { frame: Some(frame) }.encode_to_vec());
+
+        while !rest.is_empty() {
+            while self.window.is_full() {
+                self.wait_for_ack().await?;
+            }
+
+            let data = rest.split_to(PIECE_BYTES.min(rest.len()));
+            self.window.in_flight += data.len() as u64;
+            let piece =
+                SnapshotFrame { frame: Some(Frame::Piece(SnapshotPiece { data, is_last: rest.is_empty() })) };
+            let queued = timeout(self.replica.options.transfer_idle_timeout, self.frames.send(piece)).await?;
+            queued.map_err(|_| SendError::Ended)?;
+        }
+        Ok(())
+    }
+
+    async fn wait_for_ack(&mut self) -> Result<(), SendError> {
+        let reply =
+            timeout(self.replica.options.transfer_idle_timeout, next_reply(&mut self.replies)).await??;
+        let Reply::ReceivedBytes(bytes) = reply else { return Err(SendError::UnexpectedReply) };
+
+        self.window.record_ack(bytes);
+        Ok(())
     }
 
     /// Sends the live blocks that the receiver lacks or holds with a different checksum. Returns the number sent.
     ///
     /// The image retains its blocks even after their messages are consumed. So while the disk is low on space, a long transfer
     /// ends early. The receiver keeps its blocks for the next one.
-    async fn send_blocks(&self, image: &Image, peer_blocks: &BTreeMap<u64, u32>) -> Result<u64, SendError> {
+    async fn send_blocks(
+        &mut self,
+        image: &Image,
+        peer_blocks: &BTreeMap<u64, u32>,
+    ) -> Result<u64, SendError> {
         let storage = &self.replica.storage;
         let local_blocks: BTreeMap<u64, u32> = storage.held_blocks(u64::MAX).into_iter().collect();
         let started_at = Instant::now();

@@ -84,13 +84,19 @@ fn text_for<'a>(viewer: &Viewer, problem: &'a v1::Problem, status: &v1::StatusRe
     });
 
     let mut backlogs = status.groups.iter().flat_map(|group| {
-        let queues = group.largest_backlog.iter().map(|backlog| &backlog.queue).chain(&group.full_sessions);
+        let queues = group
+            .largest_backlog
+            .iter()
+            .chain(&group.paused_links)
+            .map(|backlog| &backlog.queue)
+            .chain(&group.full_sessions);
         queues.map(move |queue| viewer.sees(&group.vhost, queue))
     });
     let sees_backlogs = backlogs.all(|is_visible| is_visible);
 
     match problem.code.as_str() {
         "SESSIONS_FULL" if !sees_backlogs => "an MQTT session is full or far behind, and misses messages",
+        "LINK_BACKLOG" if !sees_backlogs => "a paused link collects messages",
         "LARGEST_BACKLOG" if !sees_backlogs => "an administrator can see which backlog is the largest",
         "DEAD_LETTERS_FULL" if hides_a_name => {
             "the dead letters of a queue are at their limit, so it drops the oldest or refuses publishes"

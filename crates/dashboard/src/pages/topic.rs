@@ -97,7 +97,7 @@ fn verdict(visit: &Visit, topic: &v1::Topic, config: &TopicConfig) -> Verdict {
             format_rate(Some(rate)),
             receivers(topic)
         ),
-        _ if topic.next_offset == 0 => {
+        _ if topic.published == 0 => {
             format!("No message has arrived yet. It would go to {}.", receivers(topic))
         }
         Some(_) => format!("No messages arrive now. They would go to {}.", receivers(topic)),
@@ -135,7 +135,7 @@ fn figures(visit: &Visit, topic: &v1::Topic) -> Vec<Figure> {
             value: format_rate(publish_rate(visit, &topic.name)),
             unit: "/s",
             note: match publish_rate(visit, &topic.name) {
-                Some(_) => format!("{} so far", topic.next_offset.shortened()),
+                Some(_) => format!("{} so far", topic.published.shortened()),
                 None => "measuring".to_owned(),
             },
             history: Some(Sparkline::of_rate(&series(Counter::Published), visit.now())),

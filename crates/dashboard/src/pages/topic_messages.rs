@@ -76,7 +76,7 @@ impl Messages {
         };
         // A compacted topic has gaps in its offsets, which `Newest` skips.
         let from = end.map_or(ReadFrom::Newest(window), |end| {
-            ReadFrom::Offset(end.min(part.next_offset).saturating_sub(window))
+            ReadFrom::Offset(before_skipped(topic, end.min(part.next_offset)).saturating_sub(window))
         });
         let end = end.unwrap_or(u64::MAX);
         let mut reader =
@@ -109,6 +109,12 @@ impl Messages {
             older,
         })
     }
+}
+
+/// Moves the end of a page back over the offsets that a restore or a recovery has left out.
+fn before_skipped(topic: &v1::Topic, end: u64) -> u64 {
+    let around = topic.skipped_offsets.iter().filter(|skipped| skipped.start < end && end <= skipped.end);
+    around.map(|skipped| skipped.start).max().unwrap_or(end)
 }
 
 /// The part of the topic to list. For a spread topic, it is the shard of the key that is searched for, else the shard

@@ -1,8 +1,9 @@
 //! The fuzz target for definitions. No output may contain the password.
 
 use super::{redact_json, summarize};
+use crate::federation::retirement;
 use quorate_fuzz::run;
-use quorate_machine::LinkKind;
+use quorate_machine::{Link, LinkKey, LinkKind};
 use serde_json::{Value as Json, json};
 
 /// No mutation removes the `:` and the `@` around it, so it stays a password.
@@ -17,6 +18,10 @@ fn fuzz_link_definition() {
         if source.boolean() {
             source.damage(&mut others);
         }
+
+        let key = LinkKey::new(LinkKind::FederationUpstream, "u");
+        let row = Link::new(key, Default::default(), None, String::from_utf8_lossy(&others).into());
+        assert_eq!(retirement::names_in(&row), None);
 
         let mut json: Json =
             serde_json::from_slice(&others).ok().filter(Json::is_object).unwrap_or(json!({}));

@@ -20,7 +20,7 @@ use quorate_broker::LinkSummary;
 use quorate_machine::LinkKind;
 use quorate_types::Refusal;
 use serde_json::Value as Json;
-use shovel::{Shovel, SourceKind};
+use shovel::{Shovel, Source, SourceKind};
 use uri::AmqpUri;
 use webhook::Webhook;
 
@@ -36,6 +36,12 @@ pub(crate) enum Definition {
 
 /// Validates the definition of a row.
 pub(crate) fn summarize(kind: LinkKind, json: &Json) -> Result<LinkSummary, Refusal> {
+    if json.to_string().contains(redact::HIDDEN) {
+        return Err(Refusal::invalid(
+            "the definition was listed without its secrets: replace each value that is marked as hidden",
+        ));
+    }
+
     match kind {
         LinkKind::FederationUpstream => summarize_upstream(json),
         LinkKind::FederationUpstreamSet => summarize_set(json),
@@ -75,6 +81,17 @@ impl Definition {
         }
     }
 
+    /// The source, if the link collects its messages in a queue of its own.
+    pub(crate) fn collecting_source(&self) -> Option<&Source> {
+        match self {
+            Self::Shovel(shovel) if matches!(shovel.source.kind, SourceKind::Exchange { .. }) => {
+                Some(&shovel.source)
+            }
+            Self::FederatedExchange(link) => Some(&link.shovel.source),
+            Self::Shovel(_) | Self::Webhook(_) | Self::Move(_) => None,
+        }
+    }
+
     pub(crate) fn summary(&self) -> LinkSummary {
         match self {
             Self::Shovel(shovel) => shovel.summary(),
@@ -90,7 +107,7 @@ impl Definition {
             Self::Shovel(shovel) => crate::shovel::run(shovel, context).await,
             Self::Webhook(webhook) => crate::webhook::run(webhook, context).await,
             Self::Move(link) => link.run(context).await,
-            Self::FederatedExchange(link) => link.run(context).await,
+            Self::FederatedExchange(link) => link.run(false, context).await,
         }
     }
 

@@ -4,7 +4,8 @@ use serde_json::Value as Json;
 
 /// The value of a key is hidden if the key contains one of these words.
 const SECRET_WORDS: [&str; 3] = ["secret", "password", "headers"];
-const HIDDEN: &str = "(hidden)";
+/// Marks a value that is incomplete. A definition with this mark cannot be stored.
+pub(super) const HIDDEN: &str = "(hidden)";
 
 /// Keeps only the scheme, the host and the port of a URI, and the virtual host of an AMQP URI. Other texts stay as they are.
 pub(crate) fn redact(text: &str) -> String {
@@ -23,7 +24,12 @@ pub(crate) fn redact(text: &str) -> String {
 
 pub(crate) fn redact_json(json: &mut Json) {
     match json {
-        Json::String(text) => *text = redact(text),
+        Json::String(text) => {
+            let public = redact(text);
+            if public.trim_end_matches('/') != text.trim_end_matches('/') {
+                *text = format!("{public}#{HIDDEN}");
+            }
+        }
         Json::Array(values) => values.iter_mut().for_each(redact_json),
         Json::Object(object) => {
             for (key, value) in object {

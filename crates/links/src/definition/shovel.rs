@@ -152,6 +152,11 @@ impl Shovel {
         keeps_exchange && self.is_atomic() && self.delete_after == DeleteAfter::Never
     }
 
+    /// Whether a full queue makes the link wait, instead of evicting its oldest messages.
+    pub(crate) fn forbids_eviction(&self) -> bool {
+        self.source.on_demand || self.destination.must_store
+    }
+
     /// Whether both ends are in the same local virtual host, so that one transaction can ack and publish.
     pub(crate) fn is_atomic(&self) -> bool {
         let mut uris = self.source.uris.iter().chain(&self.destination.uris);

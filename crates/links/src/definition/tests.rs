@@ -109,8 +109,8 @@ fn redacted_definition_shows_only_scheme_host_port_and_virtual_host() {
     redact_json(&mut json);
 
     let expected = json!({
-        "src-uri": ["amqp://one:1/v", "amqp://"],
-        "dest-uri": "https://host",
+        "src-uri": ["amqp://one:1/v#(hidden)", "amqp://#(hidden)"],
+        "dest-uri": "https://host#(hidden)",
         "dest-secret": "(hidden)",
         "dest-add-forward-headers": true,
     });

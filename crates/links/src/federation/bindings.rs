@@ -9,12 +9,12 @@
 use super::NAME_PREFIX;
 use super::exchange::FederatedExchange;
 use crate::context::LinkContext;
-use crate::shovel::peer::Peer;
+use crate::shovel::peer::{NOT_FOUND, Peer, QueueCounts};
 use crate::shovel::problem::Problem;
-use quorate_amqp::codec::TableBuilder;
 use quorate_amqp::codec::method::{
     ChannelOpen, ExchangeBind, ExchangeDeclare, ExchangeDelete, ExchangeUnbind, QueueBind, QueueDeclare,
 };
+use quorate_amqp::codec::{Method, TableBuilder};
 use quorate_machine::TopicView;
 use quorate_topology::{Arguments, Binding};
 use std::collections::BTreeMap;
@@ -28,7 +28,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often everything is declared again. An upstream does not report that the link's queue, or its own exchange, was deleted.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(30);
 
-const NOT_FOUND: u16 = 404;
+/// Bindings are sent without waiting for each reply. So many are made within the time limit of one.
+const BINDINGS_PER_REPLY: usize = 200;
 
 /// The arguments of each binding, by its key and the text of these arguments.
 type Bindings = BTreeMap<(String, String), Arguments>;
@@ -54,7 +55,7 @@ impl<'a> BindingCopier<'a> {
         let collector = format!("{} A", link.queue);
         let substitute = format!("{} B", link.queue);
         let mut copier = Self { link, context, peer, collector: collector.clone(), copied: Bindings::new() };
-        copier.copied = copier.read_local().unwrap_or_default();
+        copier.copied = copier.read_local().filter(|_| !link.is_retiring).unwrap_or_default();
 
         for (next, previous) in [(&substitute, &collector), (&collector, &substitute)] {
             copier.fill(next).await?;
@@ -67,6 +68,10 @@ impl<'a> BindingCopier<'a> {
     pub(super) async fn follow(&mut self) -> Problem {
         let Err(problem) = self.follow_until_failure().await;
         problem
+    }
+
+    pub(super) async fn count_queue(&mut self) -> Result<QueueCounts, Problem> {
+        self.peer.count_queue(&self.link.queue).await
     }
 
     pub(super) async fn close(&mut self) {
@@ -114,22 +119,8 @@ impl<'a> BindingCopier<'a> {
         let source = self.link.ends.remote_name.as_bytes();
         let destination = self.collector.as_bytes();
 
-        for (binding, arguments) in local.iter().filter(|(binding, _)| !self.copied.contains_key(*binding)) {
-            bind(&mut self.peer, source, destination, &binding.0, arguments).await?;
-        }
-        for ((key, _), arguments) in self.copied.iter().filter(|(binding, _)| !local.contains_key(*binding)) {
-            let table = TableBuilder::from_json(arguments);
-            let routing_key = key.as_bytes();
-            let unbind = ExchangeUnbind {
-                source,
-                destination,
-                routing_key,
-                arguments: table.table(),
-                ..Default::default()
-            };
-
-            self.peer.call(unbind).await?;
-        }
+        send_all(&mut self.peer, source, destination, Change::Bind, without(&local, &self.copied)).await?;
+        send_all(&mut self.peer, source, destination, Change::Unbind, without(&self.copied, &local)).await?;
 
         self.copied = local;
         Ok(())
@@ -158,32 +149,53 @@ impl<'a> BindingCopier<'a> {
             .await?;
         self.peer.call(QueueBind { queue: queue.as_bytes(), exchange, ..Default::default() }).await?;
 
-        for ((key, _), arguments) in &self.copied {
-            bind(&mut self.peer, source, exchange, key, arguments).await?;
-        }
-        Ok(())
+        send_all(&mut self.peer, source, exchange, Change::Bind, without(&self.copied, &Bindings::new()))
+            .await
     }
 }
 
-async fn bind(
+#[derive(Clone, Copy)]
+enum Change {
+    Bind,
+    Unbind,
+}
+
+fn without<'a>(bindings: &'a Bindings, others: &Bindings) -> Vec<(&'a str, &'a Arguments)> {
+    let rest = bindings.iter().filter(|(binding, _)| !others.contains_key(*binding));
+    rest.map(|((key, _), arguments)| (key.as_str(), arguments)).collect()
+}
+
+/// The reply to the last method of a batch confirms all of them.
+async fn send_all(
     peer: &mut Peer,
     source: &[u8],
     destination: &[u8],
-    key: &str,
-    arguments: &Arguments,
+    change: Change,
+    bindings: Vec<(&str, &Arguments)>,
 ) -> Result<(), Problem> {
-    let table = TableBuilder::from_json(arguments);
-    let routing_key = key.as_bytes();
+    for (number, (key, arguments)) in (1_usize..).zip(&bindings) {
+        let table = TableBuilder::from_json(arguments);
+        let arguments = table.table();
+        let routing_key = key.as_bytes();
+        let no_wait = number < bindings.len() && !number.is_multiple_of(BINDINGS_PER_REPLY);
 
-    peer.call(ExchangeBind {
-        source,
-        destination,
-        routing_key,
-        arguments: table.table(),
-        ..Default::default()
-    })
-    .await
-    .map(drop)
+        let method: Method<'_> = match change {
+            Change::Bind => {
+                ExchangeBind { source, destination, routing_key, no_wait, arguments, ..Default::default() }
+                    .into()
+            }
+            Change::Unbind => {
+                ExchangeUnbind { source, destination, routing_key, no_wait, arguments, ..Default::default() }
+                    .into()
+            }
+        };
+        if no_wait {
+            peer.send(method);
+        } else {
+            peer.call(method).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Leaves out the bindings of other brokers' links. A message makes only one hop, and two exchanges that federate each other would

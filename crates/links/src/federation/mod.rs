@@ -7,13 +7,14 @@ mod bindings;
 mod exchange;
 mod objects;
 mod plans;
+pub(crate) mod retirement;
 #[cfg(test)]
 mod tests;
 mod upstream;
 
 pub(crate) use exchange::FederatedExchange;
 pub(crate) use objects::{FederatedObject, create_standard_exchanges};
-pub(crate) use plans::plans;
+pub(crate) use plans::{plans, retiring_plan};
 pub(crate) use upstream::{summarize_set, summarize_upstream};
 
 /// Begins the names of the queues and exchanges that a link declares at its upstream, as in RabbitMQ. They are never federated.

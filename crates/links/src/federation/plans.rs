@@ -2,15 +2,16 @@
 
 use super::exchange::{Ends, FederatedExchange};
 use super::objects::{FederatedObject, Target};
+use super::retirement;
 use super::upstream::{Member, Upstream};
 use crate::definition::shovel::{Destination, DestinationKind};
 use crate::definition::uri::AmqpUri;
 use crate::definition::{Definition, redact};
 use crate::plan::Plan;
-use quorate_broker::LinkVersion;
-use quorate_machine::{Link, LinkId, LinkKey, LinkKind};
+use quorate_broker::{LinkTerm, LinkVersion};
+use quorate_machine::{Link, LinkId, LinkKey, LinkKind, LinkPause, Links};
 use quorate_topology::Upstreams;
-use quorate_types::{Refusal, UserName};
+use quorate_types::{Refusal, TopicName, UserName};
 use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value as Json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,6 +68,25 @@ pub(crate) fn plans(
         .take(LINKS_MAX)
         .map(|(key, upstream, target)| upstream.plan(key, target, virtual_host));
     plans.chain(excess).collect()
+}
+
+/// The plan with which the link of an exchange moves its last messages. `None` if there is nothing to move, or nowhere to move it.
+pub(crate) fn retiring_plan(former: &Link, links: &Links, term: &LinkTerm) -> Option<Plan> {
+    let [upstream, name, remote_name] = retirement::names_in(former)?;
+    let row = links.get(&LinkKey::new(LinkKind::FederationUpstream, upstream))?;
+    let kind = term.read(|shard| Some(shard.topic_config(&name)?.kind))??;
+
+    let overrides = Map::from_iter([("exchange".to_owned(), remote_name.as_str().into())]);
+    let upstream = Selected { overrides, chosen_by: former.owner.as_ref(), ..Selected::new(row) };
+    let mut plan = upstream.plan(
+        former.key.clone(),
+        &Target::Exchange(TopicName::parse(&name).ok()?, kind),
+        term.vhost().as_str(),
+    );
+
+    let Ok(Definition::FederatedExchange(link)) = &mut plan.definition else { return None };
+    link.is_retiring = true;
+    (plan.id == former.id).then_some(plan)
 }
 
 impl<'a> Sources<'a> {
@@ -167,6 +187,7 @@ impl<'a> Selected<'a> {
             borrower: self.chosen_by.filter(|user| Some(*user) != self.row.owner.as_ref()).cloned(),
             is_paused: self.is_paused,
             is_restored: self.row.is_restored,
+            is_imported: self.row.pause == LinkPause::Imported,
             restarts: self.restarts,
             definition: definition.map_err(|refusal| refusal.message),
             row: None,
@@ -217,6 +238,7 @@ fn excess_plan() -> Plan {
         borrower: None,
         is_paused: false,
         is_restored: false,
+        is_imported: false,
         restarts: 0,
         definition: Err(reason),
         row: None,

@@ -37,6 +37,7 @@ impl<'a> Copier<'a> {
     pub(super) fn publish(&self, peer: &mut Peer, message: &Message) -> Result<(), Problem> {
         let destination = &self.shovel.destination;
         if destination.received_from.is_some() && has_made_a_hop(message) {
+            self.context.monitor.update(|status| status.discarded += 1);
             return Ok(());
         }
 
@@ -97,6 +98,8 @@ impl<'a> Copier<'a> {
         let adds_timestamp = self.shovel.destination.adds_timestamp_header;
         let is_removed = |name: &[u8]| {
             (removes_cc && name == CC_HEADER.as_bytes())
+                || (self.shovel.destination.received_from.is_some()
+                    && name == RECEIVED_FROM_HEADER.as_bytes())
                 || (adds_timestamp && name == TIMESTAMP_HEADER.as_bytes())
                 || (self.forward_entry.is_some() && name == FORWARD_HEADER.as_bytes())
         };
@@ -143,7 +146,7 @@ fn has_unwanted_cc(properties: &[u8], is_for_queue: bool) -> bool {
 fn has_made_a_hop(message: &Message) -> bool {
     let headers = Properties::decode(&message.properties).ok().and_then(|properties| properties.headers);
 
-    headers.is_some_and(|headers| headers.get(RECEIVED_FROM_HEADER).is_some())
+    headers.is_some_and(|headers| matches!(headers.get(RECEIVED_FROM_HEADER), Some(Value::Array(hops)) if hops.values().next().is_some()))
 }
 
 fn replace_properties<'a>(properties: &mut Properties<'a>, replacements: &'a Map<String, Json>) {

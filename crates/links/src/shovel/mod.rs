@@ -12,8 +12,10 @@
 mod batch_limit;
 mod checkpoint;
 mod clean_up;
+pub(crate) mod collecting;
 mod confirms;
 mod copy;
+mod demand;
 #[cfg(test)]
 mod fuzz;
 mod opening;
@@ -34,6 +36,7 @@ use batch_limit::BatchLimit;
 use checkpoint::{Progress, Stamp};
 use copy::Copier;
 use problem::{Failure, Problem};
+use quorate_broker::LinkState;
 use quorate_machine::LinkKind;
 use source::OpenSource;
 use std::convert::Infallible;
@@ -143,6 +146,8 @@ impl Runner<'_> {
         monitor.update(|status| status.failures += 1);
         if self.failures >= FAILURES_UNTIL_BLOCKED {
             monitor.set_refused(failure.to_string(), failure.code());
+        } else if monitor.state() != LinkState::Blocked {
+            monitor.set_state(LinkState::Starting);
         }
 
         let may_flood = is_nack && self.shovel.destination.queue().is_none();

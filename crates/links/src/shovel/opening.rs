@@ -84,7 +84,7 @@ impl Runner<'_> {
         let select = LinkSelect {
             id: &self.context.id,
             must_store: !destination.may_discard(),
-            forbids_eviction: destination.must_store,
+            forbids_eviction: self.shovel.forbids_eviction(),
         };
         peer.call(select).await.map(drop)
     }
@@ -110,7 +110,7 @@ impl Runner<'_> {
         // Only a transaction that acks a message of the link can forbid evictions.
         let is_atomic = self.shovel.is_atomic();
         let needs_checkpoint = self.shovel.delete_after != DeleteAfter::Never
-            || (!is_atomic && (has_positions || self.shovel.destination.must_store));
+            || (!is_atomic && (has_positions || self.shovel.forbids_eviction()));
         if !needs_checkpoint {
             return Ok(Transactions { checkpoint: None, is_atomic });
         }

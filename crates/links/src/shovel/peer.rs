@@ -38,7 +38,7 @@ const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 /// A frame keeps its read buffer alive, which is at most one frame and one read.
 pub(super) const READ_BUFFER_BYTES_MAX: u64 = 192 << 10;
 
-pub(super) const NOT_FOUND: u16 = 404;
+pub(crate) const NOT_FOUND: u16 = 404;
 const ACCESS_REFUSED: u16 = 403;
 /// A shorter password would be found in ordinary words.
 const HIDDEN_PASSWORD_BYTES_MIN: usize = 6;
@@ -50,6 +50,12 @@ pub(crate) struct Peer {
     heartbeat: Option<Heartbeat>,
     deferred: DeferredInput,
     password: String,
+}
+
+#[derive(Default, PartialEq, Eq)]
+pub(crate) struct QueueCounts {
+    pub(crate) ready: u64,
+    pub(crate) consumers: u32,
 }
 
 /// Input that arrived while the link waited for something else.
@@ -180,6 +186,15 @@ impl Peer {
             self.call(QueueDeclare { arguments: arguments.table(), ..method }).await?;
         }
         Ok(())
+    }
+
+    /// Looks at an existing queue.
+    pub(crate) async fn count_queue(&mut self, name: &str) -> Result<QueueCounts, Problem> {
+        let reply =
+            self.call(QueueDeclare { queue: name.as_bytes(), passive: true, ..Default::default() }).await?;
+        let Method::QueueDeclareOk(report) = reply.method()? else { return Err(reply.unexpected().into()) };
+
+        Ok(QueueCounts { ready: report.message_count.into(), consumers: report.consumer_count })
     }
 
     /// The next input, in the order of arrival.

@@ -49,6 +49,9 @@ pub(crate) enum Problem {
     CannotKeepAddress,
     #[error("src-on-demand needs a destination in the link's own virtual host")]
     CannotSeeDemand,
+
+    #[error("the local queue is full and has no worker, so the link has returned its messages")]
+    NoDemand,
     #[error("it is the destination queue itself, in this cluster: correct the address of the source")]
     SameQueue,
 }

@@ -2,9 +2,10 @@
 //!
 //! The destination stores one batch at a time. The source delivers the next batch, and stores the acks of the last, in that time.
 
+use super::demand::Demand;
 use super::opening::OpenDestination;
 use super::problem::{Failure, Problem};
-use super::source::{Held, OpenSource, PREFETCH_DEFAULT};
+use super::source::{Held, OpenSource};
 use super::{Runner, alongside};
 use crate::context::Ending;
 use crate::definition::shovel::DeleteAfter;
@@ -28,6 +29,9 @@ const IDLE_AFTER: Duration = Duration::from_millis(500);
 const FOREIGN_IDLE_AFTER: Duration = Duration::from_secs(30);
 /// The shortest time between two looks for demand, so that a busy shard does not wake each shovel for each entry.
 const DEMAND_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The longest time between two such looks while the shovel consumes.
+const POLL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Runner<'_> {
     /// Opens the ends, and moves messages until one of them fails.
@@ -74,7 +78,17 @@ impl Runner<'_> {
 
             self.report(source);
             if !source.held.is_empty() {
-                return Ok(None);
+                let demand = self.demand();
+
+                // The workers at the source must get the messages that nobody takes here.
+                if !demand.has_workers && (demand.room == 0 || self.failures > 0) {
+                    source.peer.close().await;
+                    self.failures = 0;
+                    return Err(Failure::Source(Problem::NoDemand));
+                }
+                if demand.room > 0 {
+                    return Ok(None);
+                }
             }
 
             let idle_after = self.idle_after(source);
@@ -85,7 +99,7 @@ impl Runner<'_> {
                 () = shard_changed(&mut applied), if self.shovel.source.on_demand => self.failures > 0,
                 () = sleep(idle_after.unwrap_or_default()), if idle_after.is_some() => true,
             };
-            if is_idle {
+            if is_idle && source.held.is_empty() {
                 self.failures = 0;
             }
         }
@@ -128,7 +142,11 @@ impl Runner<'_> {
         if may_end && !source.peer.is_quorate() {
             return Some(FOREIGN_IDLE_AFTER);
         }
-        (may_end || self.failures > 0).then_some(IDLE_AFTER)
+        // The demand of a worker that polls ends without a change of the shard.
+        let is_active = source.is_consuming() || !source.held.is_empty();
+        (may_end || self.failures > 0)
+            .then_some(IDLE_AFTER)
+            .or((self.shovel.source.on_demand && is_active).then_some(POLL_CHECK_INTERVAL))
     }
 
     async fn move_batch(
@@ -136,6 +154,7 @@ impl Runner<'_> {
         source: &mut OpenSource,
         destination: &mut OpenDestination,
     ) -> Result<(), Failure> {
+        let capacity = self.demand().capacity;
         let mut batch = self.take_batch(source);
         let monitor = &self.context.monitor;
         let warn = async {
@@ -162,7 +181,7 @@ impl Runner<'_> {
             self.failures = 0;
             self.batch_limit.record_success(Instant::now());
             self.record_size(source.average_bytes(&batch));
-            source.expect_size(self.message_bytes);
+            source.expect_size(self.message_bytes, capacity);
 
             // Before the ack, which lets the source deliver more.
             if source.is_consuming() {
@@ -181,7 +200,7 @@ impl Runner<'_> {
         let mut bytes = 0;
         let mut count = 0;
 
-        for held in source.held.iter().take(self.batch_limit.messages()) {
+        for held in source.held.iter().take(self.batch_limit.messages().min(self.demand().room.max(1))) {
             let is_new = !self.progress.stored.contains(held.position);
             bytes += held.bytes();
             if (is_new && remaining == 0) || (count > 0 && bytes > BATCH_BYTES_MAX) {
@@ -231,20 +250,13 @@ impl Runner<'_> {
         }
 
         let definition = &self.shovel.source;
-        let is_wanted = !definition.on_demand || self.has_demand();
+        let is_wanted = self.demand().needs_consumer();
 
         source.set_consuming(is_wanted, definition, &self.context.key.name).await
     }
 
-    /// Whether the local queue has a consumer, and less than one prefetch of ready messages.
-    fn has_demand(&self) -> bool {
-        let queue = self.shovel.destination.queue().unwrap_or_default();
-        let ready_max = u64::from(self.shovel.source.prefetch.unwrap_or(PREFETCH_DEFAULT));
-
-        let has_demand = self.context.term.read(|shard| {
-            shard.has_demand(queue) && shard.queue_state(queue).is_some_and(|state| state.ready < ready_max)
-        });
-        has_demand.unwrap_or(false)
+    fn demand(&self) -> Demand {
+        Demand::of(self.shovel, &self.context.term)
     }
 
     fn report(&self, source: &OpenSource) {
@@ -257,7 +269,11 @@ impl Runner<'_> {
         if let Some(obstacle) = source.obstacle.as_ref().filter(|_| source.held.is_empty()) {
             monitor.set_blocked(format!("source: {obstacle}"));
         } else if self.failures == 0 {
-            monitor.set_state(if source.is_consuming() { LinkState::Running } else { LinkState::Waiting });
+            monitor.set_state(if source.is_consuming() && self.demand().room > 0 {
+                LinkState::Running
+            } else {
+                LinkState::Waiting
+            });
         }
     }
 }

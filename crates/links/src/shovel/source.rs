@@ -301,8 +301,8 @@ impl OpenSource {
     }
 
     /// Chooses the prefetch for messages of this size. [`Self::set_consuming`] applies it.
-    pub(super) fn expect_size(&mut self, message_bytes: usize) {
-        let fitting = self.memory.share() / message_bytes.max(1);
+    pub(super) fn expect_size(&mut self, message_bytes: usize, messages_max: usize) {
+        let fitting = messages_max.min(self.memory.share() / message_bytes.max(1));
 
         self.wanted_prefetch = u16::try_from(fitting).unwrap_or(u16::MAX).min(self.prefetch_max).max(1);
     }

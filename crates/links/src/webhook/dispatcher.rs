@@ -2,7 +2,7 @@
 
 use super::connection::Connection;
 use super::poster::{Finished, Held, Poster};
-use super::retries::Pacing;
+use super::retries::{Pacing, weight_of};
 use super::server::{Answer, Server};
 use crate::context::LinkContext;
 use crate::memory::LinkMemory;
@@ -199,7 +199,12 @@ impl<'a> Dispatcher<'a> {
                 let pause = if failure.is_rate_limit { failure.retry_after } else { Duration::ZERO };
                 monitor.update(|status| status.failures += 1);
 
-                if self.pacing.record_failure(pause, Instant::now()) {
+                let is_last = self
+                    .poster
+                    .shard
+                    .read(|shard| shard.is_last_attempt(self.poster.consumer, held.attempts))?;
+                let weight = weight_of(failure.culprit, held.attempts, is_last);
+                if self.pacing.record_failure(weight, pause, Instant::now()) {
                     monitor.set_blocked(failure.reason);
                 }
             }

@@ -1,5 +1,6 @@
 //! When to send a failed message again, and when to leave a failing server alone.
 
+use super::server::Culprit;
 use quorate_types::Millis;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::Instant;
@@ -12,8 +13,11 @@ const DELAY_MAX: Duration = Duration::from_secs(48 * 60);
 /// A mistaken `Retry-After` must not stop deliveries for longer than a day.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// After this many failures in a row, the server is probably down. More requests would use up the attempts of the whole backlog.
+/// After this many failures in a row, the link is blocked.
 const FAILURES_MAX: u32 = 5;
+
+/// When failures in a row have this weight, the server is probably down. More requests would use up the attempts of the whole backlog.
+const WEIGHT_MAX: u32 = 100;
 
 /// The pause between two requests to such a server.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -38,19 +42,29 @@ pub(super) fn parse_retry_after(text: &str, now: Millis) -> Option<Duration> {
     Some(wait.min(RETRY_AFTER_MAX))
 }
 
+/// How much a failure counts towards slowing all messages. A retry says little about the server, but a last attempt ends its message.
+pub(super) fn weight_of(culprit: Culprit, attempts: u32, is_last_attempt: bool) -> u32 {
+    match (culprit, is_last_attempt) {
+        (Culprit::Server, _) | (Culprit::Either, true) => WEIGHT_MAX / FAILURES_MAX,
+        (Culprit::Either, false) => u32::from(attempts <= 1),
+        (Culprit::Message, _) => u32::from(is_last_attempt),
+    }
+}
+
 /// Limits the requests to one server, whichever messages they carry.
 #[derive(Debug)]
 pub(super) struct Pacing {
     /// The consumer's credit is not enough as a limit. A nack lets the next message arrive before its failure is recorded here.
     requests_max: usize,
     failures_in_a_row: u32,
+    weight: u32,
     has_succeeded: bool,
     paused_until: Option<Instant>,
 }
 
 impl Pacing {
     pub(super) fn new(requests_max: usize) -> Self {
-        Self { requests_max, failures_in_a_row: 0, has_succeeded: false, paused_until: None }
+        Self { requests_max, failures_in_a_row: 0, weight: 0, has_succeeded: false, paused_until: None }
     }
 
     /// The end of the current pause.
@@ -59,24 +73,26 @@ impl Pacing {
     }
 
     pub(super) fn allows_request(&self, running_requests: usize, now: Instant) -> bool {
-        let requests_max = if self.failures_in_a_row < FAILURES_MAX { self.requests_max } else { 1 };
+        let requests_max = if self.weight < WEIGHT_MAX { self.requests_max } else { 1 };
         self.pause(now).is_none() && running_requests < requests_max
     }
 
     pub(super) fn record_success(&mut self) {
         self.failures_in_a_row = 0;
+        self.weight = 0;
         self.has_succeeded = true;
     }
 
     /// `pause` is the time for which the server wants no requests at all. Returns whether the link is blocked, as opposed to a
     /// failure of single messages.
-    pub(super) fn record_failure(&mut self, pause: Duration, now: Instant) -> bool {
+    pub(super) fn record_failure(&mut self, weight: u32, pause: Duration, now: Instant) -> bool {
+        self.weight = self.weight.saturating_add(weight);
         self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
 
-        let pause = if self.failures_in_a_row < FAILURES_MAX { pause } else { pause.max(PROBE_INTERVAL) };
+        let pause = if self.weight < WEIGHT_MAX { pause } else { pause.max(PROBE_INTERVAL) };
         self.paused_until = self.paused_until.max(Some(now + pause));
 
-        pause >= PROBE_INTERVAL || !self.has_succeeded
+        pause >= PROBE_INTERVAL || self.failures_in_a_row >= FAILURES_MAX || !self.has_succeeded
     }
 }
 
@@ -109,10 +125,10 @@ mod tests {
         pacing.record_success();
 
         for _ in 1..FAILURES_MAX {
-            assert!(!pacing.record_failure(Duration::ZERO, now));
+            assert!(!pacing.record_failure(weight_of(Culprit::Server, 1, false), Duration::ZERO, now));
             assert!(pacing.allows_request(7, now));
         }
-        assert!(pacing.record_failure(Duration::ZERO, now));
+        assert!(pacing.record_failure(weight_of(Culprit::Server, 1, false), Duration::ZERO, now));
 
         let later = now + PROBE_INTERVAL;
         assert!(!pacing.allows_request(0, now));

@@ -17,16 +17,25 @@ use quorate_types::Refusal;
 use quorate_types::units::format_duration;
 use std::time::Duration;
 use thiserror::Error;
-use tokio::time::timeout;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
 
 const PRODUCT: &str = concat!("Quorate/", env!("CARGO_PKG_VERSION"));
+
+/// The files of secrets are read again after this time, so that a rotation needs no restart.
+const SECRETS_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The server of a webhook, with the secrets for it.
 pub(super) struct Server<'a> {
     webhook: &'a Webhook,
     term: &'a LinkTerm,
+    secrets: Mutex<Secrets>,
+}
+
+struct Secrets {
     keys: Vec<SigningKey>,
     authorization: Option<String>,
+    read_at: Instant,
 }
 
 /// The result of one request.
@@ -45,6 +54,16 @@ pub(super) struct Failure {
     pub(super) retry_after: Duration,
     /// Whether that time applies to all messages.
     pub(super) is_rate_limit: bool,
+    pub(super) culprit: Culprit,
+}
+
+/// The probable cause of a failure.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Culprit {
+    Server,
+    Message,
+    /// For example a timeout, or the status 500.
+    Either,
 }
 
 #[derive(Debug, Error)]
@@ -55,9 +74,8 @@ enum SendError {
     Http(#[from] hyper::Error),
 }
 
-impl<'a> Server<'a> {
-    /// Reads the secrets that are files.
-    pub(super) async fn new(webhook: &'a Webhook, term: &'a LinkTerm) -> Result<Self, Refusal> {
+impl Secrets {
+    async fn read(webhook: &Webhook, term: &LinkTerm) -> Result<Self, Refusal> {
         let mut keys = Vec::new();
         for key in &webhook.keys {
             let text = term.secret(key).await.map_err(Refusal::invalid)?;
@@ -69,7 +87,14 @@ impl<'a> Server<'a> {
             let password = term.secret(&login.password).await.map_err(Refusal::invalid)?;
             authorization = Some(format!("Basic {}", STANDARD.encode(format!("{}:{password}", login.user))));
         }
-        Ok(Self { webhook, term, keys, authorization })
+        Ok(Self { keys, authorization, read_at: Instant::now() })
+    }
+}
+
+impl<'a> Server<'a> {
+    /// Reads the secrets that are files.
+    pub(super) async fn new(webhook: &'a Webhook, term: &'a LinkTerm) -> Result<Self, Refusal> {
+        Ok(Self { webhook, term, secrets: Secrets::read(webhook, term).await?.into() })
     }
 
     /// Posts a message with the header `webhook-id: id`. Uses the connection in `idle`, and leaves one there that can be used again.
@@ -82,18 +107,26 @@ impl<'a> Server<'a> {
         message: &Received,
         idle: &mut Option<Connection>,
     ) -> Result<Answer, Refusal> {
-        let request = self.request(id, message).map_err(Refusal::invalid)?;
+        let mut secrets = self.secrets.lock().await;
+        if secrets.read_at.elapsed() >= SECRETS_LIFETIME {
+            *secrets = Secrets::read(self.webhook, self.term).await?;
+        }
+        let request = self.request(id, message, &secrets).map_err(Refusal::invalid)?;
+        drop(secrets);
+
         let time_limit = self.webhook.timeout;
 
         let exchange = match timeout(time_limit, self.send(request, idle.take())).await {
             Ok(Ok(exchange)) => exchange,
             Ok(Err(error @ (SendError::Http(_) | SendError::Connect(ConnectError::Failed(..))))) => {
-                return Ok(Answer::Failed(Failure::new(error.to_string())));
+                let culprit =
+                    if matches!(error, SendError::Http(_)) { Culprit::Either } else { Culprit::Server };
+                return Ok(Answer::Failed(Failure::new(error.to_string(), culprit)));
             }
             Ok(Err(error)) => return Err(Refusal::invalid(error)),
             Err(_) => {
                 let reason = format!("the server has not answered within {}", format_duration(time_limit));
-                return Ok(Answer::Failed(Failure::new(reason)));
+                return Ok(Answer::Failed(Failure::new(reason, Culprit::Either)));
             }
         };
 
@@ -102,7 +135,7 @@ impl<'a> Server<'a> {
         Ok(self.interpret(&head))
     }
 
-    fn request(&self, id: &str, message: &Received) -> http::Result<Request<Full<Bytes>>> {
+    fn request(&self, id: &str, message: &Received, secrets: &Secrets) -> http::Result<Request<Full<Bytes>>> {
         let url = &self.webhook.url;
         let timestamp_s = self.term.now().get() / 1_000;
 
@@ -112,11 +145,11 @@ impl<'a> Server<'a> {
             .header(CONTENT_LENGTH, message.payload.len())
             .header("webhook-id", id)
             .header("webhook-timestamp", timestamp_s);
-        if !self.keys.is_empty() {
+        if !secrets.keys.is_empty() {
             builder =
-                builder.header("webhook-signature", sign(&self.keys, id, timestamp_s, &message.payload));
+                builder.header("webhook-signature", sign(&secrets.keys, id, timestamp_s, &message.payload));
         }
-        if let Some(authorization) = &self.authorization {
+        if let Some(authorization) = &secrets.authorization {
             builder = builder.header(AUTHORIZATION, authorization);
         }
 
@@ -160,12 +193,17 @@ impl<'a> Server<'a> {
                 .and_then(|text| parse_retry_after(text, self.term.now()))
                 .unwrap_or_default(),
             is_rate_limit: head.status == StatusCode::TOO_MANY_REQUESTS,
+            culprit: match head.status.as_u16() {
+                401 | 429 | 503 => Culprit::Server,
+                400 | 413 | 415 | 422 => Culprit::Message,
+                _ => Culprit::Either,
+            },
         })
     }
 }
 
 impl Failure {
-    fn new(reason: String) -> Self {
-        Self { reason, retry_after: Duration::ZERO, is_rate_limit: false }
+    fn new(reason: String, culprit: Culprit) -> Self {
+        Self { reason, retry_after: Duration::ZERO, is_rate_limit: false, culprit }
     }
 }

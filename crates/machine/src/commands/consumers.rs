@@ -171,7 +171,15 @@ impl Shard {
     /// Succeeds without effect if the consumer is not attached. Its leases are requeued in this log entry, unless
     /// they are too many for one operation. `written` is the number of messages that its node
     /// has written to the connection. Messages granted after those do not count as an attempt.
-    pub(crate) fn detach_consumer(&mut self, id: ConsumerId, written: u64, ctx: &mut Context) -> Reply {
+    pub(crate) fn detach_consumer(
+        &mut self,
+        id: ConsumerId,
+        written: u64,
+        is_lost: bool,
+        ctx: &mut Context,
+    ) -> Reply {
+        let lost = self.consumers.get(&id).filter(|consumer| is_lost || consumer.suspended_after.is_some());
+        let lost_from = lost.filter(|consumer| !consumer.is_closed).map(|consumer| consumer.queue);
         let leases_max =
             (u64::from(ctx.limits.steps_max) / STEPS_PER_LEASE).max(ctx.limits.credit_max.into());
         let is_large = self
@@ -183,6 +191,9 @@ impl Shard {
             self.detach_in_steps(id, written, ctx);
         } else {
             self.detach(id, written, ctx);
+        }
+        if let Some(queue) = lost_from {
+            self.await_consumer(queue, ctx);
         }
         Ok(Answer::Done)
     }

@@ -136,7 +136,7 @@ impl Shard {
         if is_new {
             self.insert_queue(name, config, &declare.declaration, ctx);
         } else {
-            self.renew_queue(name, ctx)?;
+            self.renew_queue(name, false, ctx)?;
         }
         for (topic, selectors) in &declare.bindings {
             self.add_bindings(topic, name, selectors, declare.start, ctx)?;

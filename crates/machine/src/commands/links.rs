@@ -33,7 +33,9 @@ impl Shard {
             LinkChange::Delete(key) => self.delete_link(key, ctx)?,
             LinkChange::SetPaused(key, pause) => {
                 let mut link = self.existing_link(key)?.clone();
-                link.pause = *pause;
+                if link.pause != LinkPause::Imported || *pause == LinkPause::None {
+                    link.pause = *pause;
+                }
                 link.is_restored &= link.is_paused();
                 self.store_link(link, ctx);
             }
@@ -51,10 +53,6 @@ impl Shard {
                 }
             }
             LinkChange::Forget(id) => self.remove_link_row(Link::hash_when_deleted(id), ctx),
-            LinkChange::PauseAll => {
-                self.links.0.keys().for_each(|hash| ctx.touch(RowKey::Link(*hash)));
-                self.pause_links();
-            }
         }
         Ok(Answer::Done)
     }
@@ -93,7 +91,7 @@ impl Shard {
         );
 
         let mut link = new.clone();
-        let old = self.links.get(&new.key);
+        let old = self.links.get(&new.key).filter(|_| !new.is_deleted);
         let is_new = old.is_none();
         if let Some(old) = old {
             link.id = old.id;

@@ -33,6 +33,7 @@ mod seek;
 mod sessions;
 mod settle;
 mod tick;
+mod timeline;
 mod topics;
 mod users;
 mod vhosts;

@@ -4,10 +4,18 @@ use crate::context::Context;
 use crate::context::STEPS_PER_LEASE;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
+use crate::rows::RowKey;
 use crate::shard::Shard;
-use quorate_types::ConsumerId;
+use quorate_types::{ConsumerId, QueueId};
 
 impl Shard {
+    pub(super) fn record_poll(&mut self, id: QueueId, ctx: &mut Context) {
+        if let Some(queue) = self.queues.get_mut(&id) {
+            queue.polled_at = ctx.now;
+            ctx.touch(RowKey::Queue(id));
+        }
+    }
+
     /// Leases the first ready message to a passive consumer, and renews the queue.
     pub(crate) fn pull(&mut self, id: ConsumerId, ctx: &mut Context) -> Reply {
         let consumer = self.consumers.get(&id).ok_or(OpError::ConsumerNotFound(id))?;
@@ -22,6 +30,7 @@ impl Shard {
         self.revoke_out_of_order_leases(queue, ctx);
         self.expire_messages(queue, ctx);
         self.renew(queue, ctx);
+        self.record_poll(queue, ctx);
 
         let Some(run) = self.lease_next_message(id, ctx) else {
             return Ok(Answer::Pulled { run: None, remaining: 0 });

@@ -79,8 +79,11 @@ impl Shard {
     }
 
     /// Restarts the time after which an unused queue expires.
-    pub(crate) fn renew_queue(&mut self, name: &QueueName, ctx: &mut Context) -> Reply {
+    pub(crate) fn renew_queue(&mut self, name: &QueueName, is_poll: bool, ctx: &mut Context) -> Reply {
         let id = self.queue_id(name)?;
+        if is_poll {
+            self.record_poll(id, ctx);
+        }
         self.renew(id, ctx);
         Ok(Answer::Done)
     }
@@ -275,7 +278,8 @@ impl Shard {
         self.config_counts.remove(id, &queue.config);
         self.config_counts.add(id, &config);
 
-        let has_new_expiry = config.lifetime.expires_after != queue.config.lifetime.expires_after;
+        let has_new_expiry = config.lifetime.expires_after != queue.config.lifetime.expires_after
+            || (queue.awaits_consumer && config.lifetime != queue.config.lifetime);
         let old_destination = queue.destination();
         queue.config = config;
         if queue.destination() != old_destination {

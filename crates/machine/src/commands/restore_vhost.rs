@@ -9,13 +9,13 @@ use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::system::System;
-use quorate_types::{Shards, VhostId, VhostName, simulation};
+use quorate_types::{NodeId, Shards, VhostId, VhostName, simulation};
 
 impl System {
     pub(crate) fn restore_vhost(&mut self, restore: &VhostRestore, ctx: &mut Context) -> Reply {
         match restore {
-            VhostRestore::Begin { vhost, shards, token, replaces } => {
-                self.begin_restore((vhost, *shards), *token, *replaces, ctx)
+            VhostRestore::Begin { vhost, shards, token, replaces, silent_nodes } => {
+                self.begin_restore((vhost, *shards), *token, *replaces, silent_nodes, ctx)
             }
             VhostRestore::Open { id, token } => self.open_restored(*id, token, ctx),
             VhostRestore::Abort { id } => self.abort_restore(*id, ctx),
@@ -27,6 +27,7 @@ impl System {
         (name, shards): (&VhostName, u32),
         token: RestoreToken,
         replaces: Option<(VhostId, u64)>,
+        silent_nodes: &[NodeId],
         ctx: &mut Context,
     ) -> Reply {
         // Clients rely on the default virtual host having exactly one shard.
@@ -48,7 +49,7 @@ impl System {
             Shards::new(shards).map_err(|_| Invalid::ShardCount(shards))?;
             self.remove_vhost(existing.id, ctx);
         }
-        let answer = self.create_vhost(name, shards, replicas, ctx)?;
+        let answer = self.create_vhost(name, shards, replicas, silent_nodes, ctx)?;
         if let Answer::VhostCreated { id, .. } = answer {
             self.restoring.insert(id, token);
             ctx.touch(RowKey::RestoredVhost(id));
@@ -80,7 +81,7 @@ impl System {
             simulation::reached("restore given up");
             // The default virtual host must always exist.
             if let Some(default) = aborted.filter(|view| view.name.as_str() == VhostName::DEFAULT) {
-                self.create_vhost(&default.name, 1, default.replicas, ctx)?;
+                self.create_vhost(&default.name, 1, default.replicas, &[], ctx)?;
             }
             return Ok(Answer::Done);
         }

@@ -10,6 +10,7 @@ use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::sessions::owner::SessionOwner;
 use crate::sessions::{NodeSession, Session, SessionKind};
 use crate::shard::Consumer;
+use crate::shard::Departure;
 use quorate_types::{BootId, NodeId, SessionId, simulation};
 use std::time::Duration;
 
@@ -101,7 +102,13 @@ impl Machine {
 
         if failure.is_some_and(|failure| failure.has_exited) {
             simulation::reached("clients of an exited node removed");
-            shard.close_consumers(session, Consumer::ends_with_connection, &OpError::NodeExpired(node), ctx);
+            shard.close_consumers(
+                session,
+                Consumer::ends_with_connection,
+                &OpError::NodeExpired(node),
+                Departure::Lost,
+                ctx,
+            );
             shard.abandon_queues_of(session, ctx);
         }
         Ok(Answer::Done)

@@ -72,7 +72,8 @@ impl Shard {
     ) -> TopicId {
         self.last_topic_id += 1;
         let id = TopicId::new(self.last_topic_id);
-        let topic = Topic::new(id, name.clone(), declaration.topic_config());
+        let mut topic = Topic::new(id, name.clone(), declaration.topic_config());
+        topic.skip_offsets_to(self.first_offset);
 
         self.declarations.set(ObjectId::Topic(id), declaration.clone(), ctx);
         self.topic_names.insert(name.clone(), id);

@@ -12,7 +12,7 @@ use crate::rows::RowKey;
 use crate::shard::{Closing, Shard};
 use crate::system::{Placement, ReplicaCount, System, VhostView};
 use quorate_topology::STANDARD_EXCHANGES;
-use quorate_types::{GroupId, ShardPlace, Shards, VhostId, VhostName};
+use quorate_types::{GroupId, NodeId, ShardPlace, Shards, VhostId, VhostName};
 
 /// The most virtual hosts in a cluster.
 const VHOSTS_MAX: usize = 2_000;
@@ -27,6 +27,7 @@ impl System {
         name: &VhostName,
         shards: u32,
         replicas: Option<ReplicaCount>,
+        silent_nodes: &[NodeId],
         ctx: &mut Context,
     ) -> Reply {
         self.check_not_restoring(name)?;
@@ -41,7 +42,8 @@ impl System {
         self.last_vhost += 1;
         let id = VhostId::new(self.last_vhost);
         let wanted = replicas.unwrap_or(self.default_replicas());
-        let groups: Vec<GroupId> = (0..shards).map(|_| self.place_new_group(id, wanted, ctx)).collect();
+        let groups: Vec<GroupId> =
+            (0..shards).map(|_| self.place_new_group(id, wanted, silent_nodes, ctx)).collect();
         self.names.insert(name.clone(), id);
         let view =
             VhostView { id, name: name.clone(), groups: groups.clone(), revision: FIRST_REVISION, replicas };
@@ -51,8 +53,14 @@ impl System {
     }
 
     /// Creates a group on nodes in as many zones as possible, preferring the nodes with the fewest replicas.
-    fn place_new_group(&mut self, vhost: VhostId, wanted: ReplicaCount, ctx: &mut Context) -> GroupId {
-        let nodes = self.choose_nodes(self.new_group_replica_count(wanted));
+    fn place_new_group(
+        &mut self,
+        vhost: VhostId,
+        wanted: ReplicaCount,
+        silent_nodes: &[NodeId],
+        ctx: &mut Context,
+    ) -> GroupId {
+        let nodes = self.choose_nodes(self.new_group_replica_count(wanted), silent_nodes);
         self.last_group += 1;
         let group = GroupId::new(self.last_group);
         let initial_voters =

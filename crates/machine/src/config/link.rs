@@ -73,6 +73,8 @@ pub enum LinkPause {
     Requested,
     /// The server of a webhook has answered with the status 410.
     DestinationGone,
+    /// The definition was copied from a broker that may still run it. The link contacts no other server until it is resumed.
+    Imported,
 }
 
 impl LinkPause {
@@ -120,8 +122,6 @@ pub enum LinkChange {
     Finish(Arc<Link>),
     /// Removes the row of a deleted link, after the leader has deleted its queues. Does nothing if there is no such row.
     Forget(LinkId),
-    /// Pauses all links as a restore does, because the shard's original may still run them.
-    PauseAll,
 }
 
 /// The links of a shard. A copy shares the rows.

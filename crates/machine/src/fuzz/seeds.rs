@@ -178,7 +178,7 @@ pub(super) fn system() -> Driver {
     });
     driver.apply_as_leader(SystemOp::FormCluster { nodes: nodes.collect() }).unwrap();
     let vhost = VhostName::parse("shop").unwrap();
-    driver.apply_as_leader(SystemOp::CreateVhost { vhost, shards: 2 }).unwrap();
+    driver.apply_as_leader(SystemOp::CreateVhost { vhost, shards: 2, silent_nodes: Vec::new() }).unwrap();
     driver
         .apply_as_leader(SystemOp::BeginDrain { node: NodeId::new(2), duration: Duration::from_secs(60) })
         .unwrap();

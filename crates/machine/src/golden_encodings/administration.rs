@@ -99,7 +99,7 @@ fn vhost_restores() -> [VhostRestore; 3] {
     let id = VhostId::new(300);
     let replaces = Some((VhostId::new(2), 301));
     [
-        VhostRestore::Begin { vhost: vhost(), shards: 3, token: TOKEN, replaces },
+        VhostRestore::Begin { vhost: vhost(), shards: 3, token: TOKEN, replaces, silent_nodes: Vec::new() },
         VhostRestore::Open { id, token: TOKEN },
         VhostRestore::Abort { id },
     ]
@@ -244,10 +244,10 @@ pub(super) fn link() -> Link {
     }
 }
 
-pub(super) const LINK_PAUSES: [LinkPause; 3] =
-    [LinkPause::None, LinkPause::Requested, LinkPause::DestinationGone];
+pub(super) const LINK_PAUSES: [LinkPause; 4] =
+    [LinkPause::None, LinkPause::Requested, LinkPause::DestinationGone, LinkPause::Imported];
 
-pub(super) fn link_changes() -> [LinkChange; 7] {
+pub(super) fn link_changes() -> [LinkChange; 6] {
     [
         LinkChange::Put(link().into()),
         LinkChange::Delete(link().key),
@@ -255,7 +255,6 @@ pub(super) fn link_changes() -> [LinkChange; 7] {
         LinkChange::Restart(link().key),
         LinkChange::Finish(link().into()),
         LinkChange::Forget(link().id),
-        LinkChange::PauseAll,
     ]
 }
 

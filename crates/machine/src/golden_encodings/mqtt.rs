@@ -61,6 +61,8 @@ fn ops() -> Vec<MqttOp> {
         HandshakeStep::Completed(301),
         HandshakeStep::Released(302),
         HandshakeStep::Skipped(303),
+        HandshakeStep::Clearing,
+        HandshakeStep::Cleared(304),
     ];
 
     vec![
@@ -69,7 +71,7 @@ fn ops() -> Vec<MqttOp> {
             client_id: client_id(),
             user: Some("ann".into()),
             replaces: Some(crate::MqttUser { name: "bob".into(), roles: Some(vec!["device".into()]) }),
-            discards_due_wills: false,
+            limits_due_wills: false,
             is_restricted: true,
             clean_start: true,
             expiry_secs: 70_000,
@@ -108,6 +110,7 @@ pub(super) fn examples() -> Vec<Example> {
         withheld_below: 301,
         unscreened: Some(crate::Unscreened { messages: 3, bytes: 400 }),
         missed: 9,
+        unknown_ids: crate::UnknownIds::ALL,
         published: [1, 300].into(),
         received: [299].into(),
         ..Session::default()

@@ -49,6 +49,7 @@ fn group_rows() -> Vec<Example> {
         last_queue: 303,
         last_binding: 304,
         first_position: 70_000,
+        first_offset: 1 << 50,
         last_vhost: 305,
         last_group: 306,
     };

@@ -241,7 +241,7 @@ fn metadata_ops() -> Vec<ShardOp> {
             queue: queue(),
             conditions: DeleteConditions { if_unused: true, if_empty: false, owner: Some(owner()) },
         },
-        ShardOp::RenewQueue { queue: queue() },
+        ShardOp::RenewQueue { queue: queue(), is_poll: false },
         ShardOp::Bind {
             topic: topic("orders"),
             queue: queue(),
@@ -267,6 +267,7 @@ fn metadata_ops() -> Vec<ShardOp> {
         ShardOp::SetPaused { queue: queue(), paused: true, user: UserName::parse("ann").ok() },
         ShardOp::CloseShard { revision: 300 },
         ShardOp::CloseForRestore { revision: 300, dry_run: true },
+        ShardOp::BeginTimeline { at: Millis::new(1 << 41), is_copy: true },
         ShardOp::OpenShard { revision: 301, place: ShardPlace { shard: 2, shards: Shards::new(3).unwrap() } },
     ]
 }
@@ -295,7 +296,7 @@ fn message_ops() -> Vec<ShardOp> {
         },
         ShardOp::MakePassive { consumer: consumer() },
         ShardOp::Pull { consumer: consumer() },
-        ShardOp::Detach { consumer: consumer(), written: 70_000 },
+        ShardOp::Detach { consumer: consumer(), written: 70_000, is_lost: false },
         ShardOp::SetCredit { consumer: consumer(), credit: 10 },
         ShardOp::Settle {
             consumer: consumer(),
@@ -352,7 +353,7 @@ fn system_ops() -> Vec<SystemOp> {
     vec![
         SystemOp::FormCluster { nodes: vec![node_record()] },
         SystemOp::RegisterNode { node: node_record() },
-        SystemOp::CreateVhost { vhost: vhost(), shards: 4 },
+        SystemOp::CreateVhost { vhost: vhost(), shards: 4, silent_nodes: Vec::new() },
         SystemOp::CancelVhostDeletion { vhost: vhost(), id: VhostId::new(2) },
         SystemOp::DeleteVhost { vhost: vhost(), id: VhostId::new(2), revision: 300 },
     ]
@@ -532,8 +533,10 @@ fn settings() -> Vec<Example> {
 fn containers() -> Vec<Example> {
     let session = Origin::Session { session: SessionId::new(300), sequence: 70_000 };
     let tick = Envelope { origin: Origin::Unnumbered, op: Op::Tick };
-    let detach =
-        Envelope { origin: session, op: ShardOp::Detach { consumer: consumer(), written: 1 }.into() };
+    let detach = Envelope {
+        origin: session,
+        op: ShardOp::Detach { consumer: consumer(), written: 1, is_lost: false }.into(),
+    };
     let batch = Batch {
         timestamp: Millis::new(1 << 41),
         ops: vec![tick.clone(), detach.clone()],

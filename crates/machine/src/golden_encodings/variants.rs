@@ -57,7 +57,7 @@ variants! {
         Declare Configure DeleteTopic DeleteQueue RenewQueue Bind Unbind
         BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit MakePassive Pull Settle SetPaused Purge Seek PreviewSeek Mark DeleteMark
         ResolveDeadLetters Backfill Rewrite MoveDeadLetters CloseShard CloseForRestore OpenShard Restore
-        ConfigureVhost Measure ChangeLink Mqtt
+        ConfigureVhost Measure ChangeLink Mqtt BeginTimeline
     }
     "system_op" SystemOp {
         FormCluster RegisterNode JoinNode RemoveNode ForgetNode KeepOnlyNode BeginDrain EndDrain SetReplicas
@@ -89,8 +89,8 @@ variants! {
     "holding" Holding { One Isolated Several }
     "consumer_mode" ConsumerMode { Normal Exclusive Passive Mover Link }
     "link_kind" LinkKind { Shovel FederationUpstream FederationUpstreamSet Move }
-    "link_pause" LinkPause { None Requested DestinationGone }
-    "link_change" LinkChange { Put Delete SetPaused Restart Finish Forget PauseAll }
+    "link_pause" LinkPause { None Requested DestinationGone Imported }
+    "link_change" LinkChange { Put Delete SetPaused Restart Finish Forget }
     "abandonment" Abandonment { LastConsumerLeft OwnerEnded }
     "run_place" RunLocation { Queued Dead }
     "configure_mode" ConfigureMode { KeepMessages AllowDeletion DryRun }

@@ -87,7 +87,7 @@ impl Machine {
             ShardOp::DeleteQueue { queue, conditions } => {
                 self.require_shard()?.delete_queue(queue, *conditions, ctx)
             }
-            ShardOp::RenewQueue { queue } => self.require_shard()?.renew_queue(queue, ctx),
+            ShardOp::RenewQueue { queue, is_poll } => self.require_shard()?.renew_queue(queue, *is_poll, ctx),
 
             ShardOp::Bind { topic, queue, selectors, start, create_topic } => {
                 self.require_shard()?.bind(topic, queue, selectors, *start, *create_topic, ctx)
@@ -111,8 +111,8 @@ impl Machine {
                     NewConsumer { priority, identity, mode, held, ..self.new_consumer(id, credit, origin)? };
                 self.require_shard()?.attach(new, queue, ctx)
             }
-            ShardOp::Detach { consumer, written } => {
-                self.require_shard()?.detach_consumer(*consumer, *written, ctx)
+            ShardOp::Detach { consumer, written, is_lost } => {
+                self.require_shard()?.detach_consumer(*consumer, *written, *is_lost, ctx)
             }
             ShardOp::SetCredit { consumer, credit } => {
                 self.require_shard()?.set_credit(*consumer, *credit, ctx)
@@ -145,6 +145,9 @@ impl Machine {
             ShardOp::CloseShard { revision } => self.require_shard()?.close(*revision, ctx),
             ShardOp::CloseForRestore { revision, dry_run } => {
                 self.require_shard()?.close_for_restore(*revision, *dry_run, ctx)
+            }
+            ShardOp::BeginTimeline { at, is_copy } => {
+                self.require_shard()?.begin_timeline(*at, *is_copy, ctx)
             }
             ShardOp::OpenShard { revision, place } => self.require_shard()?.open(*revision, *place, ctx),
             ShardOp::ConfigureVhost(settings) => self.require_shard()?.configure_vhost(settings, ctx),
@@ -264,7 +267,9 @@ impl Machine {
             SystemOp::GroupMoved { group, to } => system.group_moved(*group, to, ctx),
 
             SystemOp::RecoverGroup(source) => system.recover_group(*source, ctx),
-            SystemOp::CreateVhost { vhost, shards } => system.create_vhost(vhost, *shards, None, ctx),
+            SystemOp::CreateVhost { vhost, shards, silent_nodes } => {
+                system.create_vhost(vhost, *shards, None, silent_nodes, ctx)
+            }
             SystemOp::CancelVhostDeletion { vhost, id } => system.cancel_vhost_deletion(vhost, *id, ctx),
             SystemOp::DeleteVhost { vhost, id, revision } => system.delete_vhost(vhost, *id, *revision, ctx),
             SystemOp::RestoreVhost(restore) => system.restore_vhost(restore, ctx),
@@ -322,6 +327,7 @@ fn check_shard_origin(op: &ShardOp, origin: Option<SessionId>, sessions: &Sessio
         | ShardOp::CloseShard { .. }
         | ShardOp::CloseForRestore { .. }
         | ShardOp::OpenShard { .. }
+        | ShardOp::BeginTimeline { .. }
         | ShardOp::ConfigureVhost(_)
         | ShardOp::ChangeLink(_)
         | ShardOp::Measure { .. }

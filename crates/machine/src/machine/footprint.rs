@@ -95,7 +95,7 @@ impl Machine {
         match op {
             Op::Shard(op) => self.shard().map_or(Growth::None, |shard| shard.growth(op)),
             Op::Session(SessionOp::OpenProducer { .. }) => objects(Sessions::BYTES_EACH),
-            Op::System(SystemOp::CreateVhost { vhost, shards }) => {
+            Op::System(SystemOp::CreateVhost { vhost, shards, .. }) => {
                 let is_new = self.system().is_some_and(|system| !system.names.contains_key(vhost));
                 objects(u64::from(is_new) * u64::from(*shards) * REPLICA_BYTES)
             }
@@ -209,7 +209,8 @@ impl Shard {
             | ShardOp::Measure { .. }
             | ShardOp::CloseShard { .. }
             | ShardOp::CloseForRestore { .. }
-            | ShardOp::OpenShard { .. } => Growth::None,
+            | ShardOp::OpenShard { .. }
+            | ShardOp::BeginTimeline { .. } => Growth::None,
         }
     }
 

@@ -164,6 +164,7 @@ impl Machine {
                 last_queue: s.last_queue_id,
                 last_binding: s.last_binding,
                 first_position: s.first_position,
+                first_offset: s.first_offset,
                 removals: s.removals,
                 ..meta
             },
@@ -217,6 +218,7 @@ impl Machine {
                 (s.last_topic_id, s.last_queue_id) = (meta.last_topic, meta.last_queue);
                 s.last_binding = meta.last_binding;
                 s.first_position = meta.first_position;
+                s.first_offset = meta.first_offset;
                 s.removals = meta.removals;
             }
             GroupState::System(s) => (s.last_vhost, s.last_group) = (meta.last_vhost, meta.last_group),

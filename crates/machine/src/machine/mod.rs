@@ -17,6 +17,7 @@ use crate::sessions::owner::SessionOwner;
 use crate::sessions::producers::ProducerView;
 use crate::sessions::reply_cache::EncodedReply;
 use crate::sessions::{NodeSession, Sessions};
+use crate::shard::Departure;
 use crate::shard::{Shard, Violation};
 use crate::system::System;
 use hash_chain::AppliedBatch;
@@ -354,7 +355,7 @@ impl Machine {
     pub(crate) fn end_node_session(&mut self, session: SessionId, reason: &OpError, ctx: &mut Context) {
         self.sessions.end(session, &mut ctx.dirty);
         if let Some(shard) = self.shard_mut() {
-            shard.close_consumers(session, |_| true, reason, ctx);
+            shard.close_consumers(session, |_| true, reason, Departure::Lost, ctx);
             shard.abandon_queues_of(session, ctx);
         }
     }

@@ -121,8 +121,8 @@ pub struct MqttConnect {
     pub is_restricted: bool,
     /// The user of the existing session, if that has no claim to it. The session then passes to `user`.
     pub replaces: Option<MqttUser>,
-    /// Whether the client's unpublished wills are removed. During a shortage, the connection could not wait for them.
-    pub discards_due_wills: bool,
+    /// Whether wills wait for the end of a shortage. A client that keeps reconnecting then keeps only its latest ones.
+    pub limits_due_wills: bool,
     /// Whether an existing session is discarded.
     pub clean_start: bool,
     /// How long the session outlives the connection. `u32::MAX` means forever.
@@ -182,6 +182,10 @@ pub enum HandshakeStep {
     Released(u16),
     /// Like `Received`, for a message that is not sent again, but whose identifier the client may still know.
     Skipped(u64),
+    /// The connection is about to release a block of [`crate::UnknownIds`].
+    Clearing,
+    /// The client has answered the release of the block with this identifier.
+    Cleared(u16),
 }
 
 impl MqttOp {

@@ -5,7 +5,7 @@ pub use super::content_hash::ContentHash;
 use crate::Link;
 use crate::rows::{self, RowKey};
 use bytes::Bytes;
-use quorate_types::{Millis, ShardPlace, VhostId, VhostName};
+use quorate_types::{Millis, NodeId, ShardPlace, VhostId, VhostName};
 use serde::{Deserialize, Serialize};
 
 /// A random id that distinguishes one restore from all others.
@@ -88,6 +88,8 @@ pub enum VhostRestore {
         token: RestoreToken,
         /// The id of the existing, empty virtual host to replace, and the revision at which its shards were closed.
         replaces: Option<(VhostId, u64)>,
+        /// These nodes get replicas only if there are too few others.
+        silent_nodes: Vec<NodeId>,
     },
     /// Opens the virtual host after all of its shards have been restored.
     Open {

@@ -12,6 +12,7 @@ use crate::config::deletion::ConfigureMode;
 use crate::op::restore::Restore;
 use crate::{Declare, Entity, LinkChange, MeasuredRun, VhostSetting};
 use quorate_topology::{AppliedPolicies, Route, Settings};
+use quorate_types::Millis;
 use quorate_types::{
     ConsumerId, MarkName, QueueId, QueueName, Selector, ShardPlace, TopicId, TopicName, UserName,
 };
@@ -53,6 +54,8 @@ pub enum ShardOp {
     RenewQueue {
         /// The queue to renew.
         queue: QueueName,
+        /// Whether a worker has found the queue empty. See [`crate::Shard::has_demand`].
+        is_poll: bool,
     },
     /// Binds a queue to a topic. The queue receives the matching messages that the topic retains from
     /// `start` on, and then all new matching messages. A selector that is already bound is ignored, even if its start
@@ -152,6 +155,8 @@ pub enum ShardOp {
         /// Number of messages that were written to the consumer's connection since it attached, in the order in which
         /// they were leased. Only these messages count as an attempt.
         written: u64,
+        /// Whether the node has ended the consumer. A durable auto-delete queue then waits for its return.
+        is_lost: bool,
     },
     /// Replaces a consumer's credit.
     SetCredit {
@@ -324,6 +329,14 @@ pub enum ShardOp {
     ChangeLink(LinkChange),
     /// An operation on MQTT sessions, wills or retained messages.
     Mqtt(Box<MqttOp>),
+    /// Says that the shard has gone back in time. Afterwards, no number that a client remembers names a new message. A restore, a
+    /// promotion and every recovery apply this before they serve clients.
+    BeginTimeline {
+        /// The wall clock, from which the next offsets are derived.
+        at: Millis,
+        /// Whether the original shard may still run. All links are then paused.
+        is_copy: bool,
+    },
 }
 
 impl ShardOp {

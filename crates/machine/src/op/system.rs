@@ -107,6 +107,8 @@ pub enum SystemOp {
         vhost: VhostName,
         /// The number of shards. It cannot be changed later.
         shards: u32,
+        /// These nodes get replicas only if there are too few others.
+        silent_nodes: Vec<NodeId>,
     },
     /// Raises the revision of a virtual host after its deletion was refused, so that the shards which the deletion had
     /// closed can be opened again. Answer: [`crate::Answer::VhostCreated`].

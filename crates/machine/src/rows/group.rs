@@ -23,6 +23,7 @@ pub(crate) struct Meta {
     pub(crate) last_binding: u64,
     /// The position at which a new queue starts: above all positions of deleted queues.
     pub(crate) first_position: u64,
+    pub(crate) first_offset: u64,
     pub(crate) last_vhost: u64,
     pub(crate) last_group: u64,
     pub(crate) removals: Removals,
@@ -30,7 +31,7 @@ pub(crate) struct Meta {
 
 pub(crate) fn decode_meta(bytes: &[u8]) -> Result<Meta, DecodeError> {
     let meta: Meta = decode_row(bytes)?;
-    check_counters(&[meta.first_position])?;
+    check_counters(&[meta.first_position, meta.first_offset])?;
     Ok(meta)
 }
 

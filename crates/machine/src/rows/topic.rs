@@ -10,6 +10,7 @@ use crate::shard::{KeyIndex, LatestEntry, MessageIdRecord, MessageIds, Topic};
 use quorate_topology::TopicConfig;
 use quorate_types::{Selector, TopicId, TopicName, simulation};
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// Offsets per page of the key index. In the worst case each has an index entry of up to 23 bytes, so the row stays
 /// within 64 KiB. A publish rewrites the pages of its own offsets and of the messages that it supersedes.
@@ -53,6 +54,7 @@ pub(crate) struct TopicRow {
     name: TopicName,
     config: TopicConfig,
     next_offset: u64,
+    skipped_offsets: Vec<Range<u64>>,
     appended_bytes: u64,
     unrouted: u64,
     retained_from: u64,
@@ -67,6 +69,7 @@ pub(crate) fn encode(topic: &Topic) -> Vec<u8> {
         config: topic.config.clone(),
         retained_from: topic.retained_from,
         next_offset: topic.next_offset,
+        skipped_offsets: topic.skipped_offsets.clone(),
         appended_bytes: topic.appended_bytes,
         unrouted: topic.unrouted,
         is_deleted: topic.is_deleted,
@@ -80,6 +83,7 @@ pub(crate) fn decode(id: TopicId, bytes: &[u8]) -> Result<Topic, DecodeError> {
     check_counters(&[row.next_offset, row.appended_bytes, row.unrouted, next_id, valid_from])?;
     Ok(Topic {
         next_offset: row.next_offset,
+        skipped_offsets: row.skipped_offsets,
         appended_bytes: row.appended_bytes,
         unrouted: row.unrouted,
         retained_from: row.retained_from.min(row.next_offset),

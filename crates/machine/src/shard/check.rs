@@ -283,7 +283,7 @@ impl Shard {
 
 /// Checks that a queue has an expiry time exactly while it can expire.
 fn check_lifetime(queue: &Queue, report: &mut impl FnMut(&str)) {
-    let can_expire = queue.config.lifetime.expires_after.is_some() && queue.consumers.is_empty();
+    let can_expire = queue.expires_after().is_some();
     if !queue.deleting && queue.expires_at.is_some() != can_expire {
         report("its expiry time does not match its settings and consumers");
     }

@@ -2,11 +2,12 @@
 
 use super::timers::TimerTask;
 use super::{Consumer, LeaseEndReason, Shard};
+use super::{Departure, ObjectId};
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::op::applied::Effect;
 use crate::op_error::OpError;
-use quorate_types::{ConsumerId, SessionId};
+use quorate_types::{ConsumerId, QueueId, SessionId};
 use std::ops::RangeInclusive;
 
 impl Shard {
@@ -31,6 +32,7 @@ impl Shard {
         session: SessionId,
         has_left: impl Fn(&Consumer) -> bool,
         refusal: &OpError,
+        departure: Departure,
         ctx: &mut Context,
     ) {
         for (&id, consumer) in self.consumers.range_mut(consumer_ids(session, 0)) {
@@ -40,6 +42,12 @@ impl Shard {
 
             if let Some(queue) = self.queues.get_mut(&consumer.queue) {
                 queue.remove_consumer(consumer, ctx.now);
+                if departure == Departure::Lost {
+                    queue.await_consumer(
+                        self.declarations.get(ObjectId::Queue(queue.id)).is_durable(),
+                        ctx.now,
+                    );
+                }
                 queue.closed_consumers.insert(id);
                 self.lifetimes.update(queue);
                 self.mqtt.wills.start_delay(queue, true, ctx);
@@ -62,6 +70,14 @@ impl Shard {
         self.schedule(TimerTask::RequeueSessionLeases(session));
     }
 
+    /// See [`super::Queue::await_consumer`].
+    pub(crate) fn await_consumer(&mut self, id: QueueId, ctx: &Context) {
+        if let Some(queue) = self.queues.get_mut(&id) {
+            queue.await_consumer(self.declarations.get(ObjectId::Queue(id)).is_durable(), ctx.now);
+            self.lifetimes.update(queue);
+        }
+    }
+
     /// Like [`Self::detach`], but ticks requeue the messages that the client has received.
     pub(crate) fn detach_in_steps(&mut self, id: ConsumerId, written: u64, ctx: &mut Context) {
         let Some(consumer) = self.consumers.get(&id).filter(|consumer| !consumer.is_closed) else { return };
@@ -78,7 +94,13 @@ impl Shard {
             self.restore_credit(queue, &part);
         }
 
-        self.close_consumers(id.session, |consumer| consumer.id == id, &OpError::ConsumerNotFound(id), ctx);
+        self.close_consumers(
+            id.session,
+            |consumer| consumer.id == id,
+            &OpError::ConsumerNotFound(id),
+            Departure::Left,
+            ctx,
+        );
     }
 
     /// Removes a session from `ending_sessions` once it has no closed consumers. A replica that loads a snapshot derives

@@ -35,6 +35,18 @@ const TICK_INTERVAL_MS_MIN: u64 = 250;
 /// A running leader proposes a tick within this time after it is due.
 const TICK_DELAY_MAX: Duration = Duration::from_millis(500);
 
+/// How long a durable auto-delete queue waits for the consumers that the broker has lost.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+
+/// Why a consumer is no longer attached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Departure {
+    /// Its client has left.
+    Left,
+    /// Its node has failed, or has stopped serving it.
+    Lost,
+}
+
 /// Why a queue is deleted as soon as possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Abandonment {
@@ -82,12 +94,31 @@ impl LifetimeIndex {
 impl Queue {
     /// Starts the time of `expires_after` again, or stops it if the queue has a consumer.
     pub(crate) fn restart_expiry(&mut self, now: Millis) {
-        let expires_after = self.config.lifetime.expires_after.filter(|_| self.consumers.is_empty());
-        self.expires_at = expires_after.map(|time| now.after(time));
+        self.expires_at = self.expires_after().map(|time| now.after(time));
+    }
+
+    /// How long the queue may stay unused from now on. `None` if there is no limit, or if it has a consumer.
+    pub(super) fn expires_after(&self) -> Option<Duration> {
+        let lifetime = self.config.lifetime;
+        let for_return = (self.awaits_consumer && lifetime.delete_when_unused).then_some(RETURN_TIMEOUT);
+
+        lifetime.expires_after.into_iter().chain(for_return).min().filter(|_| self.consumers.is_empty())
+    }
+
+    /// Records that the broker has lost a consumer. That does not end a durable queue of an application.
+    pub(super) fn await_consumer(&mut self, is_durable: bool, now: Millis) {
+        let may_wait =
+            is_durable && self.config.lifetime.owner.is_none() && !self.config.queue_type.is_internal();
+
+        if may_wait && self.abandonment.take().is_some() {
+            self.awaits_consumer = true;
+            self.restart_expiry(now);
+        }
     }
 
     /// Records that a consumer which is not passive has attached.
     pub(super) fn mark_used(&mut self) {
+        self.awaits_consumer = false;
         self.expires_at = None;
         self.abandonment.take_if(|reason| *reason == Abandonment::LastConsumerLeft);
     }

@@ -47,6 +47,7 @@ pub use compaction::sparse::SparseSearch;
 use declarations::DeclarationStore;
 pub(crate) use declarations::ObjectId;
 pub(crate) use entries::RetainedEntry;
+pub(crate) use lifetime::Departure;
 pub use pages::entries_in_row;
 
 pub(crate) use delivery::consumer::{Consumer, Holding};
@@ -124,6 +125,8 @@ pub struct Shard {
     /// First position of a new queue. It is higher than all positions of deleted queues, so that a late ack for
     /// one of those cannot match a message of a new queue with the same name.
     pub(crate) first_position: u64,
+    /// First offset of a new topic. The lost history before this timeline may have had a topic with its name.
+    pub(crate) first_offset: u64,
     pub(crate) consumers: BTreeMap<ConsumerId, Consumer>,
     pub(crate) declarations: DeclarationStore,
     pub(crate) vhost: Arc<VhostConfig>,

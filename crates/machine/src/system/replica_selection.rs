@@ -33,8 +33,12 @@ impl System {
     }
 
     /// Chooses nodes for `count` replicas of a new group, sorted by ID. Skips nodes that are being removed.
-    pub(crate) fn choose_nodes(&self, count: usize) -> Vec<NodeId> {
-        self.fill_up(Vec::new(), count, &self.staying_nodes(), &self.replica_counts())
+    pub(crate) fn choose_nodes(&self, count: usize, silent_nodes: &[NodeId]) -> Vec<NodeId> {
+        let load = self.replica_counts();
+        let (silent, live): (Vec<_>, Vec<_>) =
+            self.staying_nodes().into_iter().partition(|node| silent_nodes.contains(node));
+
+        self.fill_up(self.fill_up(Vec::new(), count, &live, &load), count, &silent, &load)
     }
 
     /// The nodes that may get a vote, because they are neither standbys nor being removed. Ordered by ID.

@@ -46,6 +46,7 @@ pub(crate) struct Replay {
     pub(super) damaged: Vec<(GroupId, u64, Location)>,
     /// Whether a damaged log is being read for a cluster recovery. See [`State::is_salvaged`].
     pub(super) is_salvaged: bool,
+    pub(super) has_lost_writes: bool,
     tail_file_len: u64,
     pub(super) tail: Tail,
     /// `None` in a salvaged log.
@@ -62,6 +63,7 @@ impl Replay {
             spares: Vec::new(),
             damaged: Vec::new(),
             is_salvaged: false,
+            has_lost_writes: false,
             tail_file_len,
             tail,
             end_file: None,
@@ -116,6 +118,7 @@ impl Replay {
         state.spares = self.spares;
         state.durable_end = self.tail.location();
         state.is_salvaged = self.is_salvaged;
+        state.has_lost_writes = self.has_lost_writes;
         state.prefill.filled_to = self.tail_file_len;
         state.prefill.writing_to = self.tail.end;
         for (id, ReplayedGroup { metadata, entries, received }) in self.groups {

@@ -51,6 +51,12 @@ pub(crate) async fn salvage(disk: &dyn Disk) -> Result<Replay, OpenError> {
     let previous = scanned_segments.last().map(|(segment, _)| (segment.id.number, segment.end));
     let mut replay = Replay::new(Tail::new(id, Arc::clone(&file), previous), 0);
     replay.is_salvaged = true;
+
+    let (segment, offset) = previous.unwrap_or_default();
+    let found = LogExtent::of_files(Location { segment, offset }, scanned_segments.len());
+    let required = LogExtent::read(disk).await.ok().flatten();
+    replay.has_lost_writes = required.is_some_and(|required| required.check(&found).is_err());
+
     replay.segments.insert(id.number, Segment::new(id, file));
     for (mut segment, records) in scanned_segments {
         apply_scan(&mut replay, segment.id, &records)?;
@@ -140,6 +146,11 @@ impl Replay {
 }
 
 impl Log {
+    /// Whether a salvage has found less of the log than had been synced.
+    pub fn has_lost_writes(&self) -> bool {
+        self.state.lock().has_lost_writes
+    }
+
     /// Makes the salvaged log the one that later starts read. Durable on return.
     pub(crate) async fn accept_salvage(&self) -> Result<()> {
         let unindexed: Vec<_> = self

@@ -213,6 +213,8 @@ pub(crate) struct State {
     pub(super) lost: BTreeSet<(GroupId, u64)>,
     /// Whether a damaged log was opened for a cluster recovery. If so, no file is changed or removed in the background.
     pub(crate) is_salvaged: bool,
+    /// See [`super::Log::has_lost_writes`].
+    pub(crate) has_lost_writes: bool,
     /// The free bytes of the disk while it is low on space. The log then frees space even at the cost of more writes.
     pub(super) scarce_free_bytes: Option<u64>,
     /// The counters. [`Log::stats`](super::Log::stats) fills in the gauges.

@@ -13,18 +13,23 @@ START_TIMEOUT_S = 120
 class Reference(NamedTuple):
     url: str
     api_url: str
+    tls_url: str
 
 
 @contextlib.contextmanager
-def rabbitmq(directory):
+def rabbitmq(directory, certificate=None):
     """Runs `rabbitmq-server` from the PATH on the loopback interface, with its files in the directory."""
     ports = free_ports()
-    amqp, api, distribution, epmd = (next(ports) for _ in range(4))
-    (directory / "enabled_plugins").write_text("[rabbitmq_management].")
+    amqp, amqps, api, distribution, epmd = (next(ports) for _ in range(5))
+    tls = (
+        f"listeners.ssl.1 = 127.0.0.1:{amqps}\nssl_options.verify = verify_none\n"
+        f"ssl_options.certfile = {certificate}.crt\nssl_options.keyfile = {certificate}.key\n"
+    )
+    (directory / "enabled_plugins").write_text("[rabbitmq_management, rabbitmq_shovel].")
     (directory / "rabbitmq.conf").write_text(
         f"listeners.tcp.1 = 127.0.0.1:{amqp}\n"
         f"management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {api}\n"
-        "distribution.listener.interface = 127.0.0.1\nlog.console.level = error\n"
+        "distribution.listener.interface = 127.0.0.1\nlog.console.level = error\n" + (tls if certificate else "")
     )
     environment = os.environ | {
         "HOME": str(directory),
@@ -44,4 +49,4 @@ def rabbitmq(directory):
         Program(["rabbitmq-server"], directory / "rabbitmq", env=environment) as server,
     ):
         server.wait_for_line("completed with", START_TIMEOUT_S)
-        yield Reference(f"amqp://127.0.0.1:{amqp}/", f"http://127.0.0.1:{api}")
+        yield Reference(f"amqp://127.0.0.1:{amqp}/", f"http://127.0.0.1:{api}", f"amqps://127.0.0.1:{amqps}")

@@ -140,7 +140,7 @@ def fail_over(cluster, node):
 
 
 def check_no_password(cluster):
-    for log in [*cluster.directory.glob("node-*.log"), cluster.directory / "migrate.log"]:
+    for log in [*cluster.directory.glob("node-*.log"), cluster.directory / "migrate-shop.log"]:
         assert not any(form in log.read_text() for form in (ADMIN_PASSWORD, urllib.parse.quote(ADMIN_PASSWORD, safe=""))), (
             f"{log.name} contains RabbitMQ's password"
         )
@@ -205,16 +205,17 @@ class Source:
 class Command:
     """`quorate migrate`, which runs inside a `with` block."""
 
-    def __init__(self, cluster, source):
-        password_file = cluster.directory / "rabbitmq-password"
+    def __init__(self, cluster, source, vhost="shop", options=()):
+        password_file = cluster.directory / f"rabbitmq-password-{vhost}"
         password_file.write_text(ADMIN_PASSWORD)
 
-        self._log = cluster.directory / "migrate.log"
+        self._log = cluster.directory / f"migrate-{vhost}.log"
         self._command = [
             cluster.binary,
             "migrate",
             source.api_url.replace("//", "//admin@"),
-            "--vhost=shop",
+            f"--vhost={vhost}",
+            *options,
             "--yes",
             f"--source-password-file={password_file}",
             f"--nodes={','.join(node.addresses['client'] for node in cluster.nodes)}",

@@ -68,7 +68,7 @@ tests:
       - { series: 'quorate_log_damaged_entries{job="q", instance="a"}', values: 1x200 }
       - { series: 'quorate_disk_free_bytes{job="q", instance="a"}', values: 10000000000-10000000x200 }
       - { series: 'quorate_memory_high{job="q", instance="a"}', values: 1x200 }
-      - { series: 'quorate_node_fault{job="q", instance="a", cause="DISK_SLOW"}', values: 1x200 }
+      - { series: 'quorate_node_fault{job="q", instance="a", cause="NODE_SLOW"}', values: 1x200 }
       - { series: 'quorate_memory_used_bytes{job="q", instance="b"}', values: 990x200 }
       - { series: 'quorate_memory_limit_bytes{job="q", instance="b"}', values: 1000x200 }
       - { series: 'quorate_fsync_seconds_bucket{job="q", instance="a", le="0.01"}', values: 0+300x200 }

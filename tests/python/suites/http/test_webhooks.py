@@ -153,6 +153,22 @@ def test_key_and_authority_can_be_files_on_the_nodes(cluster, api, secrets_direc
     verify(key, request)
     assert request.headers["quorate-attempt"] == "1"
 
+    rotated = "whsec_" + base64.b64encode(os.urandom(32)).decode()
+    (secrets / "signing-key").write_text(rotated)
+    time.sleep(1.1)
+    api.publish(b"a pen")
+    verify(rotated, receiver.wait_for(2)[-1])
+
+
+@pytest.mark.parametrize("status", [400, 502])
+def test_refused_messages_hold_back_no_others(api, start_receiver, create_webhook, status):
+    api.create_queue()
+    for body in [b"bad"] * 40 + [b"good"]:
+        api.publish(body)
+
+    create_webhook(start_receiver(lambda handler, request: handler.reply(status if request.body == b"bad" else 204)).url)
+    api.wait_for_counters(acked=1)
+
 
 def test_unknown_certificate_and_forbidden_host_get_no_request(cluster, api, start_receiver, create_webhook):
     api.create_queue()

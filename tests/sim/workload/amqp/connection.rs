@@ -60,7 +60,7 @@ impl Connection {
         session: impl AsyncFnOnce(&mut Self, &mut Rng) -> Result<(), Interruption>,
     ) {
         let node = host(NodeId::new(rng.between(1, NODES)));
-        let result = match Self::open(&node).await {
+        let result = match Self::open(&node, "/").await {
             Ok(mut connection) => session(&mut connection, rng).await,
             Err(interruption) => Err(interruption),
         };
@@ -74,10 +74,11 @@ impl Connection {
         shared.pause(rng.ms(10, 300)).await;
     }
 
-    async fn open(node: &str) -> Result<Self, Interruption> {
+    pub(crate) async fn open(node: &str, virtual_host: &str) -> Result<Self, Interruption> {
         let socket = within(DIAL_TIMEOUT, async { Ok(net::open(node, AMQP_PORT).await?) }).await?;
 
-        let options = ConnectOptions { heartbeat_s: HEARTBEAT_TIMEOUT_S, ..ConnectOptions::default() };
+        let options =
+            ConnectOptions { virtual_host, heartbeat_s: HEARTBEAT_TIMEOUT_S, ..ConnectOptions::default() };
         let mut client = within(SILENCE_MAX, Client::connect(socket, options)).await?;
         within(SILENCE_MAX, client.open_channel(CHANNEL)).await?;
 

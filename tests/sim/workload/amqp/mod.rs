@@ -8,7 +8,7 @@
 //!                                                                    └─► amqp-delay ─ expired ─┘
 //! ```
 
-pub(super) mod connection;
+pub(crate) mod connection;
 mod consumer;
 pub(super) mod links;
 mod policies;

@@ -81,10 +81,17 @@ impl Connection {
         has_session: bool,
         rng: &mut Rng,
     ) -> Result<Self, Interruption> {
-        let node = host(NodeId::new(rng.between(1, NODES)));
+        Self::open_at(&host(NodeId::new(rng.between(1, NODES))), options, has_session).await
+    }
+
+    pub(crate) async fn open_at(
+        node: &str,
+        options: ConnectOptions<'_>,
+        has_session: bool,
+    ) -> Result<Self, Interruption> {
         trace::detail(format_args!("MQTT {} connects to {node}", options.client_id));
 
-        let socket = within(DIAL_TIMEOUT, async { Ok(net::open(&node, MQTT_PORT).await?) }).await?;
+        let socket = within(DIAL_TIMEOUT, async { Ok(net::open(node, MQTT_PORT).await?) }).await?;
         let options = ConnectOptions {
             keep_alive_s: KEEP_ALIVE_S,
             user: options.user.or(Some(GUEST)),

@@ -6,7 +6,7 @@
 //!           └─► jobs ─ shared subscription ──► one watcher
 //! ```
 
-pub(super) mod connection;
+pub(crate) mod connection;
 mod device;
 mod visitor;
 mod watcher;

@@ -28,7 +28,13 @@ pub(crate) async fn begin_restore(
     let deadline = gateway.deadline();
     let closed_view = close_existing_vhost(gateway, request).await?;
     let replaces = closed_view.as_ref().map(|view| (view.id, view.revision));
-    let begin = VhostRestore::Begin { vhost, shards: request.shards, token, replaces };
+    let begin = VhostRestore::Begin {
+        vhost,
+        shards: request.shards,
+        token,
+        replaces,
+        silent_nodes: gateway.silent_nodes(),
+    };
     let begun = vhost_step(gateway, begin).await;
     // The existing virtual host is not replaced if the backup has a wrong number of shards, so it must stay usable.
     if let (Some(view), Err(refusal)) = (&closed_view, &begun)
@@ -73,7 +79,7 @@ pub(crate) async fn end_restore(
 ) -> Result<v1::EndRestoreResponse, Refusal> {
     let token = parse_restore_token(&request.token)?;
     // An earlier attempt may already have opened the virtual host.
-    let (view, _) = gateway.vhost_including_restoring(&request.vhost).await?;
+    let (view, is_restoring) = gateway.vhost_including_restoring(&request.vhost).await?;
     let (id, shards) = (view.id, VhostShards::from_view(view)?);
     let mut content_hashes = Vec::new();
     for location in shards.all() {
@@ -86,6 +92,11 @@ pub(crate) async fn end_restore(
             );
             Refusal::invalid(text)
         })?);
+    }
+    for location in shards.all().filter(|_| is_restoring) {
+        // The backup has paused the links.
+        let op = ShardOp::BeginTimeline { at: gateway.leader_clock().wall(), is_copy: false };
+        gateway.call(location.group, op, gateway.deadline()).await?;
     }
     vhost_step(gateway, VhostRestore::Open { id, token }).await?;
     Ok(v1::EndRestoreResponse { content_hashes })

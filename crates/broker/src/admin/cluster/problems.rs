@@ -237,8 +237,20 @@ fn group_problems(status: &StatusResponse, group: &Group, nodes: &BTreeMap<u64, 
     }
     problems.extend(group.stalls.iter().map(|stall| stalled(stall, &name)));
     problems.extend(full_sessions(group, &name));
+    problems.extend(group.paused_links.iter().map(|link| paused_link(link, &name)));
     problems.extend(state_mismatch(group, &name));
     problems
+}
+
+fn paused_link(link: &quorate_wire::v1::Backlog, name: &str) -> Problem {
+    let text =
+        format!("{name}: the link {} is paused, and has collected {} message(s)", link.queue, link.messages);
+    problem(
+        Severity::Notice,
+        "LINK_BACKLOG",
+        text,
+        "its queue grows until you run `quorate link resume` or `quorate link delete`",
+    )
 }
 
 fn full_sessions(group: &Group, name: &str) -> Option<Problem> {

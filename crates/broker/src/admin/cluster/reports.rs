@@ -4,6 +4,7 @@
 use crate::admin::node_status::NodeStatus;
 use crate::admin::stalls::stall_to_proto;
 use crate::admin::{RpcResult, millis, remote_result};
+use crate::data::links::LinkReport;
 use futures::future::join_all;
 use quorate_consensus::Role;
 use quorate_machine::{Machine, NodeRecord, System};
@@ -160,6 +161,7 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
             stalls: group.read(stalls),
             full_sessions: group.read(full_sessions),
             largest_backlog: group.read(largest_backlog),
+            paused_links: paused_links(status.gateway.links().reports_of(replica.group)),
         }
     });
     let files = (status.open_files)();
@@ -198,6 +200,15 @@ fn full_sessions(machine: &Machine) -> Vec<String> {
     let full = machine.shard().into_iter().flat_map(|shard| shard.full_mqtt_sessions());
 
     full.take(FULL_QUEUES_LISTED_MAX).map(ToString::to_string).collect()
+}
+
+fn paused_links(reports: Vec<LinkReport>) -> Vec<v1::Backlog> {
+    const LINKS_MAX: usize = 5;
+
+    let paused = reports.into_iter().filter(|link| link.status.collected > 0).take(LINKS_MAX);
+    paused
+        .map(|link| v1::Backlog { queue: link.key.name, messages: link.status.collected, bytes: 0 })
+        .collect()
 }
 
 fn largest_backlog(machine: &Machine) -> Option<v1::Backlog> {

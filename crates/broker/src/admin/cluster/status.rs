@@ -35,7 +35,13 @@ impl ClusterService {
                 .iter_mut()
                 .flat_map(|stall| [&mut stall.queue, &mut stall.destination])
                 .chain(&mut group.full_sessions)
-                .chain(group.largest_backlog.iter_mut().map(|backlog| &mut backlog.queue))
+                .chain(
+                    group
+                        .largest_backlog
+                        .iter_mut()
+                        .chain(&mut group.paused_links)
+                        .map(|backlog| &mut backlog.queue),
+                )
                 .filter(|name| !name.is_empty())
             {
                 *name = as_seen_by(vec![std::mem::take(name)], &caller, &group.vhost)?.concat();
@@ -186,6 +192,7 @@ fn group_to_proto(
         required_replicas: 0,
         time_ahead_ms: lower_median(replica_reports.iter().map(|r| r.time_ahead_ms)),
         full_sessions: newest.map(|r| r.full_sessions.clone()).unwrap_or_default(),
+        paused_links: newest.map(|r| r.paused_links.clone()).unwrap_or_default(),
         largest_backlog: newest.and_then(|r| r.largest_backlog.clone()),
         stalls: newest.map(|r| r.stalls.clone()).unwrap_or_default(),
         dead_letters_full: newest.map(|r| r.dead_letters_full.clone()).unwrap_or_default(),

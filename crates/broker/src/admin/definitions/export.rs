@@ -22,7 +22,8 @@ use crate::data::gateway::Gateway;
 use crate::data::host_settings::HostSettings;
 use quorate_machine::{System, VhostView};
 use quorate_topology::{
-    Declaration, Family, ObjectType, PolicyKind, Route, is_reserved, is_stream_topic, stream_name, table,
+    Declaration, Family, ObjectType, PolicyKind, Route, is_collecting_queue, is_reserved, is_stream_topic,
+    stream_name, table,
 };
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::v1;
@@ -143,11 +144,12 @@ impl Export {
             catalog.queues.extend(part.queues);
         }
 
-        // No client could use an exclusive or server-named queue after an import.
+        // No client could use an exclusive or server-named queue after an import. An imported link declares its own queue.
         catalog.queues.retain(|name, queue| {
             queue.config.lifetime.owner.is_none()
                 && !queue.config.queue_type.is_internal()
                 && !is_reserved(name.as_str())
+                && !is_collecting_queue(name.as_str())
         });
 
         let settings = Catalog::fetch_settings(gateway, vhost).await?;

@@ -1,14 +1,14 @@
 //! Plans the import of a virtual host's links, which RabbitMQ's format has among its parameters.
 
 use super::fields::Fields;
-use super::file::Part;
+use super::file::{File, Part};
 use super::steps::{self, Object, Report, Step};
 use super::vhost_plan::shard_count;
 use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
 use crate::admin::outdated_links;
 use crate::auth::{Caller, Requirement};
 use crate::data::gateway::Gateway;
-use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, ShardOp};
+use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, LinkPause, ShardOp};
 use quorate_types::{Permission, Reason, Refusal, UserName};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
@@ -30,6 +30,7 @@ pub(super) struct LinkImport<'a> {
     pub(super) caller: &'a Caller,
     /// Whether new links are paused. An existing link stays as it is.
     pub(super) pauses: bool,
+    pub(super) file: &'a File<'a>,
 }
 
 /// The kind of the links that the parameters of a component define.
@@ -95,9 +96,13 @@ impl LinkImport<'_> {
                 continue;
             }
 
-            if let Some(op) = report.unless_skipped(&object, self.operation(vhost, key, fields, stored)) {
-                let line =
-                    if existing.is_some() { object.changed("new definition") } else { object.created() };
+            let operation = self.operation(vhost, key, fields, stored).await;
+            if let Some((op, obstacle)) = report.unless_skipped(&object, operation) {
+                let line = if existing.is_some() {
+                    object.changed("new definition")
+                } else {
+                    object.created().with_detail(obstacle)
+                };
                 plan.steps.push(Step::new(op, [line]));
             }
         }
@@ -117,13 +122,14 @@ impl LinkImport<'_> {
         Ok(Some(links::fetch(self.gateway, group, Secrets::Shown).await?))
     }
 
-    fn operation(
+    /// Also returns why a paused link could not run, or an empty text.
+    async fn operation(
         &self,
         vhost: &str,
         key: LinkKey,
         fields: Fields<'_>,
         stored: &LinkList,
-    ) -> Result<ShardOp, Refusal> {
+    ) -> Result<(ShardOp, String), Refusal> {
         let existing = stored.links.iter().find(|link| link.key == key);
         let is_paused = match existing {
             Some(link) => link.is_paused,
@@ -145,8 +151,22 @@ impl LinkImport<'_> {
         let row = links::prepare(self.gateway, caller, vhost, &new)?;
         links::check_replacement(self.gateway, stored, &new)?;
 
+        links::check_not_from_stream(self.gateway, &new, |vhost, queue| self.has_stream(vhost, queue))
+            .await?;
+
+        let resumed = links::prepare(self.gateway, caller, vhost, &NewLink { is_paused: Some(false), ..new });
+        let obstacle = resumed.err().map(|refusal| format!("it cannot run yet: {}", refusal.message));
+        let pause = if self.pauses && existing.is_none() { LinkPause::Imported } else { row.pause };
         let owner = named.or_else(|| row.owner.clone()).or_else(|| existing?.owner.clone());
-        Ok(ShardOp::ChangeLink(LinkChange::Put(Link { owner, ..row }.into())))
+        Ok((
+            ShardOp::ChangeLink(LinkChange::Put(Link { owner, pause, ..row }.into())),
+            obstacle.unwrap_or_default(),
+        ))
+    }
+
+    fn has_stream(&self, vhost: &str, name: &str) -> bool {
+        let mut queues = self.file.virtual_hosts.get(vhost).into_iter().flat_map(|part| part.list("queues"));
+        queues.any(|queue| queue.label("name") == name && queue.0["arguments"]["x-queue-type"] == "stream")
     }
 }
 

@@ -50,7 +50,8 @@ pub(crate) async fn import(
     let json = fields::decode_json(&request.file)?;
     let file = File::new(&json, request.virtual_host.as_deref(), &mut report)?;
 
-    let links = LinkImport { gateway, caller, pauses: request.pause_links || request.is_restore };
+    let links =
+        LinkImport { gateway, caller, file: &file, pauses: request.pause_links || request.is_restore };
     let mut plans = Vec::new();
     let mut link_plans = Vec::new();
     for (name, part) in &file.virtual_hosts {

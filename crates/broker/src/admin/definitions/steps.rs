@@ -54,6 +54,12 @@ impl Object {
     }
 }
 
+impl Line {
+    pub(super) fn with_detail(self, detail: String) -> Self {
+        Self { detail, ..self }
+    }
+}
+
 /// One operation, and the lines that report its success.
 pub(super) struct Step {
     pub(super) op: Op,

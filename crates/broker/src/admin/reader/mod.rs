@@ -1,6 +1,6 @@
 //! `quorate.v1.Reader`: reads the retained messages of a topic from the local replica, without a queue.
 //!
-//! A read proceeds in *scans*. Each scan covers a *window* of offsets and returns *runs* of consecutive messages.
+//! A read proceeds in *scans*. Each scan covers a range of offsets and returns *runs* of consecutive messages.
 //! Deleted messages leave *gaps* in the offsets.
 
 pub(crate) mod inspect;
@@ -21,9 +21,6 @@ use std::sync::Arc;
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Number of offsets that a normal scan covers. The scan that ends a gap is wider, and can return more messages.
 const RESPONSE_MESSAGES_MAX: u64 = 1_000;
-/// Maximum number of offsets that one scan covers while skipping deleted messages. The offsets after the gap may be
-/// dense again, and all messages found are collected under the replica's lock.
-const WINDOW_MAX: u64 = 1 << 16;
 /// After this many scans (of up to 1 MiB each) without a message with the requested key, an empty response reports the
 /// progress.
 const EMPTY_SCANS_MAX: u32 = 16;
@@ -104,7 +101,6 @@ pub(crate) async fn read(
         end: view.next_offset,
         remaining: if request.limit == 0 { u64::MAX } else { request.limit },
         key: request.key.clone(),
-        window: RESPONSE_MESSAGES_MAX,
     };
     Ok(Box::pin(try_unfold(cursor, |mut cursor| async move {
         // tonic sends the previous response when this stream is pending, and does not poll it again until the client
@@ -149,9 +145,6 @@ struct ReadCursor {
     remaining: u64,
     /// If set, only messages with this key are sent.
     key: Option<Bytes>,
-    /// Number of offsets that the next scan covers. It doubles while scans find nothing, so that long gaps are skipped
-    /// quickly.
-    window: u64,
 }
 
 /// Lets a read of a compacted topic detect that messages were removed.
@@ -205,12 +198,16 @@ impl ReadCursor {
             scan.runs = self.without_cancelled(scan.runs, scan.end);
             self.next = scan.end;
             if scan.runs.is_empty() {
-                self.window = self.window.saturating_mul(2).min(WINDOW_MAX);
+                let stored = self
+                    .local_group
+                    .group
+                    .read(|machine| machine.shard()?.next_stored_offset(self.topic, self.next));
+                self.next = stored.unwrap_or(self.end).min(self.end);
                 // Yield, so that a long gap does not starve other tasks.
                 tokio::task::yield_now().await;
                 continue;
             }
-            self.window = RESPONSE_MESSAGES_MAX;
+
             if let Some(key) = &self.key {
                 scan.runs =
                     scan.runs.into_iter().flat_map(|message_run| filter_by_key(message_run, key)).collect();
@@ -240,11 +237,9 @@ impl ReadCursor {
     }
 
     /// Number of offsets that the next scan may cover. The request's limit counts returned messages, so it does not narrow a
-    /// scan that skips a gap or other keys.
+    /// scan that skips other keys.
     fn scan_width(&self) -> u64 {
-        let skips_offsets = self.key.is_some() || self.window > RESPONSE_MESSAGES_MAX;
-
-        if skips_offsets { self.window } else { self.window.min(self.remaining) }
+        if self.key.is_some() { RESPONSE_MESSAGES_MAX } else { RESPONSE_MESSAGES_MAX.min(self.remaining) }
     }
 }
 

@@ -83,6 +83,12 @@ pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView, declaration: &De
         declaration: Some(declaration.into()),
         first_offset: topic.first_offset,
         next_offset: topic.next_offset,
+        published: topic.published,
+        skipped_offsets: topic
+            .skipped_offsets
+            .iter()
+            .map(|skipped| v1::OffsetRange { start: skipped.start, end: skipped.end })
+            .collect(),
         messages: topic.messages,
         bytes: topic.bytes,
         unrouted: topic.unrouted,

@@ -69,6 +69,8 @@ pub(crate) fn topic(mut parts: Vec<(ShardLocation, v1::Topic)>) -> v1::Topic {
     for part in parts {
         merged.first_offset += part.first_offset;
         merged.next_offset += part.next_offset;
+        merged.published += part.published;
+        merged.skipped_offsets.extend(&part.skipped_offsets);
         merged.messages += part.messages;
         merged.bytes += part.bytes;
         merged.unrouted += part.unrouted;
@@ -87,6 +89,7 @@ fn topic_shard(location: ShardLocation, topic: &v1::Topic) -> v1::TopicShard {
         group: location.group.get(),
         first_offset: topic.first_offset,
         next_offset: topic.next_offset,
+        published: topic.published,
         messages: topic.messages,
         bytes: topic.bytes,
         unrouted: topic.unrouted,

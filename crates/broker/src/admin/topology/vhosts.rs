@@ -45,7 +45,11 @@ pub(crate) async fn create_and_open_vhost(
     vhost: &VhostName,
     shards: u32,
 ) -> Result<v1::CreateVhostResponse, Refusal> {
-    let op = Op::System(SystemOp::CreateVhost { vhost: vhost.clone(), shards: shards.max(1) });
+    let op = Op::System(SystemOp::CreateVhost {
+        vhost: vhost.clone(),
+        shards: shards.max(1),
+        silent_nodes: gateway.silent_nodes(),
+    });
     let deadline = gateway.deadline();
     loop {
         let answer = gateway.call(GroupId::SYSTEM, op.clone(), deadline).await?;

@@ -25,6 +25,7 @@ impl Admin {
         let row = links::prepare(self.gateway(), &self.client.caller, host.name.as_str(), &link)?;
         let stored = links::fetch(self.gateway(), host.group, Secrets::Shown).await?;
         links::check_replacement(self.gateway(), &stored, &link)?;
+        links::check_not_from_stream(self.gateway(), &link, |_, _| false).await?;
         if !row.is_paused() {
             Box::pin(self.check_source_queue(host, &link)).await?;
         }

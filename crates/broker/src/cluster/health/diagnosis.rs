@@ -3,6 +3,7 @@
 use super::Fault;
 use super::disk::DiskSpeed;
 use super::peer::Peer;
+use super::stalls::Stalls;
 use quorate_storage::StorageStats;
 use quorate_types::{GroupId, NodeId};
 use quorate_wire::peer::HealthReport;
@@ -22,6 +23,8 @@ pub(crate) struct Symptoms {
     pub(crate) storage: StorageStats,
     /// How much later than planned the check ran.
     pub(crate) task_delay: Duration,
+    /// How long the whole process has stood still since the previous check.
+    pub(crate) pause: Duration,
     /// The groups whose replicas do not keep up with their leaders.
     pub(crate) stalled: BTreeSet<GroupId>,
     /// A group that this node leads commits nothing, although its followers are healthy.
@@ -34,6 +37,7 @@ pub(crate) struct Symptoms {
 pub(super) struct Diagnosis {
     pub(super) symptoms: Symptoms,
     pub(super) disk: DiskSpeed,
+    pub(super) stalls: Stalls,
     /// The fault that the last check has found.
     pub(super) current: Option<Fault>,
     held: Option<HeldFault>,
@@ -47,19 +51,12 @@ struct HeldFault {
 
 impl Diagnosis {
     pub(super) fn update(&mut self, me: NodeId, symptoms: Symptoms, peers: &BTreeMap<NodeId, Peer>) {
-        let mut others_us: Vec<u64> =
-            peers.values().filter_map(Peer::report).map(|report| report.sync_us).collect();
-        others_us.sort_unstable();
-        self.disk.measure(
-            &symptoms.storage,
-            others_us.get(others_us.len() / 2).copied(),
-            symptoms.task_delay,
-        );
+        self.disk.measure(&symptoms.storage, median(peers, |report| report.sync_us), symptoms.task_delay);
+        self.stalls.measure(&symptoms);
         self.symptoms = symptoms;
 
         self.current = Fault::ALL.into_iter().find(|fault| self.has(*fault, me.get(), peers));
-        if let Some(fault @ (Fault::DiskSlow | Fault::LosesLargePackets | Fault::CannotReplicate)) =
-            self.current
+        if let Some(fault @ (Fault::Slow | Fault::LosesLargePackets | Fault::CannotReplicate)) = self.current
         {
             self.hold(fault);
         }
@@ -74,7 +71,7 @@ impl Diagnosis {
     /// Whether the reported fault has ended. A node that has handed over cannot know whether it could replicate again.
     pub(super) fn is_recovering(&self) -> bool {
         self.current.is_none_or(|fault| fault == Fault::CannotApply)
-            && matches!(self.fault(), Some(Fault::DiskSlow | Fault::LosesLargePackets))
+            && matches!(self.fault(), Some(Fault::Slow | Fault::LosesLargePackets))
     }
 
     fn has(&self, fault: Fault, me: u64, peers: &BTreeMap<NodeId, Peer>) -> bool {
@@ -85,7 +82,9 @@ impl Diagnosis {
             }
             Fault::Unreachable => holds_for_most(peers, |_, report| report.unreachable.contains(&me)),
             Fault::CannotConnect => holds_for_most(peers, |peer, _| peer.is_unreachable()),
-            Fault::DiskSlow => self.disk.is_slow(),
+            Fault::Slow => {
+                self.disk.is_slow() || self.stalls.is_stuttering(median(peers, |report| report.stalled_us))
+            }
             Fault::CannotReplicate => self.symptoms.cannot_replicate,
             Fault::CannotApply => !self.symptoms.stalled.is_empty(),
         }
@@ -120,4 +119,10 @@ fn holds_for_most(peers: &BTreeMap<NodeId, Peer>, condition: impl Fn(&Peer, &Hea
     let count = answers.iter().filter(|holds| **holds).count();
 
     count >= 2 && 2 * count > answers.len()
+}
+
+fn median(peers: &BTreeMap<NodeId, Peer>, measurement: fn(&HealthReport) -> u64) -> Option<u64> {
+    let mut values = Vec::from_iter(peers.values().filter_map(Peer::report).map(measurement));
+    values.sort_unstable();
+    values.get(values.len() / 2).copied()
 }

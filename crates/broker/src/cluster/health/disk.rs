@@ -6,7 +6,7 @@ use std::time::Duration;
 /// A sync within this time is never slow.
 const FAST_SYNC_US: u64 = 25_000;
 /// A disk is slow if its syncs take this many times as long as on the other nodes.
-const SLOW_FACTOR: u64 = 4;
+pub(super) const SLOW_FACTOR: u64 = 4;
 /// Slow measurements must outnumber fast ones by this many. Other disks that slow down at the same time
 /// have reported it by then.
 const SLOW_MEASUREMENTS: u32 = 4;

@@ -7,7 +7,7 @@ pub(crate) enum Fault {
     LosesLargePackets,
     Unreachable,
     CannotConnect,
-    DiskSlow,
+    Slow,
     CannotReplicate,
     CannotApply,
 }
@@ -19,7 +19,7 @@ impl Fault {
         Self::LosesLargePackets,
         Self::Unreachable,
         Self::CannotConnect,
-        Self::DiskSlow,
+        Self::Slow,
         Self::CannotReplicate,
         Self::CannotApply,
     ];
@@ -35,7 +35,7 @@ impl Fault {
             Self::LosesLargePackets => "LARGE_PACKETS_LOST",
             Self::Unreachable => "PEER_PORT_UNREACHABLE",
             Self::CannotConnect => "CANNOT_REACH_PEERS",
-            Self::DiskSlow => "DISK_SLOW",
+            Self::Slow => "NODE_SLOW",
             Self::CannotReplicate => "CANNOT_REPLICATE",
             Self::CannotApply => "CANNOT_APPLY",
         }
@@ -48,7 +48,9 @@ impl Fault {
             Self::LosesLargePackets => "exchanges small messages with the other nodes, but no large ones",
             Self::Unreachable => "reaches the other nodes, but they cannot reach its peer port",
             Self::CannotConnect => "is reached by the other nodes, but cannot reach their peer ports",
-            Self::DiskSlow => "syncs its disk much more slowly than the other nodes",
+            Self::Slow => {
+                "causes much longer waits than the other nodes, because its disk or its process is slow or stutters"
+            }
             Self::CannotReplicate => {
                 "could not replicate its entries as a leader, although its heartbeats arrived"
             }
@@ -58,7 +60,8 @@ impl Fault {
 
     pub(crate) fn advice(self) -> &'static str {
         match self {
-            Self::DiskHangs | Self::DiskSlow => "check the node's disk, and other programs that use it",
+            Self::Slow => "check the node's disk, and whether its machine swaps or is throttled",
+            Self::DiskHangs => "check the node's disk, and other programs that use it",
             Self::LosesLargePackets => {
                 "check the MTU of the node's network interface, and of tunnels on the way"
             }

@@ -7,6 +7,7 @@ mod diagnosis;
 mod disk;
 mod fault;
 mod peer;
+mod stalls;
 #[cfg(test)]
 mod tests;
 
@@ -177,7 +178,7 @@ impl Health {
     }
 
     fn announce_changes(&self, state: &mut State) {
-        let report = HealthReport { sync_us: 0, ..state.report() };
+        let report = HealthReport { sync_us: 0, stalled_us: 0, ..state.report() };
         if report == state.announced {
             return;
         }
@@ -201,6 +202,7 @@ impl State {
             unreachable: self.nodes_where(Peer::is_unreachable),
             losing_large_packets: self.nodes_where(|peer| peer.loses_large_packets),
             sync_us: self.diagnosis.disk.sync_us(),
+            stalled_us: self.diagnosis.stalls.total_us(),
             is_waiting: self.diagnosis.symptoms.is_waiting,
             doubts_disk: self.diagnosis.disk.is_in_doubt(),
             is_recovering: self.diagnosis.is_recovering(),

@@ -24,7 +24,7 @@ fn fault_after_slow_syncs(others_us: u64, task_delay: Duration) -> Option<Fault>
 
 #[tokio::test(start_paused = true)]
 async fn disk_is_slow_only_if_neither_other_disks_nor_load_explain_it() {
-    assert_eq!(fault_after_slow_syncs(1_000, Duration::ZERO), Some(Fault::DiskSlow));
+    assert_eq!(fault_after_slow_syncs(1_000, Duration::ZERO), Some(Fault::Slow));
     assert_eq!(fault_after_slow_syncs(150_000, Duration::ZERO), None);
     assert_eq!(fault_after_slow_syncs(1_000, Duration::from_millis(100)), None);
 }
@@ -102,7 +102,7 @@ async fn occasional_fast_sync_does_not_hide_a_slow_disk() {
         storage.sync_us += sync_us;
         health.diagnose(Symptoms { storage: storage.clone(), ..Default::default() });
     }
-    assert_eq!(health.fault_of(ME), Some(Fault::DiskSlow));
+    assert_eq!(health.fault_of(ME), Some(Fault::Slow));
 }
 
 #[tokio::test(start_paused = true)]
@@ -112,4 +112,17 @@ async fn symptom_does_not_replace_its_cause() {
     health.diagnose(Symptoms { cannot_replicate: true, ..Default::default() });
     health.diagnose(Symptoms { stalled: [GroupId::SYSTEM].into(), ..Default::default() });
     assert_eq!(health.fault_of(ME), Some(Fault::CannotReplicate));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_repeated_stalls_that_others_do_not_share_make_a_node_slow() {
+    for (count, others_us, expected) in [(1, 0, None), (2, 0, Some(Fault::Slow)), (2, 6_000_000, None)] {
+        let health = Health::new(ME);
+        health.record_answer(SECOND, HealthReport { stalled_us: others_us, ..Default::default() });
+
+        for seconds in [3, 0, 0, 0, 0, 0].repeat(count) {
+            health.diagnose(Symptoms { pause: Duration::from_secs(seconds), ..Default::default() });
+        }
+        assert_eq!(health.fault_of(ME), expected);
+    }
 }

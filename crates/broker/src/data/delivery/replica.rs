@@ -4,12 +4,14 @@ use super::BlockCache;
 use crate::cluster::liveness::Liveness;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use quorate_consensus::Group;
 use quorate_machine::{BlockSlice, LeaseRun, entry};
 use quorate_types::{ConsumerId, NodeId, Reason, Refusal, TopicId};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// The location of a range of a topic's messages.
 #[derive(Clone, Debug, Default)]
@@ -66,6 +68,9 @@ pub(crate) trait Replica: MessageSource {
     /// Returns whether this node may deliver now: the group's leader has answered a recent heartbeat, or this node
     /// leads and a majority has recently acknowledged it.
     fn may_deliver(&self) -> bool;
+
+    /// Returns whether this node sends its clients away, or has just failed to serve them.
+    fn loses_clients(&self) -> bool;
 }
 
 /// The [`Replica`] for a real Raft group on this node.
@@ -76,6 +81,8 @@ pub(crate) struct GroupReplica {
     pub(crate) me: NodeId,
     /// Tracks whether the leader answers this node's heartbeats.
     pub(crate) liveness: Liveness,
+    /// Cancelled while the node sends its clients away.
+    pub(crate) draining: Arc<Mutex<CancellationToken>>,
     /// The blocks that were last read from disk.
     pub(crate) block_cache: BlockCache,
 }
@@ -147,6 +154,10 @@ impl Replica for GroupReplica {
         }
         let applied = *self.group.applied().borrow();
         self.liveness.current_as_of(self.group.id(), applied)
+    }
+
+    fn loses_clients(&self) -> bool {
+        self.liveness.is_interrupted(self.group.id()) || self.draining.lock().is_cancelled()
     }
 
     fn may_deliver(&self) -> bool {

@@ -159,7 +159,8 @@ impl Delivery {
     }
 
     fn detach(&self, consumer: ConsumerId, written: u64) -> Submitted {
-        let op = Op::Shard(ShardOp::Detach { consumer, written });
+        let is_lost = self.replica.loses_clients();
+        let op = Op::Shard(ShardOp::Detach { consumer, written, is_lost });
         self.forwarder.submit(Operation::of_gateway(op))
     }
 

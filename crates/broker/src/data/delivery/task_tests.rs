@@ -59,7 +59,10 @@ async fn a_consumer_without_a_connection_is_detached() {
     *fixture.replica.consumers.lock() = vec![consumer(9)];
     fixture.delivery.handle_event(GroupEvent::Installed);
     let request = fixture.link.request().await;
-    assert_eq!(request.envelope.op, Op::Shard(ShardOp::Detach { consumer: consumer(9), written: 0 }));
+    assert_eq!(
+        request.envelope.op,
+        Op::Shard(ShardOp::Detach { consumer: consumer(9), written: 0, is_lost: false })
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -55,6 +55,10 @@ impl Replica for Fake {
         None
     }
 
+    fn loses_clients(&self) -> bool {
+        false
+    }
+
     fn may_deliver(&self) -> bool {
         !self.cut_off.load(Ordering::Relaxed)
     }

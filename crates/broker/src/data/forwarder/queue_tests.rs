@@ -230,8 +230,11 @@ fn operations_of_stale_consumers_are_answered_locally() {
         Numbering::Gateway,
         Op::Shard(ShardOp::Settle { consumer: old, settlements: vec![] }),
     );
-    let mut detach =
-        push(&mut queue, Numbering::Gateway, Op::Shard(ShardOp::Detach { consumer: old, written: 0 }));
+    let mut detach = push(
+        &mut queue,
+        Numbering::Gateway,
+        Op::Shard(ShardOp::Detach { consumer: old, written: 0, is_lost: false }),
+    );
     assert!(queue.send_next().is_none());
     assert_eq!(settle.try_recv().unwrap().reply.unwrap_err().reason, Reason::ConsumerNotFound);
     assert_eq!(detach.try_recv().unwrap().reply, Ok(Answer::Done));

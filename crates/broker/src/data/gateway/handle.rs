@@ -18,7 +18,7 @@ use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Traces;
 use parking_lot::Mutex;
 use quorate_consensus::Group;
-use quorate_types::{CLOSE_PAUSE, ClusterId, GroupId, Reason, Refusal, SessionId, Voter};
+use quorate_types::{CLOSE_PAUSE, ClusterId, GroupId, NodeId, Reason, Refusal, SessionId, Voter};
 use quorate_wire::peer::peers_client::PeersClient;
 use quorate_wire::{Traffic, peer};
 use std::collections::BTreeMap;
@@ -82,7 +82,7 @@ struct Inner {
     changed: watch::Sender<u64>,
     consumer_numbers: AtomicU64,
     /// Cancelled while the node does not serve clients. Replaced by a new token when it resumes.
-    draining: Mutex<CancellationToken>,
+    draining: Arc<Mutex<CancellationToken>>,
     /// True once the node is shutting down, after which it never resumes.
     shutting_down: AtomicBool,
     /// Follows the system group, and is cheaper to read for each operation.
@@ -102,7 +102,7 @@ impl Gateway {
             groups: Mutex::default(),
             changed: watch::Sender::new(0),
             consumer_numbers: AtomicU64::new(1),
-            draining: Mutex::new(CancellationToken::new()),
+            draining: Arc::default(),
             shutting_down: AtomicBool::new(false),
             is_standby: AtomicBool::new(false),
             quotas: Quotas::default(),
@@ -121,7 +121,12 @@ impl Gateway {
         if groups.contains_key(&id) {
             return;
         }
-        let local_group = LocalGroup::start(&self.inner.parts, &self.inner.node_budget, group);
+        let local_group = LocalGroup::start(
+            &self.inner.parts,
+            &self.inner.node_budget,
+            Arc::clone(&self.inner.draining),
+            group,
+        );
         self.inner.parts.effects.add(id, local_group.delivery.clone());
         groups.insert(id, local_group);
         drop(groups);
@@ -293,6 +298,16 @@ impl Gateway {
     fn unavailable(&self, what_to_do: &str) -> Refusal {
         let why = if self.is_shutting_down() { "is stopping" } else { "is being drained" };
         Refusal::new(Reason::Unavailable, format!("the node {why}: {what_to_do}"))
+    }
+
+    /// The other nodes that have sent no recent heartbeat.
+    pub(crate) fn silent_nodes(&self) -> Vec<NodeId> {
+        let system = self.local_group(GroupId::SYSTEM).ok();
+        let records = system.and_then(|local| local.group.read(|machine| Some(machine.system()?.nodes())));
+        let others =
+            records.into_iter().flatten().map(|record| record.node).filter(|node| *node != self.me().node);
+
+        others.filter(|node| self.liveness().silence_of(*node) > self.liveness().silence_max()).collect()
     }
 
     /// Returns a token that is cancelled when the node stops serving clients, because it is draining or shutting down.

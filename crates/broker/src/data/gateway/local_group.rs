@@ -52,7 +52,12 @@ pub(crate) struct LocalGroup {
 
 impl LocalGroup {
     /// Starts the data plane of a group.
-    pub(super) fn start(parts: &GatewayParts, node_budget: &Arc<Semaphore>, group: Group) -> Self {
+    pub(super) fn start(
+        parts: &GatewayParts,
+        node_budget: &Arc<Semaphore>,
+        draining: Arc<Mutex<CancellationToken>>,
+        group: Group,
+    ) -> Self {
         let stop = parts.stop.child_token();
         let options = ForwarderOptions::default();
         let me = parts.me;
@@ -91,6 +96,7 @@ impl LocalGroup {
             group: group.clone(),
             me: me.node,
             liveness: parts.liveness.clone(),
+            draining,
             block_cache: parts.block_cache.for_new_replica(),
         };
         let delivery = Delivery::spawn(me.node, Arc::new(replica), forwarder.clone(), stop.clone());

@@ -76,6 +76,22 @@ pub(crate) struct LinkServices {
 }
 
 impl ShardLinks {
+    /// Whether a shovel has not yet tried to bind the queue that its current definition needs.
+    pub(crate) fn has_unprepared(&self, syntax: LinkSyntax) -> bool {
+        let prepared = BTreeMap::from_iter(
+            self.reports
+                .iter()
+                .filter_map(|report| Some((&report.key, report.status.prepared_for.as_ref()?))),
+        );
+        let mut shovels = self.rows.iter().filter(|row| row.key.kind == LinkKind::Shovel);
+
+        shovels.any(|row| {
+            prepared.get(&row.key) != Some(&&LinkVersion::of(row))
+                && (syntax.parse)(row.key.kind, &row.definition.parse().unwrap_or_default())
+                    .is_ok_and(|summary| summary.owns_queue)
+        })
+    }
+
     /// Whether a link still runs for its row as it was before a change or its deletion.
     pub(crate) fn runs_former_version(&self) -> bool {
         let rows: BTreeMap<_, _> = self.rows.iter().map(|row| (&row.key, row)).collect();

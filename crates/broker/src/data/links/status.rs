@@ -61,6 +61,10 @@ pub struct LinkStatus {
     /// The row for which the link runs. `None` once it has stopped.
     #[serde(default)]
     pub runs_for: Option<LinkVersion>,
+    /// The row for which the link has bound its own queue, or has tried to.
+    pub prepared_for: Option<LinkVersion>,
+    /// Number of messages in the link's own queue while it is paused.
+    pub collected: u64,
 }
 
 /// Identifies the row of a link with its whole content, without revealing a secret.
@@ -127,6 +131,11 @@ impl LinkMonitor {
     /// The current state.
     pub fn state(&self) -> LinkState {
         self.0.status.lock().state
+    }
+
+    /// Number of messages that the link holds.
+    pub fn pending(&self) -> u64 {
+        self.0.status.lock().pending
     }
 
     /// Changes the counters.

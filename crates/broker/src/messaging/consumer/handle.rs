@@ -514,7 +514,12 @@ impl Consumer {
             let answer = match submitted {
                 Ok(answer) => answer,
                 Err(_) => {
-                    shard.submit_when_room(Op::Shard(ShardOp::Detach { consumer, written }), deadline).await?
+                    shard
+                        .submit_when_room(
+                            Op::Shard(ShardOp::Detach { consumer, written, is_lost: !shard.is_serving() }),
+                            deadline,
+                        )
+                        .await?
                 }
             };
             shard.wait_for_answer(answer, deadline).await.reply.map(drop)

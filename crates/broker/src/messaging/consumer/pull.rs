@@ -55,7 +55,7 @@ struct Supply {
 
 impl ShardClient {
     /// Waits for ready messages, and leases them. Returns `None` if none arrived in time. Waiting writes nothing to the log, except
-    /// to keep a queue from expiring. The pull counts as a stream in quotas.
+    /// to keep a queue from expiring, or to show demand to a link. The pull counts as a stream in quotas.
     ///
     /// If the future is dropped, the messages are requeued, and no delivery attempt is used up.
     ///
@@ -137,9 +137,11 @@ impl ShardClient {
             }
 
             let Supply { ready, expires_after } = self.read(|shard| Supply::of(shard, queue))??;
-            if let Some(expires_after) = expires_after.filter(|_| ready == 0 && Instant::now() >= renew_at) {
-                self.change(ShardOp::RenewQueue { queue: queue.clone() }).await?;
-                renew_at = Instant::now() + PAUSE_MIN.max(expires_after / 2);
+            let now = self.log_time();
+            let must_renew = expires_after.is_some() && Instant::now() >= renew_at;
+            if ready == 0 && (must_renew || self.read(|shard| shard.must_record_poll(queue.as_str(), now))?) {
+                self.change(ShardOp::RenewQueue { queue: queue.clone(), is_poll: true }).await?;
+                renew_at = Instant::now() + PAUSE_MIN.max(expires_after.unwrap_or_default() / 2);
             }
             if ready > 0 || Instant::now() >= deadline {
                 return Ok(ready);

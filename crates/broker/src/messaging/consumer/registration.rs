@@ -84,7 +84,10 @@ mod tests {
         drop(registration);
 
         let request = fixture.link.request().await;
-        assert_eq!(request.envelope.op, Op::Shard(ShardOp::Detach { consumer: consumer(1), written: 17 }));
+        assert_eq!(
+            request.envelope.op,
+            Op::Shard(ShardOp::Detach { consumer: consumer(1), written: 17, is_lost: false })
+        );
         assert_eq!(fixture.delivery.connected_count(), 0);
     }
 
@@ -105,7 +108,10 @@ mod tests {
         drop(attached);
 
         let request = fixture.link.request().await;
-        assert_eq!(request.envelope.op, Op::Shard(ShardOp::Detach { consumer: consumer(2), written: 0 }));
+        assert_eq!(
+            request.envelope.op,
+            Op::Shard(ShardOp::Detach { consumer: consumer(2), written: 0, is_lost: false })
+        );
         assert_eq!(fixture.delivery.connected_count(), 0);
     }
 
@@ -123,7 +129,10 @@ mod tests {
         drop(abandoned);
 
         let request = fixture.link.request().await;
-        assert_eq!(request.envelope.op, Op::Shard(ShardOp::Detach { consumer: consumer(2), written: 0 }));
+        assert_eq!(
+            request.envelope.op,
+            Op::Shard(ShardOp::Detach { consumer: consumer(2), written: 0, is_lost: false })
+        );
         assert_eq!(Instant::now(), started);
         assert_eq!(fixture.delivery.connected_count(), 0);
     }

@@ -19,7 +19,7 @@ impl MqttSession {
             self.in_flight.acknowledge(*ack, &mut acknowledged);
         }
 
-        if self.in_flight.room() > room {
+        if self.in_flight.room() > room || acknowledged.frees_old_id {
             self.sources.iter_mut().for_each(|source| source.is_blocked = false);
             self.ack_timer = None;
         }

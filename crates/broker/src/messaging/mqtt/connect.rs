@@ -30,7 +30,8 @@ const SMALL_WILL_WAIT: Duration = Duration::from_secs(2);
 
 impl ShardClient {
     /// Opens an MQTT session, and ends any other connection that it has. Returns when a majority has the session on disk, and
-    /// the earlier wills of the client are published. The other connection can first submit the packets that it has received.
+    /// the earlier wills of the client are published or wait for a shortage. The other connection can first submit the packets
+    /// that it has received.
     ///
     /// # Errors
     /// `PERMISSION_DENIED` for the session of another user or for a forbidden will; `LIMIT_REACHED`; `QUOTA_EXCEEDED`;
@@ -59,7 +60,7 @@ impl ShardClient {
             user: self.client.caller.mqtt_user(),
             is_restricted: self.evaluate(|rules| rules.receive(None)).is_err(),
             replaces: self.replaceable_owner(&connect.client_id).await?,
-            discards_due_wills: self.gateway.pressure().check(self.location.group).is_err(),
+            limits_due_wills: self.gateway.pressure().check(self.location.group).is_err(),
             clean_start: connect.clean_start,
             expiry_secs: connect.expiry_secs,
             will: connect.will.as_ref().map(|will| stored_will(will, &connect.client_id)).transpose()?,
@@ -143,7 +144,12 @@ impl ShardClient {
         };
 
         if is_resumed || has_due_will {
-            self.wait_for_earlier_wills(&client_id, index).await?;
+            self.catch_up_with_session(|machine| machine.applied().is_some_and(|last| last.index >= index))
+                .await?;
+        }
+        let has_earlier_will = has_due_will && self.gateway.pressure().check(self.location.group).is_err();
+        if has_due_will && !has_earlier_will {
+            self.wait_for_earlier_wills(&client_id).await?;
         }
 
         let mut session = MqttSession {
@@ -155,10 +161,12 @@ impl ShardClient {
             closes_on_refusal: connect.closes_on_refusal,
             closing_refusal: None,
             has_will: connect.will.is_some(),
+            has_earlier_will,
             shares: BTreeMap::new(),
             withheld_since: None,
             ack_timer: None,
             read_ahead: 0,
+
             sources: VecDeque::from([Source::new(consumer, None)]),
             in_flight: InFlight::new(connect.receive_maximum),
             pending: VecDeque::new(),
@@ -188,18 +196,18 @@ impl ShardClient {
         Ok(())
     }
 
-    /// Waits until the local replica has applied the entry `index`, and no will of the client is due. Otherwise a retained
-    /// "offline" could replace the "online" of the new connection.
-    async fn wait_for_earlier_wills(&self, client_id: &ClientId, index: u64) -> Result<(), Refusal> {
+    /// Waits until no will of the client is due. Otherwise a retained "offline" could replace the "online" of the new connection.
+    pub(super) async fn wait_for_earlier_wills(&self, client_id: &ClientId) -> Result<(), Refusal> {
         let is_clear = |machine: &Machine| {
-            let has_due_will =
-                machine.shard().is_some_and(|shard| shard.has_due_will(client_id, machine.now()))
-                    && !simulation::bug_enabled("a connection does not wait for an earlier will");
-
-            machine.applied().is_some_and(|last| last.index >= index) && !has_due_will
+            machine.shard().is_none_or(|shard| !shard.has_due_will(client_id, machine.now()))
+                || simulation::bug_enabled("a connection does not wait for an earlier will")
         };
 
-        if !self.wait_for_replica(self.gateway.deadline(), is_clear).await {
+        self.catch_up_with_session(is_clear).await
+    }
+
+    async fn catch_up_with_session(&self, condition: impl Fn(&Machine) -> bool) -> Result<(), Refusal> {
+        if !self.wait_for_replica(self.gateway.deadline(), condition).await {
             let text = "this node has not caught up with the MQTT session in time: connect again";
             return Err(Refusal::new(Reason::Unavailable, text));
         }
@@ -261,6 +269,7 @@ impl MqttSession {
 
     /// Continues the exchanges with QoS 2 and the shared subscriptions. The local replica must have applied the connection.
     async fn resume(&mut self) -> Result<(), Refusal> {
+        self.in_flight.unknown_ids = self.shard.read(|shard| shard.mqtt_unknown_ids(&self.client_id))?;
         let incomplete = self.shard.read(|shard| shard.mqtt_incomplete(&self.client_id))?;
         let subscriptions = self.shard.read(|shard| shard.mqtt_subscriptions(&self.client_id))?;
 

@@ -91,7 +91,8 @@ impl MqttSession {
         // With new permissions, the withheld messages must come first. `check_access` offers them again.
         if self.withheld_since.as_mut().is_some_and(|changed| changed.now_or_never().is_some()) {
             self.withheld_since = Some(Box::pin(std::future::pending()));
-            return Box::pin(self.put_back_and_check_access(runs)).await.map(|()| Vec::new());
+            self.put_back(runs);
+            return Box::pin(self.check_access()).await.map(|()| Vec::new());
         }
 
         let mut batch = Batch { now: self.shard.log_time(), ..Batch::default() };
@@ -109,11 +110,10 @@ impl MqttSession {
         Ok(batch.deliveries)
     }
 
-    async fn put_back_and_check_access(&mut self, runs: Vec<DeliveryRun>) -> Result<(), Refusal> {
+    fn put_back(&mut self, runs: Vec<DeliveryRun>) {
         if let Some(source) = self.sources.back_mut() {
             source.consumer.take_peeked(runs, 0);
         }
-        self.check_access().await
     }
 
     /// Begins the delivery of a message, withholds it or skips it. `None` if it must wait for an acknowledgement from the client.
@@ -150,6 +150,7 @@ impl MqttSession {
             _ if self.in_flight.room() == 0 => return None,
             qos if is_own_queue => {
                 if qos == Qos::ExactlyOnce {
+                    self.in_flight.clear_id(leased.position, &mut batch.acknowledged)?;
                     self.in_flight.reclaim_id(leased, &mut batch.acknowledged);
                 }
                 delivery.packet_id = self.in_flight.begin(leased, qos)?;

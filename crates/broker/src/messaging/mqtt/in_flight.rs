@@ -1,6 +1,8 @@
 //! The deliveries with QoS 1 and 2 that a client has not completed, by their packet identifiers.
 
-use quorate_machine::{HandshakeStep, SESSION_PACKET_IDS, Settlement, Verdict, session_packet_id};
+use quorate_machine::{
+    HandshakeStep, SESSION_PACKET_IDS, Settlement, UnknownIds, Verdict, session_packet_id,
+};
 use quorate_types::ConsumerId;
 use quorate_types::mqtt::{Ack, AckReply, Qos};
 use std::collections::BTreeMap;
@@ -51,6 +53,9 @@ pub(super) struct InFlight {
     newest: u64,
     /// The withheld messages with QoS 2 whose identifiers the client may remember from an earlier connection.
     withheld: BTreeMap<u16, u64>,
+    pub(super) unknown_ids: UnknownIds,
+    /// The last identifier of the block that is being released.
+    clearing: Option<u16>,
 }
 
 /// The operations that some acknowledgements need.
@@ -92,6 +97,8 @@ impl InFlight {
             counts: BTreeMap::new(),
             newest: 0,
             withheld: BTreeMap::new(),
+            unknown_ids: UnknownIds::default(),
+            clearing: None,
         }
     }
 
@@ -155,6 +162,20 @@ impl InFlight {
         self.withheld.insert(session_packet_id(position), position);
     }
 
+    /// `None` while the identifier of a position is one of the [`UnknownIds`]. The first call releases its block.
+    pub(super) fn clear_id(&mut self, position: u64, out: &mut Acknowledged) -> Option<()> {
+        let Some(block) = self.unknown_ids.block_of(session_packet_id(position)) else { return Some(()) };
+
+        if self.clearing.is_none() {
+            let unreleased =
+                block.filter(|id| !matches!(self.deliveries.get(id), Some((_, Awaited::Completion))));
+            self.clearing = Some(unreleased.clone().next_back()?);
+            out.steps.push(HandshakeStep::Clearing);
+            out.replies.extend(unreleased.map(AckReply::Release));
+        }
+        None
+    }
+
     /// Releases the identifier of a withheld message if `next` needs it. The client would take `next` for a repetition.
     pub(super) fn reclaim_id(&mut self, next: Leased, out: &mut Acknowledged) {
         let packet_id = session_packet_id(next.position);
@@ -189,6 +210,12 @@ impl InFlight {
         | Ack::Released(packet_id)) = ack;
 
         match (ack, self.deliveries.get(&packet_id).copied()) {
+            (Ack::Completed(_), _) if self.clearing == Some(packet_id) => {
+                self.clearing = None;
+                self.unknown_ids.clear(packet_id);
+                out.steps.push(HandshakeStep::Cleared(packet_id));
+                out.frees_old_id = true;
+            }
             (Ack::Released(_), _) => {
                 out.steps.push(HandshakeStep::Released(packet_id));
                 out.replies.push(AckReply::Complete(packet_id));

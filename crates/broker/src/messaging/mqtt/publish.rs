@@ -18,6 +18,11 @@ impl MqttSession {
     /// Queues messages. Their results are one [`Event::Published`]. The caller must hold them during a
     /// [shortage](crate::ShardClient::shortage), and pass at most [`crate::ShardClient::batch_messages_max`].
     pub async fn publish(&mut self, messages: Vec<Publish>) -> Result<(), Refusal> {
+        if self.has_earlier_will {
+            self.shard.wait_for_earlier_wills(&self.client_id).await?;
+            self.has_earlier_will = false;
+        }
+
         let mut reserved = Vec::new();
         let (batch, places) = self.collect(&messages, &mut reserved)?;
         self.release_refused(&messages, &places).await?;

@@ -30,6 +30,9 @@ pub struct MqttSession {
     /// The refusal that ends such a connection. No later message is submitted.
     pub(super) closing_refusal: Option<Refusal>,
     pub(super) has_will: bool,
+    /// Whether a shortage has held back a will of an earlier connection. The first publish waits for it.
+    pub(super) has_earlier_will: bool,
+
     /// All shared subscriptions of the session, even if the user may not use them now.
     pub(super) shares: BTreeMap<TopicFilter, SubscriptionOptions>,
     /// Set if the connection has withheld a message. Completes when the permissions have changed since.

@@ -78,7 +78,7 @@ fn full() -> NodeStats {
         memory: MemoryUse { used_bytes: 1, limit_bytes: 2 },
         disk_low: false,
         memory_high: false,
-        faults: vec![("DISK_SLOW", false)],
+        faults: vec![("NODE_SLOW", false)],
         free_bytes: 3,
         pending_bytes: 4,
         pending_bytes_max: 5,

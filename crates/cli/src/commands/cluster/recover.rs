@@ -12,6 +12,7 @@ use clap::Args;
 use quorate_client::v1;
 use quorate_node::{
     Config, Environment, EnvironmentError, Mirror, NodeProbe, RecoverableGroup, Recovery, RecoveryOptions,
+    local_vhosts,
 };
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -211,6 +212,15 @@ fn format_plan(recovery: &Recovery, options: RecoveryOptions) -> String {
             );
         }
     }
+    if recovery.has_lost_writes() {
+        text += "\n- The end of the log, or one of its files, is lost. Messages that this node has confirmed are missing.";
+    }
+    for link in recovery.links_between_shards(local_vhosts) {
+        text += &format!(
+            "\n- The {link} connects two shards. The messages that it moved last can be lost, whatever their age."
+        );
+    }
+
     let fate = if forgets_others { "starts empty" } else { "cannot be recovered" };
     for (group, vhost) in recovery.missing() {
         text += &format!("\n- Group {group} of virtual host {vhost} has no replica on this node and {fate}.");
@@ -252,6 +262,8 @@ fn document(recovery: &Recovery, probes: &[NodeProbe]) -> Value {
     json!({
         "node": recovery.node().get(),
         "standby": recovery.is_promotion(),
+        "has_lost_writes": recovery.has_lost_writes(),
+        "links_between_shards": recovery.links_between_shards(local_vhosts),
         "cluster_id": recovery.cluster().map(|id| id.to_string()),
         "groups": recovery.groups().iter().map(group).collect::<Vec<_>>(),
         "missing_groups": recovery.missing().iter().map(|(id, _)| id.get()).collect::<Vec<_>>(),

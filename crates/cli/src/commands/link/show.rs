@@ -32,6 +32,7 @@ pub(super) async fn describe(client: &Client, key: &v1::LinkKey, output: Output)
         ("node", unless_zero(link.node)),
         ("moved", Some(link.moved.to_string())),
         ("pending", Some(link.pending.to_string())),
+        ("collected", unless_zero(link.collected)),
         ("discarded", unless_zero(link.discarded)),
         ("remaining", link.remaining.map(|count| count.to_string())),
     ];
@@ -70,6 +71,7 @@ pub(crate) fn document(link: &v1::Link) -> Value {
         "node": Some(link.node).filter(|node| *node > 0),
         "moved": link.moved,
         "pending": link.pending,
+        "collected": link.collected,
         "discarded": link.discarded,
         "remaining": link.remaining,
     })
@@ -81,6 +83,7 @@ fn state_text(link: &v1::Link) -> String {
 
     match reason(link) {
         Some(reason) => format!("{}: {reason}", state.label()),
+        None if link.collected > 0 => format!("{}: {} message(s) wait", state.label(), link.collected),
         None if state == v1::LinkState::Unspecified => "-".to_owned(),
         None => state.label().to_owned(),
     }

@@ -4,8 +4,11 @@ use super::api::Api;
 use super::delivery_limits::is_override;
 use crate::output::failure::Failure;
 use quorate_client::{Client, v1};
+use quorate_topology::is_collecting_queue;
+use quorate_types::Refusal;
+use quorate_types::mqtt::SESSION_PREFIX;
 use serde_json::{Value as Json, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// RabbitMQ's export of all virtual hosts. It contains password hashes and the passwords of shovels.
 pub(super) struct Definitions(pub(super) Json);
@@ -22,6 +25,13 @@ pub(super) struct Selection<'a> {
 impl Definitions {
     pub(super) async fn fetch(api: &Api) -> Result<Self, Failure> {
         Ok(Self(api.get("definitions").await?))
+    }
+
+    /// The definitions of Quorate.
+    pub(super) async fn export(client: &Client) -> Result<Self, Failure> {
+        let file = client.export_definitions(Default::default()).await?;
+
+        serde_json::from_slice(&file).map(Self).map_err(|error| Failure::Refused(Refusal::invalid(error)))
     }
 
     pub(super) fn virtual_hosts(&self) -> BTreeSet<&str> {
@@ -47,7 +57,7 @@ impl Definitions {
         let mut users = self.users(selection);
         users.remove(selection.own_user);
 
-        let temporary = self.list("queues").filter(|queue| queue["auto_delete"] == true);
+        let temporary = self.list("queues").filter(|queue| belongs_to_client(queue));
         let temporary: BTreeSet<_> =
             temporary.map(|queue| (field(queue, "vhost"), field(queue, "name"))).collect();
         let has_temporary_queue = |binding: &Json| {
@@ -65,7 +75,7 @@ impl Definitions {
             "policies": self.filter("policies", is_original),
             "parameters": self.filter("parameters", is_original),
             "exchanges": self.filter("exchanges", is_selected),
-            "queues": self.filter("queues", |queue| is_selected(queue) && queue["auto_delete"] != true),
+            "queues": self.filter("queues", |queue| is_selected(queue) && !belongs_to_client(queue)),
             "bindings": self.filter("bindings", |binding| is_selected(binding) && !has_temporary_queue(binding)),
         })
     }
@@ -105,6 +115,54 @@ impl Definitions {
     }
 }
 
+/// The objects of a file, each with the name of its list, by an identity that does not depend on their settings.
+pub(super) type Objects = BTreeMap<String, (String, Json)>;
+
+pub(super) fn objects_of(file: &Json) -> Objects {
+    let lists =
+        file.as_object().into_iter().flatten().filter_map(|(list, items)| Some((list, items.as_array()?)));
+
+    lists
+        .flat_map(|(list, items)| {
+            items.iter().map(|item| (identity(list, item), (list.clone(), item.clone())))
+        })
+        .collect()
+}
+
+/// Removes the known objects from a file.
+pub(super) fn without(mut file: Json, known: &Objects) -> Json {
+    for (list, items) in file.as_object_mut().into_iter().flatten() {
+        if let Json::Array(items) = items {
+            items.retain(|item| !known.contains_key(&identity(list, item)));
+        }
+    }
+    file
+}
+
+/// Removes the objects that Quorate already has from a file, so that an import overwrites nothing. A virtual host without queues
+/// counts as new.
+pub(super) async fn only_new(client: &Client, file: Json) -> Result<Json, Failure> {
+    let mut existing = Definitions::export(client).await?;
+
+    let used = BTreeSet::from_iter(existing.list("queues").map(|queue| field(queue, "vhost")));
+    existing.0["vhosts"] = json!(existing.filter("vhosts", |host| used.contains(field(host, "name"))));
+    Ok(without(file, &objects_of(&existing.0)))
+}
+
+fn identity(list: &str, item: &Json) -> String {
+    if list == "bindings" {
+        return item.to_string();
+    }
+    format!("{list} {:?}", ["vhost", "component", "name", "user", "exchange"].map(|name| field(item, name)))
+}
+
+/// Whether a client creates the queue when it connects.
+fn belongs_to_client(queue: &Json) -> bool {
+    queue["auto_delete"] == true
+        || field(queue, "name").starts_with(SESSION_PREFIX)
+        || is_collecting_queue(field(queue, "name"))
+}
+
 /// Imports a selection. Its shovels and upstreams are paused, because RabbitMQ still runs them.
 pub(super) async fn import(
     client: &Client,
@@ -121,7 +179,7 @@ pub(super) async fn import(
     Ok(client.import_definitions(request).await?)
 }
 
-fn field<'a>(object: &'a Json, name: &str) -> &'a str {
+pub(super) fn field<'a>(object: &'a Json, name: &str) -> &'a str {
     object[name].as_str().unwrap_or_default()
 }
 

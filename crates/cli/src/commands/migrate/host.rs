@@ -2,12 +2,12 @@
 
 use super::address::{AmqpAddress, encode};
 use super::api::Api;
-use super::definitions::{Definitions, import};
+use super::definitions::{Definitions, import, only_new};
 use super::delays::Delays;
 use super::delivery_limits;
 use super::progress::{HostProgress, QueueProgress};
 use super::snapshot::{HostSnapshot, SourceQueue};
-use super::treatment::{Circumstances, Treatment, evicts};
+use super::treatment::{Circumstances, Treatment};
 use super::{NAME_PREFIX, fingerprint};
 use crate::output::failure::Failure;
 use quorate_client::{CallError, Client, Reason, v1};
@@ -45,7 +45,7 @@ pub(super) struct Host {
     /// The definitions that this process has stored, by the name of the link. Storing one again would change nothing.
     stored: BTreeMap<String, String>,
     /// The queues that were missing at the last import. The import is not repeated for a queue that it has skipped.
-    missing: BTreeSet<String>,
+    missing: Option<BTreeSet<String>>,
     /// Since when no application has been connected.
     unused_since: Option<Instant>,
     /// The queues that were drained in the last round.
@@ -67,22 +67,25 @@ impl Host {
             name: name.to_owned(),
             client: client.vhost(name),
             stored: BTreeMap::new(),
-            missing: BTreeSet::new(),
+            missing: None,
             unused_since: None,
             draining: BTreeSet::new(),
             delays: Delays::default(),
         }
     }
 
+    /// `None` if Quorate does not have the virtual host.
+    pub(super) async fn all_links(&self) -> Result<Option<Vec<v1::Link>>, Failure> {
+        match self.client.links().await {
+            Ok(list) => Ok(Some(list.links)),
+            Err(CallError::Refused(refusal)) if refusal.reason == Reason::VhostNotFound => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// The links of the migration, by name. `None` if Quorate does not have the virtual host.
     pub(super) async fn links(&self) -> Result<Option<BTreeMap<String, v1::Link>>, Failure> {
-        let links = match self.client.links().await {
-            Ok(list) => list.links,
-            Err(CallError::Refused(refusal)) if refusal.reason == Reason::VhostNotFound => {
-                return Ok(None);
-            }
-            Err(error) => return Err(error.into()),
-        };
+        let Some(links) = self.all_links().await? else { return Ok(None) };
 
         let named = links.into_iter().filter_map(|link| Some((link.key.clone()?.name, link)));
         Ok(Some(named.filter(|(name, _)| name.starts_with(NAME_PREFIX)).collect()))
@@ -159,16 +162,26 @@ impl Host {
         Ok(())
     }
 
-    /// A queue is missing if an application has declared it on RabbitMQ since the import, or if it has expired in Quorate.
+    /// A queue is missing if it was declared while the command did not run, or if it was deleted in Quorate. Messages bring it back.
+    /// A queue that expires always returns with its bindings, because its consumers may not have moved yet.
     async fn import_missing_queues(&mut self, source: &Source, steps: &[Step<'_>]) -> Result<(), Failure> {
-        let missing = steps.iter().filter(|step| step.treatment == Treatment::Import);
+        let missing = steps.iter().filter(|step| {
+            step.treatment == Treatment::Import
+                && (step.queue.messages > Some(0) || step.queue.has("expires"))
+        });
         let missing: BTreeSet<String> = missing.map(|step| step.queue.name.clone()).collect();
 
-        if !missing.is_subset(&self.missing) {
-            let file = Definitions::fetch(&source.api).await?.select_queues(&self.name, &missing);
-            import(&self.client, &file, false).await?;
+        // While the command did not run, a client may have declared an expired queue again.
+        let expiring = steps
+            .iter()
+            .filter(|step| self.missing.is_none() && step.link.is_some() && step.queue.has("expires"));
+        let wanted = BTreeSet::from_iter(expiring.map(|step| &step.queue.name).chain(&missing).cloned());
+
+        if wanted.iter().any(|name| self.missing.as_ref().is_none_or(|missing| !missing.contains(name))) {
+            let file = Definitions::fetch(&source.api).await?.select_queues(&self.name, &wanted);
+            import(&self.client, &only_new(&self.client, file).await?, false).await?;
         }
-        self.missing = missing;
+        self.missing = Some(missing);
 
         Ok(())
     }
@@ -191,7 +204,7 @@ impl Host {
         for (name, step) in linked.into_iter().filter(|(_, step)| step.treatment.wants_link()) {
             let options = LinkOptions {
                 is_on_demand: step.treatment != Treatment::Drain,
-                must_store: step.destination.is_some_and(evicts) && !source.forced.contains(&step.queue.name),
+                must_store: !source.forced.contains(&step.queue.name),
             };
             let definition = link_definition(&source.amqp, &self.name, &step.queue.name, options);
 

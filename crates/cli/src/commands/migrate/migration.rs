@@ -1,12 +1,14 @@
 //! The phases of a migration: the plan, the import, the move of the messages, and the end.
 
-use super::definitions::{Definitions, Selection, import};
+use super::definitions::{Definitions, Objects, Selection, import, objects_of, only_new, without};
 use super::delivery_limits;
 use super::host::{Host, LinkOptions, Source, link_definition, link_name};
+use super::leftovers;
 use super::plan::{Plan, exceptions};
 use super::snapshot::{Freshness, HostSnapshot, Snapshot};
-use crate::commands::definitions::check_complete;
+use crate::commands::definitions::{COLUMNS, check_complete};
 use crate::output::failure::{Exit, Failure};
+use crate::output::table_of;
 use crate::output::{Output, counted};
 use quorate_client::{Client, Reason, Refusal, v1};
 use quorate_types::VhostName;
@@ -26,6 +28,8 @@ pub(super) struct Migration {
     /// The virtual host that `--vhost` names. Without it, all are moved.
     only: Option<String>,
     hosts: Vec<Host>,
+    /// The objects that RabbitMQ had at the last look. If Quorate lacks one, a user may have deleted it there.
+    seen: Objects,
     client: Client,
     output: Output,
 }
@@ -52,7 +56,7 @@ impl Migration {
             let name = only.map(|name| format!(" {name:?}")).unwrap_or_default();
             return Err(Failure::Usage(format!("RabbitMQ has no virtual host{name}")));
         }
-        Ok(Self { source, only, hosts, client, output })
+        Ok(Self { source, only, hosts, seen: Objects::new(), client, output })
     }
 
     /// Refuses the cluster's own URL, with which each link would return its messages to their queue forever.
@@ -68,9 +72,10 @@ impl Migration {
     }
 
     /// Checks that the migration is possible, and prints its plan. Changes nothing.
-    pub(super) async fn plan(&self, definitions: &Definitions) -> Result<Import, Failure> {
+    pub(super) async fn plan(&mut self, definitions: &Definitions) -> Result<Import, Failure> {
         let mut plan = Plan::new(&self.source);
         let mut new_hosts = BTreeSet::new();
+        let mut is_in_use = false;
         let snapshots = self.fetch(Freshness::Statistics).await?;
 
         let names: BTreeSet<_> =
@@ -84,6 +89,9 @@ impl Migration {
             let links = host.links().await?;
             if links.as_ref().is_none_or(|links| links.is_empty()) {
                 new_hosts.insert(host.name.as_str());
+            }
+            if links.is_some() && !host.client.queues().await?.is_empty() {
+                is_in_use = true;
             }
             self.check_link(links.map(|_| host)).await?;
 
@@ -105,9 +113,24 @@ impl Migration {
                 .push(format!("the user {own_user} runs this command, so it keeps its password in Quorate"));
         }
 
-        let file = definitions.select(&selection);
-        let preview = import(&self.client, &file, true).await?;
-        plan.import.clone_from(&preview.objects);
+        let file = only_new(&self.client, definitions.select(&selection)).await?;
+        let mut preview = import(&self.client, &file, true).await?;
+
+        let everything = self.select_all(definitions).await?;
+        let differences = import(&self.client, &everything, true).await?;
+        let planned = BTreeSet::from_iter(preview.objects.iter().map(identity));
+        let unplanned = differences.objects.into_iter().filter(|object| !planned.contains(&identity(object)));
+        plan.import =
+            preview.objects.iter().cloned().chain(unplanned.map(leftovers::of_definition)).collect();
+
+        // After an earlier migration, the user may have deleted these in Quorate. A detail makes the plan name each.
+        for object in plan.import.iter_mut().filter(|object| is_in_use && object.detail.is_empty()) {
+            object.detail = "Quorate does not have it".to_owned();
+        }
+        if !selection.virtual_hosts.is_empty() {
+            preview.missing_objects = differences.missing_objects;
+        }
+        self.seen = objects_of(&everything);
 
         self.output.result(plan.text(), &json!({ "plan": plan }))?;
         Ok(Import { file, preview })
@@ -173,8 +196,69 @@ impl Migration {
             .result("Deleted the links, and restored the delivery limits.", &json!({ "cancelled": true }))
     }
 
+    async fn select_all(&self, definitions: &Definitions) -> Result<Json, Failure> {
+        let mut virtual_hosts = definitions.virtual_hosts();
+        virtual_hosts.retain(|name| self.only.as_deref().is_none_or(|only| only == *name));
+        let own_user = &self.client.who_am_i().await?.user;
+
+        Ok(definitions.select(&Selection { virtual_hosts, has_all_users: self.only.is_none(), own_user }))
+    }
+
+    /// Imports the objects that were added or changed on RabbitMQ since the last call. Returns all of its objects.
+    async fn follow_definitions(&mut self) -> Result<Json, Failure> {
+        let definitions = Definitions::fetch(&self.source.api).await?;
+        let everything = self.select_all(&definitions).await?;
+
+        for name in definitions.virtual_hosts() {
+            if self.only.is_none() && self.hosts.iter().all(|host| host.name != name) {
+                self.hosts.push(Host::new(name, &self.client));
+            }
+        }
+
+        let current = objects_of(&everything);
+        let mut objects = leftovers::of_surplus(&self.seen, &current);
+
+        if current.keys().any(|identity| !self.seen.contains_key(identity)) {
+            let mut file = only_new(&self.client, without(everything.clone(), &self.seen)).await?;
+            // The end of the migration names the policies that would remove messages.
+            if import(&self.client, &file, true).await?.removed_messages > 0 {
+                file["policies"] = json!([]);
+                file["parameters"] = json!([]);
+            }
+
+            objects.extend(import(&self.client, &file, false).await?.objects);
+        }
+
+        for (identity, (list, new)) in &current {
+            if let Some((_, old)) = self.seen.get(identity).filter(|(_, old)| old != new) {
+                objects.extend(self.import_change(&json!({ list: [old] }), &json!({ list: [new] })).await?);
+            }
+        }
+
+        if !objects.is_empty() {
+            self.output.result(
+                format!("Changed on RabbitMQ:\n{}\n", table_of(COLUMNS, &objects)),
+                &json!({ "imported": objects }),
+            )?;
+        }
+        self.seen = current;
+        Ok(everything)
+    }
+
+    /// Follows a change only if Quorate still has the old version, and loses no message.
+    async fn import_change(&self, old: &Json, new: &Json) -> Result<Vec<v1::ImportedObject>, Failure> {
+        let is_untouched = import(&self.client, old, true).await?.objects.is_empty();
+        let preview = import(&self.client, new, true).await?;
+
+        if is_untouched && preview.removed_messages == 0 {
+            return Ok(import(&self.client, new, false).await?.objects);
+        }
+        Ok(preview.objects.into_iter().map(leftovers::of_definition).collect())
+    }
+
     /// Returns whether the migration has ended.
     async fn advance(&mut self, shown: &mut String) -> Result<bool, Failure> {
+        self.follow_definitions().await?;
         let snapshots = self.fetch(Freshness::Statistics).await?;
 
         let mut progress = Vec::new();
@@ -195,7 +279,7 @@ impl Migration {
     }
 
     /// Ends the migration, unless the live figures contradict the statistics. The next round then creates the links again.
-    async fn finish(&self) -> Result<bool, Failure> {
+    async fn finish(&mut self) -> Result<bool, Failure> {
         if !self.fetch(Freshness::Live).await?.iter().all(HostSnapshot::is_empty) {
             return Ok(false);
         }
@@ -211,20 +295,35 @@ impl Migration {
                 return Ok(false);
             }
         }
+        let everything = self.follow_definitions().await?;
+        if self.hosts.len() > snapshots.len() {
+            return Ok(false);
+        }
+
+        let differences = import(&self.client, &everything, true).await?.objects;
+        let mut left = Vec::from_iter(differences.into_iter().map(leftovers::of_definition));
+        for (host, snapshot) in self.hosts.iter().zip(&snapshots) {
+            left.extend(leftovers::of_host(
+                &host.name,
+                snapshot,
+                &host.all_links().await?.unwrap_or_default(),
+            ));
+        }
+        let own = self.select_all(&Definitions::export(&self.client).await?).await?;
+        let mut surplus = leftovers::of_surplus(&objects_of(&own), &self.seen);
+        surplus.retain(|object| {
+            object.kind == "user" || self.hosts.iter().any(|host| host.name == object.virtual_host)
+        });
+
         self.restore_limits().await?;
 
-        let streams =
-            snapshots.iter().flat_map(|host| &host.queues).filter(|queue| queue.is_stream()).count() as u64;
-        let mut text =
-            "Done: RabbitMQ's queues are empty, and no client is connected. The links are deleted, and the \
-                        delivery limits are restored."
-                .to_owned();
-        text.extend(
-            (streams > 0)
-                .then(|| format!(" The messages of {} stay on RabbitMQ.", counted(streams, "stream"))),
-        );
-
-        self.output.result(text, &json!({ "done": true, "streams_left": streams }))?;
+        let mut text = "Done: no client is connected to RabbitMQ. The links are deleted, and the delivery limits are restored.".to_owned();
+        text += &exceptions(&left).map_or(" Everything has moved.".to_owned(), |table| {
+            format!("\n\nEverything has moved, except:\n{table}")
+        });
+        text.extend(exceptions(&surplus).map(|table| format!("\n\nOnly in Quorate:\n{table}")));
+        self.output
+            .result(text, &json!({ "done": true, "left_behind": left, "only_in_quorate": surplus }))?;
         Ok(true)
     }
 

@@ -9,6 +9,7 @@ mod definitions;
 mod delays;
 mod delivery_limits;
 mod host;
+mod leftovers;
 mod migration;
 mod plan;
 mod progress;

@@ -70,6 +70,9 @@ impl Plan {
             }
         }
 
+        if snapshot.queues.iter().any(|queue| queue.is_mqtt_session()) {
+            self.warnings.push(format!("the retained MQTT messages of {vhost} are not moved"));
+        }
         if snapshot.delayed > 0 {
             let messages = counted(snapshot.delayed, "message");
             self.warnings.push(format!(
@@ -113,7 +116,8 @@ fn summarize(objects: &[v1::ImportedObject]) -> String {
 
 /// A table of the objects that an import changes or skips, if there are any.
 pub(super) fn exceptions(objects: &[v1::ImportedObject]) -> Option<String> {
-    let exceptions: Vec<_> = objects.iter().filter(|object| object.action != "create").collect();
+    let exceptions: Vec<_> =
+        objects.iter().filter(|object| object.action != "create" || !object.detail.is_empty()).collect();
 
     (!exceptions.is_empty()).then(|| table_of(crate::commands::definitions::COLUMNS, exceptions))
 }

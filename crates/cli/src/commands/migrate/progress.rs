@@ -2,7 +2,7 @@
 
 use super::host::Step;
 use super::snapshot::{Application, HostSnapshot};
-use super::treatment::{Obstacle, Treatment};
+use super::treatment::Treatment;
 use crate::output::terminal::escape_line;
 use crate::output::{Column, counted, table_of};
 use quorate_client::v1::LinkState;
@@ -34,7 +34,7 @@ pub(super) struct QueueProgress {
     is_blocked: bool,
     state: String,
     #[serde(skip)]
-    is_stream: bool,
+    stays_behind: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -65,7 +65,7 @@ impl HostProgress {
         mut queues: Vec<QueueProgress>,
         is_abandoned: bool,
     ) -> Self {
-        queues.retain(|queue| !queue.is_stream && (queue.is_blocked || queue.messages != Some(0)));
+        queues.retain(|queue| !queue.stays_behind && (queue.is_blocked || queue.messages != Some(0)));
         queues.sort_by_key(|queue| std::cmp::Reverse((queue.is_blocked, queue.messages)));
 
         let clients = snapshot.applications.iter().map(|(application, connections)| ClientProgress {
@@ -131,7 +131,7 @@ impl QueueProgress {
             consumers,
             is_blocked: link_state == Some(LinkState::Blocked),
             state: state.to_owned(),
-            is_stream: step.treatment == Treatment::Leave(Obstacle::Stream),
+            stays_behind: step.queue.stays_behind(),
         }
     }
 }

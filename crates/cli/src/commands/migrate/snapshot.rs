@@ -110,9 +110,9 @@ impl Snapshot {
 }
 
 impl HostSnapshot {
-    /// Whether no message waits for a consumer. A stream keeps its messages after they are read, so it does not count.
+    /// Whether no message waits for a consumer. The queues that stay behind do not count.
     pub(super) fn is_empty(&self) -> bool {
-        self.delayed == 0 && self.queues.iter().all(|queue| queue.is_stream() || queue.messages == Some(0))
+        self.delayed == 0 && self.queues.iter().all(|queue| queue.stays_behind() || queue.messages == Some(0))
     }
 }
 
@@ -123,6 +123,15 @@ impl SourceQueue {
 
     pub(super) fn is_stream(&self) -> bool {
         self.fields["type"] == "stream"
+    }
+
+    pub(super) fn is_mqtt_session(&self) -> bool {
+        self.name.starts_with(quorate_types::mqtt::SESSION_PREFIX)
+    }
+
+    /// A stream keeps its messages after they are read, and a device that has moved does not return to its session.
+    pub(super) fn stays_behind(&self) -> bool {
+        self.is_stream() || self.is_mqtt_session()
     }
 
     pub(super) fn is_quorum(&self) -> bool {

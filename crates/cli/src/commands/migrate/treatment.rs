@@ -3,7 +3,7 @@
 use super::delivery_limits;
 use super::snapshot::SourceQueue;
 use quorate_client::v1::{self};
-use quorate_topology::is_reserved;
+use quorate_topology::{is_collecting_queue, is_reserved};
 
 /// Why no link may consume a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,6 +13,8 @@ pub(super) enum Obstacle {
     Temporary,
     ServerNamed,
     DeliveryLimit,
+    MqttSession,
+    OfLink,
 }
 
 /// The next step for a queue.
@@ -47,6 +49,8 @@ impl Obstacle {
     pub(super) fn of(queue: &SourceQueue, is_forced: bool) -> Option<Self> {
         let obstacles = [
             (Self::Stream, queue.is_stream()),
+            (Self::MqttSession, queue.is_mqtt_session()),
+            (Self::OfLink, is_collecting_queue(&queue.name)),
             (Self::Temporary, queue.is_temporary()),
             (Self::ServerNamed, is_reserved(&queue.name)),
             (Self::DeliveryLimit, delivery_limits::is_fixed(queue) && !is_forced),
@@ -58,7 +62,11 @@ impl Obstacle {
     pub(super) fn advice(self) -> &'static str {
         match self {
             Self::Stream => "a stream: let its consumers finish it on RabbitMQ",
+            Self::MqttSession => {
+                "an MQTT session: let its client empty it on RabbitMQ, and subscribe again in Quorate"
+            }
             Self::Temporary => "exclusive or auto-delete: let its consumers empty it on RabbitMQ",
+            Self::OfLink => "the queue of a link in Quorate: let that link empty it",
             Self::ServerNamed => "named by the server: let its consumers empty it on RabbitMQ",
             Self::DeliveryLimit => {
                 "no policy can lift its x-delivery-limit: empty it on RabbitMQ, or use --force"
@@ -101,9 +109,4 @@ impl Treatment {
 /// Whether the messages of the queue expire into an exchange.
 pub(super) fn is_delay_queue(queue: &SourceQueue) -> bool {
     queue.has("message-ttl") && queue.has("dead-letter-exchange")
-}
-
-/// Whether the queue makes room for a new message by removing its oldest one.
-pub(super) fn evicts(destination: &v1::Queue) -> bool {
-    destination.config().backlog.evicts_oldest()
 }

@@ -61,7 +61,7 @@ pub(super) async fn run(client: &Client, args: ListArgs, output: Output) -> Resu
 /// Shows a stream as RabbitMQ does: all retained messages are ready. It has no settings of a queue.
 fn stream_as_queue(topic: v1::Topic) -> v1::Queue {
     let counters = v1::QueueCounters {
-        routed: topic.next_offset,
+        routed: topic.published,
         ready: topic.messages,
         leased: topic.unacked,
         ..Default::default()

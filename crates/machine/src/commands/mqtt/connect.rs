@@ -30,10 +30,8 @@ impl Shard {
         if resumed.is_none() {
             self.declare_internal_queue(&name, QueueType::MqttSession, Settings::new(), ctx)?;
         }
-        while connect.discards_due_wills
-            && let Some(number) = self.mqtt.wills.first_due_of(&connect.client_id, ctx.now)
-        {
-            self.mqtt.wills.remove(number, ctx);
+        if connect.limits_due_wills {
+            self.mqtt.wills.limit_due(&connect.client_id, ctx);
         }
 
         self.last_binding += 1;

@@ -32,6 +32,10 @@ impl Shard {
                 HandshakeStep::Completed(position) => {
                     self.session_of_connection(consumer)?.received.remove(&position);
                 }
+                HandshakeStep::Clearing => self.session_of_connection(consumer)?.unknown_ids.record_attempt(),
+                HandshakeStep::Cleared(packet_id) => {
+                    self.session_of_connection(consumer)?.unknown_ids.clear(packet_id);
+                }
                 HandshakeStep::Released(packet_id) => {
                     self.session_of_connection(consumer)?.published.remove(&packet_id);
                 }

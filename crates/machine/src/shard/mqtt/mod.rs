@@ -12,6 +12,7 @@ mod retained_index;
 mod rows;
 mod session;
 mod shares;
+mod unknown_ids;
 mod usage;
 mod wills;
 
@@ -22,6 +23,7 @@ pub use query::{MqttFilters, MqttMatch, MqttSessionView, MqttStats, RetainedView
 pub(crate) use retained_index::{Author, RetainedMessage};
 pub(crate) use session::Session;
 pub use session::{SESSION_PACKET_IDS, session_packet_id};
+pub use unknown_ids::UnknownIds;
 pub use usage::DeviceUsage;
 pub(crate) use usage::name_of;
 pub use wills::DueWill;
@@ -71,13 +73,9 @@ impl Shard {
     }
 
     /// Ends all connections, because a backup contains none. A restore publishes their wills without a delay.
-    ///
-    /// Also forgets the packet identifiers of published messages. A client releases them after the backup, so the restored
-    /// session would take its next messages with these identifiers for repetitions.
     pub(crate) fn end_mqtt_connections(&mut self, ctx: &mut Context) {
         for queue in self.queues.values_mut() {
             let Some(session) = &mut queue.mqtt else { continue };
-            session.published.clear();
 
             if let Some(number) = session.will.take() {
                 self.mqtt.wills.end_with_backup(number, ctx);

@@ -1,7 +1,7 @@
 //! Read-only views of MQTT sessions and retained messages, for connections and for operators.
 
-use super::Session;
 use super::filters::Filters;
+use super::{Session, UnknownIds};
 use crate::MqttUser;
 use crate::shard::{Queue, Shard};
 use quorate_types::mqtt::{ClientId, Qos, SESSION_PREFIX, SubscriptionOptions, TopicFilter, TopicPath};
@@ -164,6 +164,11 @@ impl Shard {
             .into_iter()
             .flat_map(|session| session.received.iter().copied())
             .collect()
+    }
+
+    /// The packet identifiers that a client may remember from a lost history.
+    pub fn mqtt_unknown_ids(&self, client_id: &ClientId) -> UnknownIds {
+        self.session_named(client_id).map(|session| session.unknown_ids).unwrap_or_default()
     }
 
     /// The connection that a new one of this user would replace. `None` also if its node has failed, and so cannot answer

@@ -5,6 +5,7 @@
 //! that may have been sent must stay until the client has answered.
 
 use super::MqttState;
+use super::UnknownIds;
 use super::filters::Filters;
 use crate::Unscreened;
 use crate::context::Context;
@@ -53,6 +54,7 @@ pub(crate) struct Session {
     pub(crate) published: BTreeSet<u16>,
     /// The positions of the deliveries with QoS 2 that the client has received, and has not completed.
     pub(crate) received: BTreeSet<u64>,
+    pub(crate) unknown_ids: UnknownIds,
     /// Each filter has a row of its own. The connection shares them while it [matches messages](super::MqttFilters).
     #[serde(skip)]
     pub(crate) filters: Arc<Filters>,

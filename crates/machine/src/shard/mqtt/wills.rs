@@ -18,6 +18,9 @@ use std::time::Duration;
 /// The memory of a will without its message, including the indexes.
 const WILL_BYTES: u64 = 500;
 
+/// The most memory for the wills that wait before the latest will of a client.
+const EARLIER_WILLS_BYTES_MAX: u64 = 8 << 10;
+
 /// The shard notices the failure of a node well within this time, even if it must elect a leader first.
 const DETECTION_TIME_MAX: Duration = Duration::from_secs(120);
 
@@ -46,8 +49,7 @@ pub struct DueWill {
     pub user: Option<MqttUser>,
     /// The message.
     pub will: MqttWill,
-    /// Whether the client's next connection waits for the will.
-    pub is_awaited: bool,
+
     /// Whether the client was connected when a backup was taken. A restore creates the users last, so this one may not exist yet.
     pub is_restored: bool,
 }
@@ -99,6 +101,25 @@ impl Wills {
         let (owner, number) = self.by_client.range((client_id.clone(), 0)..).next()?;
 
         (owner == client_id && self.get(*number)?.is_due(now)).then_some(*number)
+    }
+
+    /// Removes the oldest due wills of a client, beyond [`EARLIER_WILLS_BYTES_MAX`].
+    pub(crate) fn limit_due(&mut self, client_id: &ClientId, ctx: &mut Context) {
+        let own = self.by_client.range((client_id.clone(), 0)..=(client_id.clone(), u64::MAX));
+        let latest_first = own.rev().filter_map(|(_, number)| self.by_number.get_key_value(number));
+
+        let mut bytes = 0;
+        let mut excess = Vec::new();
+        for (number, stored) in latest_first.filter(|(_, stored)| stored.is_due(ctx.now)).skip(1) {
+            bytes += stored.will.memory_bytes();
+            if bytes > EARLIER_WILLS_BYTES_MAX {
+                excess.push(*number);
+            }
+        }
+
+        for number in excess {
+            self.remove(number, ctx);
+        }
     }
 
     /// When the next delay ends. A tick must then advance log time.
@@ -165,10 +186,8 @@ impl Shard {
         let due = wills.by_due_time.iter().take_while(move |(at, _)| is_open && *at <= now);
         due.filter_map(move |&(_, number)| {
             let StoredWill { client_id, user, will, is_restored, .. } = wills.get(number)?.clone();
-            let is_awaited = self
-                .find_queue(client_id.queue_name().as_str())
-                .is_some_and(|queue| !queue.consumers.is_empty());
-            Some(DueWill { number, client_id, user, will, is_awaited, is_restored })
+
+            Some(DueWill { number, client_id, user, will, is_restored })
         })
     }
 

@@ -2,7 +2,14 @@
 
 use crate::shard::Shard;
 use quorate_topology::QueueConfig;
-use quorate_types::{ConsumerId, Limits, QueueId, QueueName, SessionId};
+use quorate_types::{ConsumerId, Limits, Millis, QueueId, QueueName, SessionId};
+use std::time::Duration;
+
+/// The shortest time between two records of pulls from an empty queue.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A link on demand assumes that a worker takes at least one message in this many seconds.
+const SECONDS_PER_MESSAGE_MAX: u64 = 10;
 
 /// The settings of a queue, and how much it is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,9 +47,44 @@ impl Shard {
 
     /// Whether a queue has a consumer that wants messages from other brokers. As in RabbitMQ, a consumer with a negative priority
     /// does not, so that two federated queues do not pass messages back and forth.
-    pub fn has_demand(&self, name: &str) -> bool {
-        let mut ids = self.find_queue(name).into_iter().flat_map(|queue| &queue.consumers);
-        ids.any(|id| self.consumers.get(id).is_some_and(|consumer| consumer.priority >= 0))
+    /// A worker that polls counts too.
+    pub fn has_demand(&self, name: &str, now: Millis) -> bool {
+        let Some(queue) = self.find_queue(name) else { return false };
+
+        now < queue.polled_at.after(2 * POLL_INTERVAL)
+            || queue
+                .consumers
+                .iter()
+                .any(|id| self.consumers.get(id).is_some_and(|consumer| consumer.priority >= 0))
+    }
+
+    /// The most ready messages to which a link on demand fills a queue. More would be evicted, or could expire. From 1 to `max`.
+    pub fn capacity_on_demand(&self, name: &str, max: u64, now: Millis) -> u64 {
+        let Some(queue) = self.find_queue(name) else { return max };
+        let in_time = queue
+            .config
+            .ttl
+            .map(|ttl| self.free_credit(queue, max, now) + ttl.as_secs() / SECONDS_PER_MESSAGE_MAX);
+
+        in_time.into_iter().chain(queue.config.backlog.messages_max).fold(max, u64::min).max(1)
+    }
+
+    /// Whether a message of a consumer's queue ends if it fails after this many attempts.
+    pub fn is_last_attempt(&self, consumer: ConsumerId, attempts: u32) -> bool {
+        let config = self.consumers.get(&consumer).and_then(|consumer| self.queue_config(consumer.queue));
+
+        config.is_some_and(|config| config.is_last_attempt(attempts))
+    }
+
+    /// Whether a pull from an empty queue must be written to the log, so that a link learns of the demand.
+    pub fn must_record_poll(&self, name: &str, now: Millis) -> bool {
+        !self.links.is_empty()
+            && self.find_queue(name).is_some_and(|queue| queue.polled_at.after(POLL_INTERVAL) <= now)
+    }
+
+    /// Whether a queue exists and has a binding.
+    pub fn is_bound(&self, name: &str) -> bool {
+        self.find_queue(name).is_some_and(|queue| queue.binding_count > 0)
     }
 
     /// Looks up a queue by name. Unlike [`Self::queue`], this allocates nothing and visits no bindings.

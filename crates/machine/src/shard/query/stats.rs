@@ -106,7 +106,7 @@ impl Shard {
 
     /// The sum of [`TopicStats::published`] over all topics that are not deleted.
     pub fn published(&self) -> u64 {
-        self.live_topics().map(|topic| topic.next_offset).sum()
+        self.live_topics().map(|topic| topic.published()).sum()
     }
 
     /// Statistics of one queue.
@@ -135,7 +135,7 @@ impl Shard {
 fn topic_stats(topic: &Topic) -> TopicStats {
     TopicStats {
         name: topic.name.clone(),
-        published: topic.next_offset,
+        published: topic.published(),
         messages: topic.messages(),
         bytes: topic.bytes(),
         unrouted: topic.unrouted,

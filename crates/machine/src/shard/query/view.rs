@@ -12,6 +12,7 @@ use quorate_topology::{QueueConfig, QueueType, TopicConfig};
 use quorate_types::{ConsumerId, MarkName, Millis, NodeId, QueueId, QueueName, Selector, TopicId, TopicName};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::Range;
 
 /// A binding from a topic to a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,8 +47,12 @@ pub struct TopicView {
     pub config: TopicConfig,
     /// The oldest retained offset, or `next_offset` if no message is retained.
     pub first_offset: u64,
-    /// Offset of the next message, which is also the number of messages that the topic ever received.
+    /// Offset of the next message.
     pub next_offset: u64,
+    /// Number of messages that the topic has ever received.
+    pub published: u64,
+    /// The offsets that were left out after the shard had gone back in time, in order.
+    pub skipped_offsets: Vec<Range<u64>>,
     /// Number of messages in retained blocks.
     pub messages: u64,
     /// Number of messages that the readers of a stream hold. 0 for other topics.
@@ -192,7 +197,7 @@ pub struct BlockSlice {
 
 impl BlockSlice {
     /// The place of the messages in the entry's payloads.
-    pub fn byte_range(&self) -> std::ops::Range<usize> {
+    pub fn byte_range(&self) -> Range<usize> {
         self.start as usize..self.start as usize + self.bytes as usize
     }
 }
@@ -280,6 +285,11 @@ impl Shard {
     /// The first retained offset with a timestamp at or after `time`, or the next offset if there is none.
     pub fn offset_at(&self, topic: TopicId, time: Millis) -> u64 {
         self.topics.get(&topic).map_or(0, |topic| topic.offset_at(time))
+    }
+
+    /// The first offset from `from` on at which a topic stores a message.
+    pub fn next_stored_offset(&self, topic: TopicId, from: u64) -> Option<u64> {
+        Some(self.topics.get(&topic)?.blocks.ending_after(from).next()?.0.max(from))
     }
 
     /// Offset of the oldest of a topic's newest `count` retained messages. Searches at most 10,000 blocks.
@@ -388,6 +398,8 @@ impl Shard {
             config: topic.config.clone(),
             first_offset: topic.first_offset(),
             next_offset: topic.next_offset,
+            published: topic.published(),
+            skipped_offsets: topic.skipped_offsets.clone(),
             messages: topic.messages(),
             unacked: readers.map(|reader| reader.counters.leased).sum(),
             bytes: topic.bytes(),

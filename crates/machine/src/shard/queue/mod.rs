@@ -100,6 +100,10 @@ pub(crate) struct Queue {
     pub(crate) abandonment: Option<Abandonment>,
     /// When the queue is deleted unless it is used before. `None` while it has a consumer.
     pub(crate) expires_at: Option<Millis>,
+    /// The broker has lost the last consumer of this auto-delete queue.
+    pub(crate) awaits_consumer: bool,
+    /// When a client last pulled from the queue. See [`crate::Shard::must_record_poll`].
+    pub(crate) polled_at: Millis,
     /// In a key-ordered queue, the ready runs that start below this position are in `keys`.
     pub(crate) keys_indexed_below: u64,
     /// Set in the queue of an MQTT session, until it is deleted.
@@ -180,6 +184,8 @@ impl Queue {
             has_deferred_grants: false,
             abandonment: None,
             expires_at: None,
+            awaits_consumer: false,
+            polled_at: Millis::default(),
             last_rewind_position: 0,
             last_unbind_position: 0,
             last_served: None,

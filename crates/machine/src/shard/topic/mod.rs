@@ -90,6 +90,8 @@ pub(crate) struct RemovedBinding {
 #[repr(C)]
 pub(crate) struct Topic {
     pub(crate) next_offset: u64,
+    /// The offsets that each new timeline has left out, in order.
+    pub(crate) skipped_offsets: Vec<Range<u64>>,
     /// Number of messages that matched no queue and were neither retained nor forwarded to another topic.
     pub(crate) unrouted: u64,
     /// Index of the filters in `bindings` and `topic_bindings`. Derived.
@@ -136,6 +138,7 @@ impl Topic {
             config,
             retained_from: 0,
             next_offset: 0,
+            skipped_offsets: Vec::new(),
             appended_bytes: 0,
             unrouted: 0,
             is_deleted: false,

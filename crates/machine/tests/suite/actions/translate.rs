@@ -244,7 +244,7 @@ fn queue_op(action: &Action, session: SessionId) -> Option<Op> {
             let conditions = DeleteConditions { if_unused, if_empty, owner: resolve_owner(owner, session) };
             ShardOp::DeleteQueue { queue: queue_name(queue), conditions }
         }
-        Action::RenewQueue { queue } => ShardOp::RenewQueue { queue: queue_name(queue) },
+        Action::RenewQueue { queue } => ShardOp::RenewQueue { queue: queue_name(queue), is_poll: false },
         Action::Bind { topic, queue, filter, start_offset, create_topic } => ShardOp::Bind {
             topic: common::topic(topic),
             queue: queue_name(queue),
@@ -315,7 +315,7 @@ fn consumer_op(driver: &Driver, action: &Action, session: SessionId) -> Option<(
         }
         Action::Detach { consumer, written } => {
             let consumer = resolve_consumer(driver, session, consumer)?;
-            Some((consumer, ShardOp::Detach { consumer, written }))
+            Some((consumer, ShardOp::Detach { consumer, written, is_lost: false }))
         }
         Action::Settle { consumer, ref settlements } => {
             let consumer = resolve_consumer(driver, session, consumer)?;

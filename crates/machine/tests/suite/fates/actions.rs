@@ -84,6 +84,7 @@ impl Host {
                 self.connect(device, 3);
             }
             87..98 => self.operate(queue),
+            98 if self.driver.log.len().is_multiple_of(2) => self.begin_timeline(),
             98 => self.driver.machine = self.driver.reloaded(),
             _ => self.restore(),
         }
@@ -115,7 +116,7 @@ impl Host {
             client_id,
             user: Some(user),
             is_restricted,
-            discards_due_wills: false,
+            limits_due_wills: false,
             clean_start: false,
             expiry_secs: u32::MAX,
             will: None,
@@ -324,12 +325,18 @@ impl Host {
         self.driver = target;
         self.session = self.driver.open_node_session(1, 2);
         self.check(&Requests::default());
+        self.begin_timeline();
+    }
+
+    fn begin_timeline(&mut self) {
+        assert!(self.run(ShardOp::BeginTimeline { at: self.driver.machine.now(), is_copy: true }));
     }
 
     fn consume(&mut self) {
         let Some(consumer) = self.pick_if_any(&self.driver.consumers()) else { return };
         if self.below(6) == 0 {
-            self.run(ShardOp::Detach { consumer: consumer.consumer, written: u64::MAX });
+            let is_lost = consumer.consumer.number.is_multiple_of(2);
+            self.run(ShardOp::Detach { consumer: consumer.consumer, written: u64::MAX, is_lost });
             return;
         }
 

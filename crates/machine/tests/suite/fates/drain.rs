@@ -6,7 +6,8 @@ use super::oracle::{cycle_of, leads_nowhere, needs_route};
 use super::snapshot::{QueueContent, QueuedCopy};
 use crate::common::{self, queue_name};
 use quorate_machine::{
-    ConfigureMode, ConsumerMode, Declare, Entity, Settlement, ShardOp, Verdict, delayed_topic,
+    ConfigureMode, ConsumerMode, Declare, Entity, Settlement, ShardOp, TopicBindingView, Verdict,
+    delayed_topic,
 };
 use quorate_topology::{AppliedPolicies, Declaration, QueueType, Settings, table};
 
@@ -156,6 +157,26 @@ impl Host {
                 for filter in ["#", "all:1"] {
                     self.run(common::bind(topic, LAST_STOP, filter));
                 }
+                self.unbind_others(topic);
+            }
+        }
+    }
+
+    /// A topic that routes by hash can choose a queue on the dead letter's own cycle, which is no route.
+    fn unbind_others(&mut self, topic: &str) {
+        let forwards =
+            self.snapshot.topic_named(topic).map(|view| view.topic_bindings.clone()).unwrap_or_default();
+        for TopicBindingView { from, to, selector } in forwards {
+            self.run(ShardOp::UnbindTopic { from, to, selector });
+        }
+
+        for view in self.driver.state().queues().into_iter().filter(|view| view.name.as_str() != LAST_STOP) {
+            for binding in view.bindings.into_iter().filter(|binding| binding.topic.as_str() == topic) {
+                self.run(ShardOp::Unbind {
+                    topic: binding.topic,
+                    queue: view.name.clone(),
+                    selector: binding.selector,
+                });
             }
         }
     }

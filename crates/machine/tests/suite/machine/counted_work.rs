@@ -149,7 +149,7 @@ impl LargeShard {
             self.run(subscribe(absent, &format!("d/{}/z", levels.join("/")), Qos::AtMostOnce));
         }
         self.run(subscribe(absent, "d/#", Qos::AtLeastOnce));
-        self.run(ShardOp::Detach { consumer: absent, written: 0 });
+        self.run(ShardOp::Detach { consumer: absent, written: 0, is_lost: false });
     }
 
     fn trials(&self) -> Vec<Trial> {
@@ -209,8 +209,8 @@ impl LargeShard {
             ShardOp::PreviewSeek { queue: queue(), to: to_start() },
             ShardOp::Mark { queue: queue(), mark: common::mark("m") },
             ShardOp::SetPaused { queue: queue(), paused: true, user: None },
-            ShardOp::RenewQueue { queue: queue() },
-            ShardOp::Detach { consumer, written: u64::MAX },
+            ShardOp::RenewQueue { queue: queue(), is_poll: false },
+            ShardOp::Detach { consumer, written: u64::MAX, is_lost: false },
             ShardOp::MakePassive { consumer },
             ShardOp::SetCredit { consumer, credit: 10_000 },
             ShardOp::Cancel { topic: topic(source), offset: 20 },
@@ -286,7 +286,12 @@ impl LargeShard {
         if matches!(trial.op, Op::Shard(ShardOp::Mqtt(_))) {
             apply(0, subscribe(self.consumer(100), "own", Qos::AtMostOnce).into(), Bytes::new(), 0);
         } else {
-            apply(0, ShardOp::RenewQueue { queue: queue_name("full") }.into(), Bytes::new(), 0);
+            apply(
+                0,
+                ShardOp::RenewQueue { queue: queue_name("full"), is_poll: false }.into(),
+                Bytes::new(),
+                0,
+            );
         }
         apply(1, trial.op.clone(), trial.fragment.clone(), trial.after_ms)
     }
@@ -315,7 +320,7 @@ fn connect(consumer: ConsumerId, device: &str) -> MqttOp {
         user: None,
         replaces: None,
         is_restricted: false,
-        discards_due_wills: false,
+        limits_due_wills: false,
         clean_start: false,
         expiry_secs: u32::MAX,
         will: None,

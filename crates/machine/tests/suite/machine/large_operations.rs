@@ -296,7 +296,7 @@ fn large_seek_pauses_delivery_and_then_delivers_in_order() {
         let (result, _) = driver.settle(second, 0, MANY, 1, verdict);
         assert_eq!(result.settled, 0);
     }
-    driver.run_ok(session, ShardOp::Detach { consumer: first, written: u64::MAX });
+    driver.run_ok(session, ShardOp::Detach { consumer: first, written: u64::MAX, is_lost: false });
     driver.check();
     assert_eq!(driver.reloaded().image(), driver.machine.image());
     let (_, effects) = finish_timer_tasks(&mut driver);

@@ -47,7 +47,7 @@ fn deletions_beyond_the_work_of_one_entry_continue_in_ticks() {
     let (mut driver, session) = shard_with(Limits { steps_max: 1_000, ..Limits::default() });
     for number in 0..20 {
         subscribe(&mut driver, session, &format!("owned{number}"), owned_by(session));
-        subscribe(&mut driver, session, &format!("used{number}"), WHEN_UNUSED);
+        subscribe(&mut driver, session, &format!("used{number}"), owned_by(session));
         driver.attach(session, number, &format!("used{number}"), 1);
     }
 
@@ -73,7 +73,8 @@ fn every_detach_that_an_entry_accepts_deletes_its_queue_in_that_entry() {
         driver.attach(session, number, &format!("s{number}"), 1);
     }
 
-    let detach = |number| ShardOp::Detach { consumer: ConsumerId { session, number }, written: 0 };
+    let detach =
+        |number| ShardOp::Detach { consumer: ConsumerId { session, number }, written: 0, is_lost: false };
     let steps: Vec<_> = (0..30).map(|number| driver.step(session, detach(number))).collect();
     let accepted = driver.apply(&steps).replies.iter().filter(|reply| reply.is_ok()).count();
 
@@ -134,7 +135,7 @@ fn restore_drops_owned_queues_and_gives_the_others_their_full_lifetime() {
     assert_eq!(names(&restored), ["used"]);
 
     let (consumer, _) = restored.attach(session, 1, "used", 1);
-    restored.run_ok(session, ShardOp::Detach { consumer, written: 0 });
+    restored.run_ok(session, ShardOp::Detach { consumer, written: 0, is_lost: false });
     assert_eq!(names(&restored), [""; 0]);
     restored.check();
 }
@@ -188,7 +189,7 @@ fn passive_consumer_holds_more_than_any_credit_but_no_more_than_a_detach_can_req
     assert_eq!(driver.state().outstanding_of(consumer), 10);
     assert_eq!(reason(&driver.run(session, ShardOp::Pull { consumer }).0), Some(Reason::LimitReached));
 
-    driver.run_ok(session, ShardOp::Detach { consumer, written: 10 });
+    driver.run_ok(session, ShardOp::Detach { consumer, written: 10, is_lost: false });
     assert_eq!(driver.queue("s").counters.ready, 20);
 }
 
@@ -236,7 +237,7 @@ fn largest_prefetch_of_separate_leases_is_granted_and_requeued() {
     // One entry has room for the detach, and for granting all messages to the next consumer.
     let other = driver.open_node_session(2, 1);
     let (next, _) = driver.attach(other, 1, "s", PREFETCH.into());
-    let detach: Op = ShardOp::Detach { consumer, written: u64::MAX }.into();
+    let detach: Op = ShardOp::Detach { consumer, written: u64::MAX, is_lost: false }.into();
     assert!(driver.machine.steps_of(&detach) < steps_max);
     driver.run_ok(session, detach);
     assert_eq!(driver.state().outstanding_of(next), u64::from(PREFETCH));
@@ -259,7 +260,7 @@ fn leases_beyond_the_work_of_one_operation_are_requeued_by_ticks() {
         driver.publish(session, "t", &[("s", 1)]);
     }
 
-    driver.run_ok(session, ShardOp::Detach { consumer, written: 190 });
+    driver.run_ok(session, ShardOp::Detach { consumer, written: 190, is_lost: false });
     assert!(driver.queue("s").counters.leased > 0);
     driver.machine = driver.reloaded();
     driver.advance(0);
@@ -308,4 +309,30 @@ fn restore_does_not_replace_a_shard_that_works_with_expiring_queues() {
 
     let close = ShardOp::CloseForRestore { revision: 1, dry_run: false };
     assert_eq!(driver.run(session, close).0.unwrap_err().reason(), Reason::VhostNotEmpty);
+}
+
+#[test]
+fn durable_queue_waits_five_minutes_for_a_consumer_that_the_broker_has_lost() {
+    for is_drained in [false, true] {
+        let (mut driver, session) = shard_with(Limits::default());
+        subscribe(&mut driver, session, "s", WHEN_UNUSED);
+        driver.attach(session, 1, "s", 1);
+
+        if is_drained {
+            driver.run_ok(
+                session,
+                ShardOp::Detach { consumer: ConsumerId { session, number: 1 }, written: 0, is_lost: true },
+            );
+        } else {
+            driver.run_leader(SessionOp::ExpireNode { session }).0.unwrap();
+        }
+        driver.machine = driver.reloaded();
+        assert_eq!(names(&backup_and_restore(&driver, 10, 10).0), ["s"]);
+
+        let seconds = (1..400).find(|_| {
+            (0..2).for_each(|_| _ = driver.advance(500));
+            names(&driver).is_empty()
+        });
+        assert_eq!(seconds, Some(300));
+    }
 }

@@ -35,7 +35,7 @@ pub(super) fn join(driver: &mut Driver, node: u64, incarnation: u64, zone: &str)
 
 pub(super) fn create_vhost(driver: &mut Driver, name: &str, shards: u32) {
     let vhost = VhostName::parse(name).unwrap();
-    driver.run_leader(SystemOp::CreateVhost { vhost, shards }).0.unwrap();
+    driver.run_leader(SystemOp::CreateVhost { vhost, shards, silent_nodes: Vec::new() }).0.unwrap();
 }
 
 fn reason(reply: Reply) -> Option<Reason> {
@@ -285,4 +285,15 @@ fn target_of_a_move_that_loses_its_disk_is_expected_to_vote() {
 
     driver.run_leader(SystemOp::GroupMoved { group, to }).0.unwrap();
     assert_eq!(system(&driver).placement(group).unwrap().nodes, ids(&[1, 2, 3]));
+}
+
+#[test]
+fn new_virtual_host_avoids_silent_nodes_if_there_are_enough_others() {
+    for (silent, expected) in [(&[4, 5][..], [1, 2, 3]), (&[3, 4, 5], [1, 2, 4])] {
+        let mut driver = Driver::formed_cluster(5);
+        let vhost = VhostName::parse("new").unwrap();
+        driver.run_leader(SystemOp::CreateVhost { vhost, shards: 1, silent_nodes: ids(silent) }).0.unwrap();
+
+        assert_eq!(system(&driver).voters_of(GroupId::new(2)), Some(&ids(&expected)[..]));
+    }
 }

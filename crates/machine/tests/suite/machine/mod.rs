@@ -33,5 +33,6 @@ mod script;
 mod stats;
 mod summaries;
 mod takeover;
+mod timelines;
 mod vhosts;
 mod work_limits;

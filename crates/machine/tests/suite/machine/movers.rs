@@ -40,7 +40,7 @@ fn crashed_mover_uses_up_no_attempt_and_deletes_no_queue() {
     for mode in [ConsumerMode::Mover, ConsumerMode::Link] {
         let (mut driver, consumer) = start_move(mode);
 
-        driver.run_ok(consumer.session, ShardOp::Detach { consumer, written: 3 });
+        driver.run_ok(consumer.session, ShardOp::Detach { consumer, written: 3, is_lost: false });
         assert_eq!(driver.queue("from").counters.ready, 3);
         driver.check();
     }

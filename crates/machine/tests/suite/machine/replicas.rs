@@ -79,7 +79,13 @@ fn restore_keeps_the_replica_count_of_the_vhost_that_it_replaces() {
     let replaced = system(&driver).vhost(&name("/")).unwrap();
 
     let replaces = Some((replaced.id, replaced.revision));
-    let begin = VhostRestore::Begin { vhost: replaced.name, shards: 1, token: [1; 16], replaces };
+    let begin = VhostRestore::Begin {
+        vhost: replaced.name,
+        shards: 1,
+        token: [1; 16],
+        replaces,
+        silent_nodes: Vec::new(),
+    };
     driver.run_leader(SystemOp::RestoreVhost(Box::new(begin))).0.unwrap();
 
     assert_eq!(voters(&driver, "/").len(), 5);
@@ -143,7 +149,9 @@ fn apply(driver: &mut Driver, change: &Change) -> bool {
             standby,
         },
         Change::Remove(node) => SystemOp::RemoveNode { node: id(node) },
-        Change::CreateVhost(vhost) => SystemOp::CreateVhost { vhost: name(vhost), shards: 2 },
+        Change::CreateVhost(vhost) => {
+            SystemOp::CreateVhost { vhost: name(vhost), shards: 2, silent_nodes: Vec::new() }
+        }
         Change::SetReplicas(vhost, count) => SystemOp::SetReplicas { vhost: vhost.map(name), count },
         Change::StartMove => {
             let Some(Move { group, from, to }) = system(driver).next_move(|_| true) else { return false };

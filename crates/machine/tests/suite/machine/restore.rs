@@ -276,7 +276,10 @@ fn begin_with(
     token: RestoreToken,
     replaces: Option<(VhostId, u64)>,
 ) -> Reply {
-    run_restore(system, VhostRestore::Begin { vhost: name(vhost), shards, token, replaces })
+    run_restore(
+        system,
+        VhostRestore::Begin { vhost: name(vhost), shards, token, replaces, silent_nodes: Vec::new() },
+    )
 }
 
 fn run_restore(system: &mut Driver, restore: VhostRestore) -> Reply {
@@ -293,7 +296,8 @@ fn vhost_is_closed_until_its_restore_opens_it() {
     assert!(is_restoring(&system));
     assert_eq!(begin(&mut system, "shop", TOKEN, None).map(drop), Ok(()), "a retry must succeed");
     assert_eq!(reason(begin(&mut system, "shop", OTHER, None)), Reason::VhostRestoring);
-    let create = Op::System(SystemOp::CreateVhost { vhost: name("shop"), shards: 2 });
+    let create =
+        Op::System(SystemOp::CreateVhost { vhost: name("shop"), shards: 2, silent_nodes: Vec::new() });
     assert_eq!(reason(system.run_leader(create).0), Reason::VhostRestoring);
     let delete = Op::System(SystemOp::DeleteVhost { vhost: name("shop"), id, revision: 1 });
     assert_eq!(reason(system.run_leader(delete).0), Reason::VhostRestoring);
@@ -329,7 +333,10 @@ fn default_vhost_is_restored_only_when_empty_and_is_recreated_on_abort() {
     let before = default_vhost(&system);
     assert_eq!(reason(begin(&mut system, "/", TOKEN, None)), Reason::VhostExists);
     // A client creates the virtual host again after its shards were closed, which raises its revision.
-    system.run_leader(SystemOp::CreateVhost { vhost: name("/"), shards: 1 }).0.unwrap();
+    system
+        .run_leader(SystemOp::CreateVhost { vhost: name("/"), shards: 1, silent_nodes: Vec::new() })
+        .0
+        .unwrap();
     let stale = Some((before.id, before.revision));
     assert_eq!(reason(begin(&mut system, "/", TOKEN, stale)), Reason::VhostExists);
     let closed = default_vhost(&system);

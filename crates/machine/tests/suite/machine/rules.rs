@@ -46,7 +46,7 @@ fn rule_2_acked_message_is_never_redelivered() {
     assert_eq!(result, SettleResult { settled: 2, stale: 0 });
     let (result, _) = driver.settle(consumer, 0, 3, 1, Verdict::Nack);
     assert_eq!(result, SettleResult { settled: 2, stale: 2 }, "a nack after the ack does not undo it");
-    driver.run_ok(session, ShardOp::Detach { consumer, written: 8 });
+    driver.run_ok(session, ShardOp::Detach { consumer, written: 8, is_lost: false });
     let (second, effects) = driver.attach(session, 2, "s", 10);
     assert_eq!(positions(&effects, second), [(0, 3), (3, 3)]);
     driver.settle(second, 0, 3, 3, Verdict::Ack);
@@ -98,7 +98,7 @@ fn rule_3_a_settle_under_another_session_is_refused() {
         vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack, failure: None }];
     for op in [
         Op::Shard(ShardOp::Settle { consumer, settlements: settlements.clone() }),
-        Op::Shard(ShardOp::Detach { consumer, written: 0 }),
+        Op::Shard(ShardOp::Detach { consumer, written: 0, is_lost: false }),
         Op::Shard(ShardOp::SetCredit { consumer, credit: 5 }),
     ] {
         assert_eq!(reason(&driver.run(other, op).0), Some(Reason::ConsumerNotFound));
@@ -147,7 +147,7 @@ fn rule_3_granted_run_is_held_only_while_leased_in_that_attempt() {
     let [run, _] = delivered(&again, consumer)[..] else { panic!("{again:?}") };
     assert_eq!((run.count, run.attempt), (2, 2));
     assert_eq!(held(&driver, run), [(0, 0, 2, 10)]);
-    driver.run_ok(session, ShardOp::Detach { consumer, written: 0 });
+    driver.run_ok(session, ShardOp::Detach { consumer, written: 0, is_lost: false });
     assert_eq!(held(&driver, run), []);
     driver.check();
 }
@@ -173,7 +173,7 @@ fn rule_5_requeued_message_is_delivered_before_later_ones() {
     driver.publish(session, "t", &[("a", 9)]);
     let (_, effects) = driver.settle(consumer, 1, 1, 1, Verdict::Nack);
     assert_eq!(positions(&effects, consumer), [(1, 2)], "the requeued message is delivered first");
-    driver.run_ok(session, ShardOp::Detach { consumer, written: 4 });
+    driver.run_ok(session, ShardOp::Detach { consumer, written: 4, is_lost: false });
     let (next, effects) = driver.attach(session, 2, "s", 9);
     let order: Vec<u64> = positions(&effects, next).iter().map(|(p, _)| *p).collect();
     assert_eq!(order, (0..9).collect::<Vec<_>>());
@@ -409,7 +409,7 @@ fn rule_8_node_restart_closes_the_old_session_and_requeues_its_leases() {
     assert_eq!(reason(&driver.run_leader(stale).0), Some(Reason::StaleBoot));
     let session = driver.open_node_session(1, 2);
     assert_eq!(driver.queue("s").counters.ready, 5);
-    let (late, _) = driver.run(consumer.session, ShardOp::Detach { consumer, written: 0 });
+    let (late, _) = driver.run(consumer.session, ShardOp::Detach { consumer, written: 0, is_lost: false });
     assert_eq!(reason(&late), Some(Reason::SessionNotFound));
     let (next, effects) = driver.attach(session, 1, "s", 5);
     assert_eq!(positions(&effects, next).first(), Some(&(0, 2)));
@@ -508,7 +508,7 @@ fn an_unsent_grant_is_not_an_attempt() {
     let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 10);
     driver.publish(session, "t", &[("a", 10)]);
-    driver.run_ok(session, ShardOp::Detach { consumer, written: 4 });
+    driver.run_ok(session, ShardOp::Detach { consumer, written: 4, is_lost: false });
     let (next, effects) = driver.attach(session, 2, "s", 10);
     let attempts: Vec<u32> = positions(&effects, next).iter().map(|(_, attempt)| *attempt).collect();
     assert_eq!(attempts, [2, 2, 2, 2, 1, 1, 1, 1, 1, 1]);

@@ -279,7 +279,7 @@ fn application_that_pulls_makes_a_work_queue_but_a_move_does_not() {
             driver.run_ok(session, ShardOp::Pull { consumer });
         }
         driver.settle(consumer, 0, 0, 1, verdict);
-        driver.run_ok(session, ShardOp::Detach { consumer, written: 1 });
+        driver.run_ok(session, ShardOp::Detach { consumer, written: 1, is_lost: false });
 
         assert_eq!(purpose(&driver, "delay"), expected, "{mode:?} {verdict:?}");
     }

@@ -65,7 +65,10 @@ fn name() -> VhostName {
 }
 
 fn create() -> (GroupId, Op) {
-    (GroupId::SYSTEM, Op::System(SystemOp::CreateVhost { vhost: name(), shards: 2 }))
+    (
+        GroupId::SYSTEM,
+        Op::System(SystemOp::CreateVhost { vhost: name(), shards: 2, silent_nodes: Vec::new() }),
+    )
 }
 
 /// Opens a shard as the only one of its virtual host, so that it accepts every topic name.

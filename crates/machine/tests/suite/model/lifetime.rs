@@ -65,7 +65,7 @@ impl Model {
     pub(crate) fn time_to_next_expiry(&self) -> Option<u64> {
         let unused = self.queues.iter().filter(|(name, _)| self.active_consumers(name).next().is_none());
         let expiries = unused.filter_map(|(_, queue)| {
-            Some(queue.last_used + u64::try_from(queue.config.lifetime.expires_after?.as_millis()).unwrap())
+            Some(queue.last_used + u64::try_from(queue.expires_after()?.as_millis()).unwrap())
         });
         expiries.min().map(|at| at.saturating_sub(self.now))
     }
@@ -74,6 +74,7 @@ impl Model {
     pub(crate) fn record_departure(&mut self, name: &str) {
         self.renew(name).unwrap();
         self.queue_mut(name).unwrap().has_lost_consumer = true;
+        self.queue_mut(name).unwrap().awaits_consumer = false;
     }
 
     /// Deletes the queues whose lifetime has ended.
@@ -86,13 +87,14 @@ impl Model {
 
     fn has_ended(&self, name: &str) -> bool {
         let queue = &self.queues[name];
-        let Lifetime { owner, delete_when_unused, expires_after } = queue.config.lifetime;
+        let Lifetime { owner, delete_when_unused, .. } = queue.config.lifetime;
         let is_open = |session: SessionId| self.replies.contains_key(&session);
 
         let is_unused = self.active_consumers(name).next().is_none();
-        let is_abandoned = delete_when_unused && queue.has_lost_consumer;
-        let has_expired =
-            expires_after.is_some_and(|time| u128::from(self.now - queue.last_used) >= time.as_millis());
+        let is_abandoned = delete_when_unused && queue.has_lost_consumer && !queue.awaits_consumer;
+        let has_expired = queue
+            .expires_after()
+            .is_some_and(|time| u128::from(self.now - queue.last_used) >= time.as_millis());
 
         owner.is_some_and(|owner| !is_open(owner.session)) || (is_unused && (is_abandoned || has_expired))
     }

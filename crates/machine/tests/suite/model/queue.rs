@@ -8,6 +8,7 @@ use quorate_topology::{QueueConfig, QueueKind};
 use quorate_types::{ConsumerId, FailureText, QueueId, TopicId};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MessageState {
@@ -134,6 +135,16 @@ pub(crate) struct ModelQueue {
     pub(crate) last_used: u64,
     /// Whether a consumer that was not passive has ever left.
     pub(crate) has_lost_consumer: bool,
+    /// Whether the last consumer has left with its node.
+    pub(crate) awaits_consumer: bool,
+}
+
+impl ModelQueue {
+    pub(crate) fn expires_after(&self) -> Option<Duration> {
+        let lifetime = self.config.lifetime;
+        let grace = (self.awaits_consumer && lifetime.delete_when_unused).then_some(Duration::from_secs(300));
+        lifetime.expires_after.into_iter().chain(grace).min()
+    }
 }
 
 impl ModelQueue {

@@ -131,6 +131,8 @@ impl Model {
         let Some(holder) = self.consumers.remove(&consumer) else { return };
         if !holder.is_passive() {
             self.record_departure(holder.queue);
+            let queue = self.queue_mut(holder.queue).unwrap();
+            queue.awaits_consumer = has_node_failed && queue.config.lifetime.owner.is_none();
         }
 
         for position in 0..self.queues[holder.queue].messages.len() {

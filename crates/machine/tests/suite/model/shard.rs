@@ -115,7 +115,7 @@ impl Model {
                 self.delete_topic(static_name(&TOPICS, topic.as_str()), *if_unused)
             }
             ShardOp::DeleteQueue { queue, conditions } => self.delete_queue(queue.as_str(), *conditions),
-            ShardOp::RenewQueue { queue } => self.renew(queue.as_str()).map(|()| Answer::Done),
+            ShardOp::RenewQueue { queue, .. } => self.renew(queue.as_str()).map(|()| Answer::Done),
             ShardOp::Bind { topic, queue, selectors, start, .. } => {
                 self.bind(topic.as_str(), queue.as_str(), &selectors[0], *start)
             }
@@ -143,7 +143,7 @@ impl Model {
                 holder.credit = u64::from(*credit);
                 Ok(Answer::Done)
             }
-            ShardOp::Detach { consumer, written } => {
+            ShardOp::Detach { consumer, written, .. } => {
                 self.detach(*consumer, *written);
                 Ok(Answer::Done)
             }

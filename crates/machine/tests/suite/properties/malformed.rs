@@ -82,8 +82,11 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
             }),
         (consumer(), settlements)
             .prop_map(|(consumer, settlements)| Op::Shard(ShardOp::Settle { consumer, settlements })),
-        (consumer(), number())
-            .prop_map(|(consumer, written)| Op::Shard(ShardOp::Detach { consumer, written })),
+        (consumer(), number()).prop_map(|(consumer, written)| Op::Shard(ShardOp::Detach {
+            consumer,
+            written,
+            is_lost: false
+        })),
         (consumer(), any::<u32>())
             .prop_map(|(consumer, credit)| Op::Shard(ShardOp::SetCredit { consumer, credit })),
         (consumer(), any::<u32>(), any::<i32>(), 0u8..3, number()).prop_map(

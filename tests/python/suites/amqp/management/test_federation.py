@@ -204,3 +204,21 @@ def test_invalid_definitions_are_refused(admin, hosts):
         assert reason in response.text
         assert PASSWORD not in response.text
     assert admin.get(f"parameters/federation-upstream/{hosts.near}") == []
+
+
+def test_link_moves_its_backlog_after_its_policy_is_gone(cluster, admin, hosts, down, up):
+    subscribe(down, "old")
+    federate(admin, hosts.near, hosts.far, "exchanges")
+    wait_for_links(admin, hosts.near, "running")
+    cluster.run(f"link pause other -p {hosts.near}")
+
+    subscribe(down, "new")
+    wait_for_upstream_keys(admin, hosts.far, "old", "new")
+    publish_numbers(up, "shared", "new", 20)
+    up.basic_publish("shared", "old", "", BasicProperties(headers={"x-received-from": "no list of hops"}))
+
+    admin.call("DELETE", f"policies/{hosts.near}/all")
+    wait_for_upstream_keys(admin, hosts.far)
+    cluster.run(f"link resume other -p {hosts.near}")
+    wait_for_lengths(down, {"inbox": 21})
+    wait_for_links(admin, hosts.near)

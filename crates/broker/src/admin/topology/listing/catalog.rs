@@ -206,7 +206,7 @@ impl Catalog {
                 delayed: holder.map_or(0, |holder| holder.unleased + holder.dead),
                 declaration: shard.topic_declaration(view.name.as_str()).cloned().unwrap_or_default(),
                 routes: to_queues.chain(to_topics).collect(),
-                received: view.next_offset,
+                received: view.published,
                 unrouted: view.unrouted,
                 messages: view.messages,
                 unacked: view.unacked,

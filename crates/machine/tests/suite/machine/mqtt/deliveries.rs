@@ -66,7 +66,7 @@ fn a_grant_that_was_not_written_protects_no_message() {
     let mut shard = Fixture::new();
     let consumer = shard.subscriber("a", "t");
     shard.send(consumer, "t", 1);
-    shard.run(ShardOp::Detach { consumer, written: 0 }).unwrap();
+    shard.run(ShardOp::Detach { consumer, written: 0, is_lost: false }).unwrap();
 
     assert_eq!(shard.purge("a"), Ok(Answer::Purged { messages: 1 }));
     assert_eq!(resume_and_receive(&mut shard, "a"), [0_u64; 0]);
@@ -211,9 +211,13 @@ fn a_restored_session_takes_no_new_message_for_a_repetition() {
 
     // The client has released the identifier after the backup, and now uses it again.
     shard.restore();
+    shard.run(ShardOp::BeginTimeline { at: Default::default(), is_copy: true }).unwrap();
     let consumer = shard.connect("a");
     shard.publish(consumer, "t", 2, with_qos(Qos::ExactlyOnce, 7)).unwrap();
 
+    shard.handshake(consumer, HandshakeStep::Cleared(256));
+    let unknown = shard.driver.state().mqtt_unknown_ids(&client_id("a"));
+    assert_eq!([unknown.block_of(1), unknown.block_of(300)], [None, Some(257..=512)]);
     assert_eq!(shard.receive(consumer), [1, 2]);
 }
 

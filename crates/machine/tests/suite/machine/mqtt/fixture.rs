@@ -66,7 +66,7 @@ impl Fixture {
             user: Some("ada".into()),
             replaces: None,
             is_restricted: false,
-            discards_due_wills: false,
+            limits_due_wills: false,
             clean_start: false,
             expiry_secs: FOREVER,
             will: None,
@@ -98,7 +98,7 @@ impl Fixture {
     }
 
     pub(super) fn disconnect(&mut self, consumer: ConsumerId) {
-        self.run(ShardOp::Detach { consumer, written: u64::MAX }).unwrap();
+        self.run(ShardOp::Detach { consumer, written: u64::MAX, is_lost: false }).unwrap();
     }
 
     pub(super) fn subscribe(&mut self, consumer: ConsumerId, text: &str, qos: Qos, retained: RetainHandling) {
@@ -277,6 +277,10 @@ impl Fixture {
         target.time = self.driver.time;
 
         self.driver = target;
+        self.driver
+            .run_leader(ShardOp::BeginTimeline { at: self.driver.machine.now(), is_copy: false })
+            .0
+            .unwrap();
         self.node = self.driver.open_node_session(1, 2);
         self.rows.clear();
     }

@@ -72,7 +72,7 @@ fn only_a_late_will_leaves_the_retained_message_of_a_newer_connection() {
 }
 
 #[test]
-fn the_leader_or_the_next_connection_can_discard_a_will() {
+fn the_leader_can_discard_a_will() {
     let mut shard = Fixture::new();
     let watcher = shard.subscriber("watcher", "gone");
     connect_with_will(&mut shard, 1, 0);
@@ -82,7 +82,18 @@ fn the_leader_or_the_next_connection_can_discard_a_will() {
     shard.driver.run_leader(first.removal()).0.unwrap();
     assert_eq!(shard.driver.state().mqtt_stats().wills, 1);
 
-    shard.open("device", |request| request.discards_due_wills = true);
-    assert_eq!(shard.driver.state().mqtt_stats().wills, 0);
     assert!(shard.held(watcher).is_empty());
+}
+
+#[test]
+fn a_client_that_returns_during_a_shortage_keeps_a_bounded_number_of_wills() {
+    for (connections, kept) in [(3, 3..=3), (100, 15..=17)] {
+        let mut shard = Fixture::new();
+        for number in 0..connections {
+            connect_with_will(&mut shard, number, 0);
+        }
+
+        shard.open("device", |request| request.limits_due_wills = true);
+        assert!(kept.contains(&shard.driver.state().mqtt_stats().wills));
+    }
 }

@@ -365,7 +365,7 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
             Declare { create_topics: options.contains(&"auto"), start: start(options), ..declare }.into()
         }
         ("delete-queue", [s, options @ ..]) => lifetime::delete(s, options).into(),
-        ("renew", [s]) => ShardOp::RenewQueue { queue: queue_name(s) }.into(),
+        ("renew", [s]) => ShardOp::RenewQueue { queue: queue_name(s), is_poll: false }.into(),
         ("cancel", [t, offset]) => Op::Shard(ShardOp::Cancel { topic: topic(t), offset: number(offset) }),
         ("redrive", [s, ranges @ ..]) => common::redrive(queue_name(s), dead_letters(ranges)),
         ("redrive-to-origin", [s, ranges @ ..]) => {
@@ -439,7 +439,7 @@ fn delivery_op(name: &str, args: &[&str], session: SessionId) -> Option<Op> {
             Op::Shard(ShardOp::SetCredit { consumer: consumer(n), credit: number_u32(credit) })
         }
         ("detach", [n, written]) => {
-            Op::Shard(ShardOp::Detach { consumer: consumer(n), written: number(written) })
+            Op::Shard(ShardOp::Detach { consumer: consumer(n), written: number(written), is_lost: false })
         }
         ("ack" | "nack" | "reject" | "extend" | "release", [n, ranges @ ..]) => Op::Shard(ShardOp::Settle {
             consumer: consumer(n),
@@ -468,9 +468,11 @@ fn system_op(name: &str, args: &[&str]) -> Option<Op> {
         ("register", [node, incarnation]) => {
             Op::System(SystemOp::RegisterNode { node: node_record(number(node), number(incarnation)) })
         }
-        ("create-vhost", [n, shards]) => {
-            Op::System(SystemOp::CreateVhost { vhost: vhost(n), shards: number_u32(shards) })
-        }
+        ("create-vhost", [n, shards]) => Op::System(SystemOp::CreateVhost {
+            vhost: vhost(n),
+            shards: number_u32(shards),
+            silent_nodes: Vec::new(),
+        }),
         ("delete-vhost", [n, id, revision]) => {
             let id = VhostId::new(number(id));
             Op::System(SystemOp::DeleteVhost { vhost: vhost(n), id, revision: number(revision) })

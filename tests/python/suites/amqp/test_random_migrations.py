@@ -1,0 +1,247 @@
+"""Migrates random virtual hosts of a RabbitMQ as the guide describes it, and accounts for every confirmed message."""
+
+import contextlib
+import json
+import random
+import shutil
+import time
+from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import quote
+
+import pika
+import pytest
+
+from support.cluster import ALLOW_LOCAL_LINKS
+from support.user import EVERYTHING
+from support.waiting import eventually
+
+from .rabbitmq import rabbitmq
+from .test_migration import ADMIN_PASSWORD, QUORUM, Command, Source
+
+SEEDS = range(1, 21)
+# A migration mostly waits for RabbitMQ's statistics.
+PARALLEL = 7
+SIZES = [0] * 30 + [2_000] * 10 + [60_000] * 3 + [1_000_000]
+QUEUE_ARGUMENTS = [{}, QUORUM, {"x-max-priority": 5}, {"x-max-length": 1_000}, QUORUM | {"x-overflow": "reject-publish"}]
+KEYS = ["a", "b", "c"]
+PASSWORD = "application"
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("rabbitmq-server")]
+
+
+@pytest.fixture(scope="module")
+def migrations(start_cluster, tmp_path_factory):
+    secrets = tmp_path_factory.mktemp("secrets")
+
+    with (
+        start_cluster(ALLOW_LOCAL_LINKS, f"--links-secrets-dir={secrets}") as cluster,
+        rabbitmq(cluster.directory, cluster.directory / "node") as reference,
+        ThreadPoolExecutor(PARALLEL) as pool,
+    ):
+        Source(reference).call("PUT", "users/admin", {"password": ADMIN_PASSWORD, "tags": "administrator"})
+        yield {seed: pool.submit(Migration(seed, cluster, reference, secrets).run) for seed in SEEDS}
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_every_confirmed_message_arrives(migrations, seed):
+    print(migrations[seed].result())
+
+
+class Migration:
+    """One virtual host, whose application has a user of the same name."""
+
+    def __init__(self, seed, cluster, reference, secrets):
+        self.random = random.Random(seed)
+        self.name = f"host{seed}"
+        self.ending = ["cancelled", "done", "back", "done", "done"][seed % 5]
+        self.cluster = cluster
+        self.source = Source(reference)
+        self.old = self.source.address
+        self.new = self.random.choice(cluster.nodes).addresses["amqp"]
+
+        (secrets / self.name).mkdir()
+        shutil.copy(cluster.directory / "ca.crt", secrets / self.name)
+        self.url = f"{reference.tls_url}?cacertfile=ca.crt" if seed % 3 == 0 else f"amqp://{self.old}"
+
+        self.exchanges = {f"e{number}": self.random.choice(["topic", "direct", "fanout"]) for number in range(3)}
+        self.queues = []
+        # An exchange, a key and the queue that must receive such messages.
+        self.routes = set()
+        self.shovels = []
+        self.published = 0
+        self.expected = set()
+        self.arrived = []
+
+    def run(self):
+        self.set_up()
+        with contextlib.ExitStack() as old_application, self.command() as command:
+            old_application.enter_context(self.channel(self.old))
+            command.wait_for("Imported the definitions")
+            self.use_both_brokers(command)
+
+            if self.ending == "cancelled":
+                command.kill()
+                with self.command("--cancel") as cancelling:
+                    cancelling.wait_for_success()
+            else:
+                self.delete_old_shovels()
+                old_application.close()
+                command.wait_for_success()
+                self.check_definitions(command.output().partition("Done")[2])
+
+        if self.ending != "done":
+            self.go_back()
+        eventually(lambda: self.check_arrivals(self.new if self.ending == "done" else self.old))
+        repeated = len(self.arrived) - len(self.expected)
+        return f"{self.name}, {self.url.split(':')[0]}, {self.ending}: {len(self.expected)} copies arrived, {repeated} again"
+
+    def set_up(self):
+        self.source.call("PUT", f"vhosts/{self.name}")
+        self.add_user(self.name)
+        self.put("permissions", "admin", EVERYTHING)
+        self.put("policies", "limits", {"pattern": "^q", "definition": {"max-length-bytes": 10**9}})
+        for name, kind in self.exchanges.items():
+            self.put("exchanges", name, {"type": kind, "durable": True})
+        for _ in range(self.random.randint(1, 4)):
+            self.add_queue()
+        for exchange in self.random.sample(list(self.exchanges), self.random.randint(0, 2)):
+            self.add_shovel(exchange)
+        self.publish(self.old, self.random.choice([5, 300]))
+
+    def use_both_brokers(self, command):
+        self.quorate("policy set limits ^q max-length-bytes=2000000000")
+        self.add_user(f"{self.name}-late")
+        self.put("policies", "late", {"pattern": "^none$", "definition": {"max-length": 1}})
+        command.wait_for(f"{self.name}-late")
+        eventually(lambda: self.check_policy("late", {"max-length": 1}))
+        self.put("policies", "late", {"pattern": "^none$", "definition": {"max-length": 2}})
+        eventually(lambda: self.check_policy("late", {"max-length": 2}))
+        self.source.call("DELETE", f"policies/{self.name}/late")
+
+        for _ in range(12):
+            address = self.random.choice([self.old, self.new])
+            match self.random.randrange(8):
+                case 0 | 1 as choice:
+                    self.add_queue() if choice else self.bind(self.random.choice(self.queues))
+                    eventually(self.check_has_bindings)
+                case 2:
+                    eventually(self.check_has_links)
+                    command.kill()
+                    command.start()
+                    command.wait_for("Imported the definitions")
+                case 3 | 4:
+                    self.consume(address, self.random.choice(self.queues), 40)
+                case _:
+                    self.publish(address, 20)
+
+        for shovel in self.shovels:
+            self.quorate(f"link resume {shovel}")
+
+    def add_user(self, name):
+        self.source.call("PUT", f"users/{name}", {"password": PASSWORD, "tags": ""})
+        self.put("permissions", name, EVERYTHING)
+
+    def add_queue(self):
+        self.queues.append(f"q{len(self.queues)}")
+        self.put("queues", self.queues[-1], {"durable": True, "arguments": self.random.choice(QUEUE_ARGUMENTS)})
+        for _ in range(3):
+            self.bind(self.queues[-1])
+
+    def bind(self, queue):
+        exchange = self.random.choice(list(self.exchanges))
+        key = self.random.choice(KEYS)
+        self.source.call("POST", f"bindings/{self.name}/e/{exchange}/q/{queue}", {"routing_key": key})
+        self.routes.add((exchange, key, queue))
+
+    def add_shovel(self, exchange):
+        name = f"copy-{exchange}"
+        uris = dict.fromkeys(["src-uri", "dest-uri"], f"amqp:///{self.name}")
+        self.put("parameters/shovel", name, {"value": uris | {"src-exchange": exchange, "src-exchange-key": "a", "dest-queue": name}})
+        self.shovels.append(name)
+        self.routes.add((exchange, "a", name))
+
+        def check():
+            assert "amq.gen" in str(self.source.call("GET", f"exchanges/{self.name}/{exchange}/bindings/source"))
+            assert name in str(self.source.call("GET", f"queues/{self.name}"))
+
+        eventually(check)
+
+    def delete_old_shovels(self):
+        def check():
+            queues = self.source.call("GET", f"queues/{self.name}?disable_stats=true&enable_queue_totals=true")
+            assert all(queue["messages"] == 0 for queue in queues if queue["exclusive"])
+
+        eventually(check)
+        for shovel in self.shovels:
+            self.source.call("DELETE", f"parameters/shovel/{self.name}/{shovel}")
+
+    def go_back(self):
+        uri = f"amqp://admin:{quote(ADMIN_PASSWORD, safe='')}@{self.old}/{self.name}"
+        for queue in self.queues + self.shovels:
+            self.quorate(f"link create back-{queue} --src-queue {queue} --dest-queue {queue} --dest-uri {uri}")
+        self.publish(self.new, 20)
+
+    def publish(self, address, count):
+        with self.channel(address) as channel:
+            for _ in range(count):
+                self.published += 1
+                exchange = self.random.choice(list(self.exchanges))
+                key = self.random.choice(KEYS)
+                body = str(self.published).ljust(self.random.choice(SIZES))
+                channel.basic_publish(exchange, key, body, pika.BasicProperties(delivery_mode=self.random.choice([1, 2])))
+
+                keys = KEYS if self.exchanges[exchange] == "fanout" else [key]
+                self.expected |= {(queue, self.published) for name, key, queue in self.routes if name == exchange and key in keys}
+
+    def consume(self, address, queue, count):
+        with self.channel(address) as channel:
+            polling = iter(lambda: channel.basic_get(queue), None)
+            deliveries = self.random.choice([polling, channel.consume(queue, inactivity_timeout=1)])
+
+            for _, (method, _, body) in zip(range(count), deliveries, strict=False):
+                if not method:
+                    return time.sleep(0.2)
+                self.arrived.append((queue, int(body[:10])))
+                channel.basic_ack(method.delivery_tag)
+
+    def check_has_bindings(self):
+        bindings = self.exported()["bindings"]
+        found = {(binding["source"], binding["routing_key"], binding["destination"]) for binding in bindings}
+        assert {route for route in self.routes if route[2] in self.queues} <= found
+
+    def check_has_links(self):
+        assert "quorate-migrate" in self.quorate("link list")
+
+    def check_policy(self, name, definition):
+        assert (name, definition) in [(policy["name"], policy["definition"]) for policy in self.exported()["policies"]]
+
+    def check_definitions(self, report):
+        self.check_policy("limits", {"max-length-bytes": 2 * 10**9})
+        assert "Quorate keeps its own" in report
+        assert " late " in report.partition("Only in Quorate")[2]
+
+    def check_arrivals(self, address):
+        for queue in self.queues + self.shovels:
+            self.consume(address, queue, 1_000)
+        assert set(self.arrived) == self.expected
+
+    def exported(self):
+        return json.loads(self.quorate("definitions export"))
+
+    def command(self, *options):
+        return Command(self.cluster, self.source, self.name, [f"--amqp-url={self.url}", *options])
+
+    def quorate(self, words):
+        return self.cluster.run(f"{words} -p {self.name}")
+
+    def put(self, kind, name, body):
+        self.source.call("PUT", f"{kind}/{self.name}/{name}", body)
+
+    @contextlib.contextmanager
+    def channel(self, address):
+        parameters = pika.URLParameters(f"amqp://{self.name}:{PASSWORD}@{address}/{self.name}?heartbeat=0")
+        with pika.BlockingConnection(parameters) as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            channel.basic_qos(prefetch_count=10)
+            yield channel
