@@ -132,6 +132,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(LogState { last_purged_log_id: purged, last_log_id: last })
     }
 
+    async fn read_committed(&mut self) -> io::Result<Option<RaftLogId>> {
+        Ok(self.replica.committed_at_start.map(raft_log_id))
+    }
+
     async fn get_log_reader(&mut self) -> Self {
         self.clone()
     }

@@ -68,6 +68,10 @@ const SEEDS: &[(u64, &str)] = &[
     ),
     (135, "the checker did not know that a crash can undo a truncation of the log"),
     (2374, "the simulator truncated the newest segment, because a file without a complete write followed it"),
+    (
+        3251,
+        "with --chaos 3, a leader whose rebuilt rows lacked a block could neither commit nor send a snapshot",
+    ),
 ];
 
 #[test]

@@ -81,6 +81,8 @@ pub(crate) struct Replica {
     pub(crate) purge_target: AtomicU64,
     /// See [`Shard::bindings_added`].
     pub(crate) bindings_added: AtomicU64,
+    /// The entry up to which the start applies the log. An earlier state lacks blocks, so no follower could get it as a snapshot.
+    pub(crate) committed_at_start: Option<LogId>,
 }
 
 /// The state that changes as entries are applied. Locked for one entry at a time, and never across an await.
@@ -179,7 +181,8 @@ impl Replica {
         state.snapshot_size_bytes = stored.as_ref().map_or(0, |(_, image)| image.size_bytes());
         state.stored_snapshot = stored;
         state.use_rows_if_snapshot_unreadable(storage.purged());
-        state.pending_drops = blocks::check(&storage, &state.machine).await.map_err(unreadable)?;
+        let findings = blocks::check(&storage, &state.machine).await.map_err(unreadable)?;
+        state.pending_drops = findings.orphans;
         let (applied, caught_up) = (state.applied_index(), state.replay_until.is_none());
         let replica = Self {
             me,
@@ -192,6 +195,7 @@ impl Replica {
             log_guards: Mutex::default(),
             purge_target: AtomicU64::new(0),
             bindings_added: AtomicU64::new(0),
+            committed_at_start: findings.committed,
             options,
             state: Mutex::new(state),
             write_lock: Arc::default(),
