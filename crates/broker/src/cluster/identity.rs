@@ -87,7 +87,7 @@ pub enum IdentityError {
     /// The node would stop the other nodes with its new cluster ID, and could not serve in their place.
     #[error("the recovery of this data directory was interrupted: run `quorate cluster recover` again")]
     UnfinishedRecovery,
-    /// The cluster continues without this node, which must not confirm messages beside it.
+    /// The cluster continues without this node, which must not confirm messages on its own.
     #[error("this node stays stopped, because {0}")]
     Replaced(String),
     /// The identity file is not valid JSON of the expected shape.

@@ -88,7 +88,7 @@ impl Liveness {
         self.may_deliver_at(group, Instant::now())
     }
 
-    /// Whether deliveries are interrupted, or were a moment ago. Clients that have given up meanwhile are noticed only now.
+    /// Whether deliveries are interrupted, or were a moment ago. Clients that have given up in that time are noticed only now.
     pub(crate) fn is_interrupted(&self, group: GroupId) -> bool {
         !self.may_deliver(group)
             || self

@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often everything is declared again. An upstream does not report that the link's queue, or its own exchange, was deleted.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Bindings are sent without waiting for each reply. So many are made within the time limit of one.
+/// Bindings are sent without waiting for each reply. This number of them is made within the time limit of one.
 const BINDINGS_PER_REPLY: usize = 200;
 
 /// The arguments of each binding, by its key and the text of these arguments.
