@@ -87,7 +87,16 @@ impl Mixture {
                 16 => self.empty(name, self.client.discard(name, &[])).await,
                 _ => {
                     self.record(name, |queue| queue.emptied_at = Duration::MAX);
-                    self.client.delete_queue(name).await.ok();
+
+                    // An interrupted deletion may have reached only some shards.
+                    while self
+                        .client
+                        .delete_queue(name)
+                        .await
+                        .is_err_and(|error| error.refusal().is_retryable())
+                    {
+                        sleep(POLL_INTERVAL).await;
+                    }
                 }
             }
         }
