@@ -11,26 +11,20 @@ RUN target="$(rustc -vV | sed -n 's/^host: //p')" \
     && cargo build --profile dist --locked --package quorate-cli --target "$target" \
         --config 'build.rustflags=["-Ctarget-feature=+crt-static"]' \
     && install -D -m 755 "target/$target/dist/quorate" /image/quorate \
-    && install -d -m 750 /image/data
-# Through these names, the binary answers the health checks that Compose files have for RabbitMQ. `sh` runs nothing else.
-RUN mkdir /image/bin && for name in rabbitmq-diagnostics rabbitmqctl sh; do ln -s /quorate "/image/bin/$name"; done
+    && sh deploy/docker/lay-out /image
 
 FROM scratch
 LABEL org.opencontainers.image.title="Quorate" \
       org.opencontainers.image.description="A clustered, durable publish/subscribe broker" \
-      org.opencontainers.image.licenses="Apache-2.0"
-COPY --from=build /image/quorate /quorate
-COPY --from=build /image/bin /bin
+      org.opencontainers.image.licenses="Apache-2.0" \
+      org.springframework.boot.service-connection="rabbitmq"
+COPY --from=build /image /
 COPY deploy/docker/single-node.toml /etc/quorate/single-node.toml
-# A new volume gets the owner of the directory at which it is mounted.
-COPY --from=build --chown=10001:10001 /image/data /var/lib/quorate
-COPY --from=build --chown=10001:10001 /image/data /var/lib/rabbitmq
-COPY --from=build --chown=10001:10001 /image/data /var/lib/rabbitmq/mnesia
-COPY --from=build --chown=10001:10001 /image/data /var/lib/rabbitmq/data
-USER 10001:10001
+# A node that starts as root gives its data directory to this user, and continues as this user.
+ENV QUORATE_RUN_AS=10001
 # Only one is declared, because the node could not tell a second anonymous volume from the user's.
 VOLUME /var/lib/rabbitmq
-EXPOSE 1883 5672 7431 15672
+EXPOSE 1883 5672 15672 15692
 STOPSIGNAL SIGTERM
 # The image has no shell or curl, so the binary itself queries the node's HTTP port.
 HEALTHCHECK --interval=2s --timeout=3s --start-period=60s --retries=15 CMD ["/quorate", "health"]

@@ -25,6 +25,7 @@ x-node: &node
   restart: unless-stopped
   # A node stops within 10 s of SIGTERM.
   stop_grace_period: 20s
+  user: "10001:10001"
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -324,5 +324,5 @@ test("discard counts only the dead letters that still exist, and the history sho
 
   await shop.consume("ocr", 1);
   await tab.open("/message?name=scans&offset=1");
-  assert.match(await tab.text("#history"), /ocr rejected it.*An operator retried it.*ocr acknowledged it/s);
+  assert.match(await tab.text("#history"), /ocr: dead-lettered: rejected.*ocr: redriven by a user.*ocr: acked/s);
 });

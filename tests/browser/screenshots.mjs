@@ -55,6 +55,7 @@ async function saveScreenshots(cluster, directory, { outage }) {
     topic: "/topic?name=orders",
     stream: "/topic?name=amq.stream.audit",
     message: "/message?name=amq.default&offset=3",
+    trace: "/trace?find=email-3",
     nodes: "/nodes",
     connections: "/connections",
     access: "/access",

@@ -74,8 +74,6 @@ async fn dead_letters_are_readable_through_another_node() -> Result<()> {
         };
 
         let failure = format!("it is {payload}");
-        let trace = client.trace("orders", offset.parse()?, true).await?;
-        ensure!(trace.routes[0].history[0].failure == failure, "{trace:?}");
 
         let expected = [
             ("quorate-dead-letter-failure", failure.as_str()),

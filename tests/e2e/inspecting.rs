@@ -3,11 +3,16 @@
 use crate::access::{IntoRefusal, no_extra_arguments, start_with_auth};
 use crate::harness::{Cluster, WAIT_TIMEOUT, run, wait_until};
 use anyhow::{Context, Result, ensure};
+use quorate_client::v1::TraceRequest;
 use quorate_client::v1::reader_client::ReaderClient;
 use quorate_client::{Client, ClientOptions, ConsumerOptions, Message, PublisherOptions, Settings, v1};
 use quorate_types::HIDDEN_NAME;
 use std::time::Duration;
 use tokio::time::timeout;
+
+fn first_of(topic: &str) -> TraceRequest {
+    TraceRequest { topic: topic.to_owned(), linearizable: true, ..Default::default() }
+}
 
 fn retained() -> Settings {
     Settings::new().retention_age(Duration::from_secs(3_600))
@@ -35,7 +40,7 @@ async fn commands_show_failure_texts_and_client_names() -> Result<()> {
     for (command, expected) in [
         ("queue peek jobs --state dead --linearizable", "\"out of stock\""),
         ("topic trace jobs 1", "\"no address\""),
-        ("topic trace jobs 2", "(packer-7)"),
+        ("topic trace jobs 2", "by packer-7"),
         ("queue peek jobs", "(packer-7)"),
         ("queue describe jobs", "client packer-7"),
         ("connection list", "packer-7"),
@@ -66,12 +71,13 @@ async fn names_without_a_permission_are_hidden() -> Result<()> {
     admin.create_queue("secret.full", limited, &[("own.topic", "#")]).await?;
 
     let publisher = clerk.publisher(PublisherOptions::default());
-    publisher.publish("own.topic", Message::new("x")).await?;
+    publisher.publish("own.topic", Message::new("x").message_id("order-17")).await?;
     for queue in ["secret.moving", "secret.full"] {
         let mut consumer = admin.consume(queue, ConsumerOptions::default()).await?;
         timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??.reject().await?;
     }
-    wait_until("the dead letter to move", async || Ok(admin.trace("own.failed", 0, true).await?)).await?;
+    wait_until("the dead letter to move", async || Ok(admin.trace(first_of("own.failed"), drop).await?))
+        .await?;
 
     for response in responses(&admin).await? {
         ensure!(response.contains("secret") && !response.contains(HIDDEN_NAME), "{response}");
@@ -92,8 +98,8 @@ async fn responses(client: &Client) -> Result<Vec<String>> {
         format!("{:?}", client.describe_queue("own.work").await?),
         format!("{:?}", client.topics().await?),
         format!("{:?}", client.queues().await?),
-        format!("{:?}", client.trace("own.topic", 0, true).await?),
-        format!("{:?}", client.trace("own.failed", 0, true).await?),
+        format!("{:?}", client.trace(first_of("own.topic"), drop).await?),
+        format!("{:?}", client.trace(TraceRequest { id: "order-17".into(), ..first_of("") }, drop).await?),
         format!("{:?}", client.status().await?),
         client.delete_topic("own.failed").await.into_refusal()?.message,
         publisher.publish("own.topic", Message::new("x")).await.into_refusal()?.message,

@@ -62,6 +62,8 @@ pub const BUGS: &[PlantedBug] = &[
     bug("leases of a detached consumer are dropped"),
     bug("a dead letter is lost").needs(|plan| plan.workload.dead_letters),
     bug("a seek does not revoke leases"),
+    bug("a removal is not reported"),
+    bug("a gap in the journal is not reported").needs(|plan| plan.injects(PowerCutAll)),
     bug("a paused queue delivers"),
     bug("ignore the identity of a reattaching consumer"),
     bug("two consumers are active"),

@@ -46,6 +46,8 @@ pub const PROBES: &[&str] = &[
     "election started because the leader exited",
     "entry relocated out of an old segment",
     "fates of the mixture checked",
+    "trace checked",
+    "trace with a gap",
     "clients outlived a promotion",
     "clients outlived a restore",
     "fenced producer session refused",

@@ -53,7 +53,7 @@ pub(crate) const CURL: Tool =
 pub(crate) const MOSQUITTO: Tool =
     Tool { name: "Mosquitto", probe: "command -v mosquitto", packages: &["mosquitto"] };
 pub(crate) const KUBECTL: Tool = Tool { name: "kubectl", probe: "command -v kubectl", packages: &[] };
-pub(crate) const DOCKER: Tool = Tool { name: "Docker", probe: "docker version", packages: &[] };
+pub(crate) const DOCKER: Tool = Tool { name: "Docker", probe: "command -v docker", packages: &["docker.io"] };
 pub(crate) const RABBITMQ: Tool =
     Tool { name: "RabbitMQ 4.2", probe: "command -v rabbitmq-server", packages: &[] };
 pub(crate) const CARGO_DENY: Tool =

@@ -69,4 +69,4 @@ pub use net::{ConnectError, LinkTls, check_secret, check_secret_name, is_secret}
 pub use observe::metrics::AmqpMeter;
 pub use peers::forward::check_forwarded;
 pub use peers::port::Protocols;
-pub use web::{RequestBody, WebConnection, WebServer, is_from_web_page};
+pub use web::{Purpose, RequestBody, SignIns, WebConnection, WebServer, is_from_web_page};

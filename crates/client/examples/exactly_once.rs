@@ -29,7 +29,7 @@ async fn main() -> anyhow::Result<()> {
     client.create_topic(INVOICES, config).await?;
     client.create_queue(QUEUE, Default::default(), &[(ORDERS, "#")]).await?;
     let publisher = client.publisher(PublisherOptions::default());
-    if client.describe_topic(ORDERS).await?.topic.is_none_or(|topic| topic.next_offset == 0) {
+    if client.describe_topic(ORDERS).await?.topic.is_none_or(|topic| topic.published == 0) {
         let orders = (0..1_000).map(|number| Message::new(format!("order {number}")));
         publisher.publish_batch(ORDERS, orders).await?;
     }

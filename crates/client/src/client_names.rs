@@ -1,14 +1,12 @@
-//! Finds the names of the clients behind the consumer IDs in peeks and traces.
+//! Finds the names of the clients behind the consumer IDs in peeks.
 
 use crate::client::Client;
-use crate::inspect::{MessageTrace, PeekedState};
+
 use quorate_wire::v1;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A trace can cover thousands of queues, and each lookup asks every node.
-const QUEUES_MAX: usize = 8;
 /// Longer than the one second that the called node waits for the other nodes.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -21,9 +19,9 @@ pub struct ClientNames {
 
 impl ClientNames {
     /// Adds the consumers on up to 1,000 connections of a queue. Does nothing for a queue that was already looked
-    /// up, after eight queues, or if the call fails: the names only add to the IDs.
+    /// up,  or if the call fails: the names only add to the IDs.
     pub async fn look_up(&mut self, client: &Client, queue: &str, shard: u32) {
-        if self.queues.len() == QUEUES_MAX || self.queues.iter().any(|known| known == queue) {
+        if self.queues.iter().any(|known| known == queue) {
             return;
         }
         self.queues.push(queue.to_owned());
@@ -35,18 +33,6 @@ impl ClientNames {
         for consumer in list.connections.into_iter().flat_map(|connection| connection.consumers) {
             if consumer.shard == shard && !consumer.client_name.is_empty() {
                 self.by_consumer.insert(consumer.consumer, consumer.client_name);
-            }
-        }
-    }
-
-    /// Adds the consumers that a trace mentions, as far as they are still attached.
-    pub async fn look_up_trace(&mut self, client: &Client, trace: &MessageTrace, shard: u32) {
-        for route in &trace.routes {
-            let is_leased =
-                route.statuses.iter().any(|(.., state)| matches!(state, PeekedState::Leased { .. }));
-
-            if is_leased || route.history.iter().any(|record| !record.consumer.is_empty()) {
-                self.look_up(client, &route.queue, shard).await;
             }
         }
     }

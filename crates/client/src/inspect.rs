@@ -1,9 +1,9 @@
 //! Inspects messages without consuming them: [`Client::peek`] lists a queue's unsettled messages, and
-//! [`Client::trace`] finds one message in all queues.
+//! [`Client::message_at`] reads one message of a topic.
 
 use crate::client::Client;
 use crate::error::CallError;
-use crate::reader::{StoredMessage, decode_run};
+use crate::reader::{ReadFrom, ReadOptions, StoredMessage, decode_run};
 use quorate_types::{Millis, NodeId};
 use quorate_wire::v1;
 
@@ -78,38 +78,6 @@ pub enum PeekedState {
     Unknown,
 }
 
-/// The result of [`Client::trace`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MessageTrace {
-    /// The message. `None` if it is no longer retained, which implies that all queues have settled it.
-    pub message: Option<StoredMessage>,
-    /// ID of the Raft group that stores the message. 0 if the message is no longer retained.
-    pub group: u64,
-    /// Index of the log entry that contains the message. 0 if the message is no longer retained.
-    pub index: u64,
-    /// Queues that are bound to the topic or that have or had the message, sorted by name.
-    pub routes: Vec<TraceRoute>,
-    /// Start of the responding node's settlement history, by the shard's clock. Earlier settlements may be missing.
-    pub history_since: Millis,
-}
-
-/// The state of a traced message in one queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TraceRoute {
-    /// Name of the queue.
-    pub queue: String,
-    /// The queue's current filters that match the message.
-    pub filters: Vec<String>,
-    /// Summary of the message's state in this queue.
-    pub outcome: v1::TraceOutcome,
-    /// Position, attempts and state of each unsettled copy of the message.
-    pub statuses: Vec<(u64, u32, PeekedState)>,
-    /// The queue is backfilling from the topic and has yet to reach the message, possibly for a second time.
-    pub backfill_pending: bool,
-    /// How the message left the queue, oldest first. Limited to the history that the node retains.
-    pub history: Vec<v1::FinishRecord>,
-}
-
 impl Client {
     /// Lists the unsettled messages of a queue without leasing them. Each shard has its own positions, so select
     /// one with [`Client::on_shard`] if the virtual host has several.
@@ -139,37 +107,20 @@ impl Client {
         Ok(PeekPage { messages, next_position: response.next_position })
     }
 
-    /// Returns the state of one message in every queue. For a settled message, it includes the outcome if the
-    /// node's history still has it. If the topic is spread by key, select the message's shard with
-    /// [`Client::on_shard`].
+    /// Reads one message. `None` if its topic does not store it any more. If the topic is spread by key, select the message's shard
+    /// with [`Client::on_shard`].
     ///
     /// # Errors
     /// [`CallError`]: `TOPIC_NOT_FOUND`, `OFFSET_OUT_OF_RANGE`, or no answer.
-    pub async fn trace(
-        &self,
-        topic: &str,
-        offset: u64,
-        linearizable: bool,
-    ) -> Result<MessageTrace, CallError> {
-        let (vhost, topic) = self.full_name(topic);
-        let request = v1::TraceRequest { vhost, topic, offset, linearizable, shard: self.shard };
-        let response = self.call(request, async |node, r| node.reader().trace(r).await).await?;
-        let message = response.run.and_then(|run| decode_run(self.shard, run).next()).transpose();
-        let route = |route: v1::TraceRoute| TraceRoute {
-            outcome: route.outcome(),
-            statuses: route.statuses.iter().map(|p| (p.position, p.attempts, state_of(p))).collect(),
-            queue: route.queue,
-            filters: route.filters,
-            backfill_pending: route.backfill_pending,
-            history: route.history,
+    pub async fn message_at(&self, topic: &str, offset: u64) -> Result<Option<StoredMessage>, CallError> {
+        let options = ReadOptions {
+            from: ReadFrom::Offset(offset),
+            limit: Some(1),
+            linearizable: true,
+            ..ReadOptions::default()
         };
-        Ok(MessageTrace {
-            message: message?,
-            group: response.group,
-            index: response.index,
-            history_since: Millis::new(response.history_since_ms),
-            routes: response.routes.into_iter().map(route).collect(),
-        })
+
+        Ok(self.read(topic, options).next().await.transpose()?.filter(|stored| stored.offset == offset))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Events through which Raft groups notify the rest of the node, for example of messages to deliver.
 
-use quorate_machine::Effect;
+use quorate_machine::{Effect, EntryEvents};
 use quorate_types::{GroupId, LogId};
 
 /// Receives the events of all groups of a node.
@@ -10,6 +10,9 @@ use quorate_types::{GroupId, LogId};
 pub trait EffectSink: Send + Sync + 'static {
     /// Receives one event of `group`.
     fn emit(&self, group: GroupId, event: GroupEvent);
+
+    /// Receives each entry that a shard has applied, after its replies and effects. A replay can pass an entry again.
+    fn record(&self, _group: GroupId, _entry: &EntryEvents<'_>) {}
 }
 
 /// An event in one of this node's replicas. Events are hints: a receiver that misses some must read the state instead.

@@ -24,7 +24,7 @@ use openraft::network::{NetTransferLeader, RPCOption};
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use openraft::{ChangeMembers, Instant as _, ReadPolicy};
 use quorate_machine::entry::BlockRead;
-use quorate_machine::{History, Machine, Reply};
+use quorate_machine::{Machine, Reply};
 use quorate_storage::StorageError;
 use quorate_types::{GroupId, LogId, Millis, NodeId, Voter, simulation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -259,11 +259,6 @@ impl Group {
     /// When the node's storage has failed.
     pub fn freeze(&self) -> BoxFuture<'_, io::Result<FrozenState>> {
         Box::pin(self.inner.replica.freeze_for_backup())
-    }
-
-    /// Like [`Self::read`], but also passes this node's history of recently settled messages, as of the same entry.
-    pub fn read_with_history<R>(&self, query: impl FnOnce(&Machine, &History) -> R) -> R {
-        self.inner.replica.read_with_history(query)
     }
 
     /// Returns the encoded batch of entry `index`, for delivery. Recent entries are returned without a copy.

@@ -57,15 +57,14 @@ impl Parameters {
         }
     }
 
-    /// The default is `false`.
-    pub(crate) fn flag(&mut self, name: &str) -> Result<bool, Refusal> {
+    pub(crate) fn flag(&mut self, name: &str) -> Result<Option<bool>, Refusal> {
         let flag = match self.values.remove(name) {
-            None => Some(false),
+            None => return Ok(None),
             Some(Json::String(text)) if self.is_query => text.parse().ok(),
             Some(value) => value.as_bool(),
         };
 
-        flag.ok_or_else(|| must_be(name, "true or false"))
+        flag.map(Some).ok_or_else(|| must_be(name, "true or false"))
     }
 
     /// The default is an empty list.

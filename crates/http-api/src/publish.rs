@@ -9,6 +9,7 @@ use quorate_machine::{
     Appended, OpError, PublishView, Publishes, PublishesBuilder, RunView, Runs, Shard, ShardOp, block,
 };
 use quorate_topology::{PublishRules, TopicConfig};
+use quorate_types::Reason;
 use quorate_types::{DEFAULT_EXCHANGE, Parts, Refusal, Rope, TopicName};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
@@ -21,15 +22,24 @@ pub(crate) async fn publish(
     head: &Head,
     payload: Bytes,
 ) -> Reply {
+    let mut may_be_discarded = false;
     let request = async {
-        let message = Outgoing::from_request(topic, head.uri.query(), &head.headers, payload)?;
+        let mut message = Outgoing::from_request(topic, head.uri.query(), &head.headers, payload)?;
+        may_be_discarded = message.mandatory == Some(false);
+        // A topic may retain the message without a queue, so the receipt decides. A commit could not be undone then.
+        message.mandatory.get_or_insert(false);
         let (publishes, payloads) = encode(shard, vec![message]).await?;
 
         Ok(EncodedPublish { op: ShardOp::Publish(publishes), payloads, refused: BTreeMap::new() })
     };
 
-    let mut receipts = submit(shard, request.await).await?;
-    Ok(ok(&receipts.pop().unwrap_or_default()))
+    let receipt = submit(shard, request.await).await?.pop().unwrap_or_default();
+
+    if receipt["discarded"] == true && !may_be_discarded {
+        let text = "the message was not stored, because no queue matches it and the topic has no retention: check the routing key, or allow this with mandatory=false";
+        return Err(Refusal::new(Reason::Unroutable, text).into());
+    }
+    Ok(ok(&receipt))
 }
 
 /// Returns one publish for each message, and their fragments.
@@ -59,7 +69,7 @@ pub(crate) async fn encode(
             fragment_bytes: u32::try_from(block::fragment_bytes(1, stored.bytes.len())).unwrap_or(u32::MAX),
             message_bytes_max: u32::try_from(stored.bytes.len()).unwrap_or(u32::MAX),
             create_topic: shard.limits().auto_create_topics,
-            mandatory: message.mandatory,
+            mandatory: message.mandatory.unwrap_or(true),
             allow_partial: false,
         });
     }

@@ -79,7 +79,7 @@ pub fn bodies(block: &Bytes, start: u32, count: u32) -> Result<Vec<Bytes>, Block
 }
 
 /// Iterates over the bodies of a fragment. Stops at malformed bytes.
-pub(crate) fn all_bodies(mut fragment: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
+pub fn all_bodies(mut fragment: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
     std::iter::from_fn(move || {
         let size = u32::from_le_bytes(*fragment.first_chunk()?) as usize;
         let body = fragment.get(SIZE_BYTES..size)?;

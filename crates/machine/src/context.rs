@@ -6,7 +6,7 @@
 //! budgets.
 
 use crate::message::cause::{Cause, Removals};
-use crate::message::finished::FinishedRun;
+use crate::message::event::{EventKind, MessageEvent, MessageRef, Place};
 use crate::op::applied::{Deliver, Effect, LeaseRun};
 use crate::op::request::Request;
 use crate::rows::RowKey;
@@ -46,8 +46,7 @@ pub(crate) struct Context {
     pub(crate) effects: Vec<Effect>,
     /// The encoded replies so far, concatenated. They are encoded once for both the reply cache and the hash chain.
     pub(crate) replies: Vec<u8>,
-    /// Messages that left queues permanently. Consecutive messages with the same outcome are joined.
-    pub(crate) finished: Vec<FinishedRun>,
+    pub(crate) events: Vec<MessageEvent>,
     /// The copies that have ended in this entry.
     pub(crate) removals: Removals,
     /// The last cause that the gate has not allowed.
@@ -95,9 +94,6 @@ pub(crate) struct Context {
 /// The answer of the destinations of the current move. All its messages have the same destinations.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Receipt {
-    /// The topic to which the messages were sent, and their first offset there.
-    pub(crate) topic: TopicId,
-    pub(crate) offset: u64,
     /// At least one queue or topic has taken this many of the first messages.
     pub(crate) taken: u64,
 }
@@ -217,10 +213,14 @@ impl Context {
         result
     }
 
-    /// Records messages that left a queue permanently. Extends the previous record if they continue it.
-    pub(crate) fn record_finished(&mut self, run: FinishedRun) {
-        if self.finished.last_mut().is_none_or(|last| !last.try_merge(&run)) {
-            self.finished.push(run);
+    /// Records an event of `count` messages. Extends the previous event if they continue it.
+    pub(crate) fn report(&mut self, place: Place, first: MessageRef, count: u64, kind: EventKind) {
+        let event = MessageEvent { first, count, place, kind };
+
+        match self.events.last_mut() {
+            Some(last) if last.is_continued_by(&event) => last.count += count,
+            _ if count > 0 => self.events.push(event),
+            _ => {}
         }
     }
 

@@ -52,12 +52,11 @@ pub use machine::{Footprint, Growth, Machine};
 pub use message::added_headers::{AddedHeaders, Counter, first_and_last_death};
 pub use message::cause::{Cause, Removals};
 pub use message::counters::MessageCounters;
-pub use message::finished::{FinishedRun, Outcome};
-pub use message::history::History;
+pub use message::event::{Attempt, EntryEvents, EventKind, MessageEvent, MessageRef, Place};
 pub use message::mqtt_options::{MqttOptions, RetainedChange};
 pub use message::options::{KeyHash, MessageOptions};
 pub use message::provenance::{Address, Death, DeathReason, Provenance};
-pub use names::{DEFAULT_EXCHANGE, STREAM_PREFIX, delay_queue, delayed_topic};
+pub use names::{DEFAULT_EXCHANGE, RETAINED_TOPIC, STREAM_PREFIX, delay_queue, delayed_topic};
 pub use op::applied::{
     Answer, Appended, Applied, Deliver, Discarded, Effect, LeaseRun, RenderedReply, Reply, SettleResult,
 };
@@ -85,13 +84,14 @@ pub use shard::mqtt::{
 };
 pub use shard::{
     BackfillView, Backlog, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView,
-    EventCounts, MarkView, Pause, PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters,
+    EventCounts, Loss, MarkView, Pause, PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters,
     PendingRun, QueueActivity, QueueBytes, QueueHealth, QueueLength, QueueProgress, QueuePurpose, QueueState,
     QueueStats, QueueSummary, QueueView, Scan, Shard, ShardStats, SparseSearch, Stall, TopicBindingView,
-    TopicStats, TopicView, TraceRoute, Unmeasured, Violation, entries_in_row,
+    TopicStats, TopicView, TraceRoute, Unmeasured, UnroutedKey, Violation, entries_in_row,
 };
 pub use system::definitions::{AppliedDefinitions, Fingerprint};
 pub use system::quota::{Quota, QuotaTarget};
+pub use system::sign_ins::{SignIn, SignIns, SigningKey, SigningKeys};
 pub use system::users::{
     AccessChange, Grant, PasswordHash, RoleRecord, TopicPermission, TopicPermissionChange, UserChange,
     UserRecord,

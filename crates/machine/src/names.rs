@@ -5,7 +5,7 @@ pub use quorate_types::{DEFAULT_EXCHANGE, STREAM_PREFIX};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The topic that holds the retained messages of MQTT. No operation can name it.
-pub(crate) const RETAINED_TOPIC: &str = "amq.mqtt.retained";
+pub const RETAINED_TOPIC: &str = "amq.mqtt.retained";
 
 pub(crate) const DELAY_PREFIX: &str = "amq.delayed.";
 

@@ -5,9 +5,9 @@ use quorate_topology::{Declaration, PolicyKind};
 
 use crate::list::List;
 use crate::request::ApiRequest;
+use quorate_broker::VirtualHost;
 use quorate_broker::definitions::fields::Fields;
 use quorate_broker::definitions::policies::{parse_single_policy, policy_json};
-use quorate_broker::{VirtualHost, VisibleNames};
 use quorate_machine::ConfigureMode;
 use serde_json::{Value as Json, json};
 
@@ -56,7 +56,7 @@ async fn visible_policies(
     let mut policies = Vec::new();
 
     for host in request.hosts(host).await? {
-        if matches!(host.visible, VisibleNames::All) {
+        if host.visible.has_all_grants() {
             let settings = request.admin.host_settings(&host).await?;
             policies.extend(
                 settings

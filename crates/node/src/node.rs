@@ -95,6 +95,11 @@ impl Node {
         self.grpc.in_process(Client::internal(Caller::Unrestricted))
     }
 
+    /// Starts the service that signs the dashboard's cookies.
+    pub fn sign_ins(&self) -> quorate_broker::SignIns {
+        quorate_broker::SignIns::start(&self.broker)
+    }
+
     /// A watch of the failure that forces the node to stop. Its value is `None` while the node is healthy.
     pub fn failed(&self) -> watch::Receiver<Option<Failure>> {
         self.running.failed()

@@ -50,5 +50,5 @@ pub use refusal::{Kind, Reason, Refusal};
 pub use rope::Rope;
 pub use selector::{HeaderMatch, HeaderMatchError, MatchRule, Selector};
 pub use shards::{ShardPlace, Shards, ShardsError};
-pub use time::{ACTIVITY_INTERVAL, BEHIND_AFTER, CLOSE_PAUSE, Clock, Entropy, Millis};
+pub use time::{ACTIVITY_INTERVAL, BEHIND_AFTER, CLOSE_PAUSE, Clock, Entropy, Millis, RECENT_LOSS};
 pub use traceparent::{TraceParent, TraceParentError};

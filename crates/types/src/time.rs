@@ -8,6 +8,9 @@ use std::time::Duration;
 /// not count. One minute is long enough to ignore a consumer restart or a change of leader.
 pub const BEHIND_AFTER: Duration = Duration::from_secs(60);
 
+/// The state of a queue names the cause of a lost message for this long. The dashboard's charts cover the same time.
+pub const RECENT_LOSS: Duration = Duration::from_secs(600);
+
 /// A queue counts its recent events in intervals of this length. A rate therefore follows a change within twice this time.
 pub const ACTIVITY_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -69,7 +69,7 @@ pub struct Listener {
 
 /// A string is not a valid `host:port` address.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{address:?} is not an address: use host:port, for example 10.0.0.1:7400 or node-1.example:7400")]
+#[error("{address:?} is not an address: use host:port, for example 10.0.0.1:7411 or node-1.example:7411")]
 pub struct AddressError {
     /// The invalid string.
     pub address: String,

@@ -19,6 +19,10 @@ pub const RETRY_AFTER_KEY: &str = "quorate-retry-after-ms";
 const UNKNOWN_CALL: &str =
     "the node does not support this call because it runs an older version; upgrade the node";
 
+/// Replaces tonic's text, which users see if they give the port of AMQP or of the dashboard.
+const NOT_GRPC: &str =
+    "the connection broke, or this port does not serve gRPC (the client port is 7411 by default)";
+
 /// Maximum length of a status text, which may quote a client's input. Even when percent-encoded, a text of this length
 /// fits the 8 KiB of metadata that gRPC clients accept by default.
 const TEXT_BYTES_MAX: usize = 2 << 10;
@@ -117,6 +121,7 @@ pub fn refusal_of(status: &Status) -> Refusal {
         Code::Unimplemented => UNKNOWN_CALL,
         // This is how tonic reports HTTP/2's `INADEQUATE_SECURITY`. It drops the text that the node has sent.
         Code::PermissionDenied if status.message().starts_with("h2 protocol error") => TLS_REQUIRED,
+        _ if status.message().starts_with("h2 protocol error") => NOT_GRPC,
         _ => status.message(),
     };
     Refusal::new(reason, text)

@@ -106,13 +106,6 @@ management:
   # With tls.enabled, serve that port without TLS. Passwords are not encrypted there.
   allowPlaintext: false
 
-dashboard:
-  # false: each pod's dashboard listens on 127.0.0.1, for `kubectl port-forward`. true: the headless Service and the podServices
-  # also have the port 7441. Needs tls.enabled and auth.enabled.
-  expose: false
-  # The URL that browsers use for a pod's dashboard; {pod} becomes the pod's name. Empty: port 7441 of the pod's advertised host.
-  advertisedUrl: ""
-
 tls:
   # TLS for clients, and mutual TLS between nodes.
   enabled: false
@@ -189,10 +182,6 @@ networkPolicy:
   # The pods that may connect to the HTTP port (metrics). The kubelet's probes need no rule.
   admin:
     - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: monitoring } }
-  # The pods that may connect to the dashboard if it is exposed. With podServices, externalClients may connect too.
-  dashboard:
-    - namespaceSelector: {}
-      podSelector: { matchLabels: { quorate-dashboard: "true" } }
   # Egress rules in addition to other nodes and DNS, e.g. for an OTLP collector or for links.allow.
   egress: []
 

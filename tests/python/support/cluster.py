@@ -88,9 +88,9 @@ class Cluster:
 
         eventually(check)
 
-    def run(self, words, via=None, stdin=None):
-        """Runs a `quorate` command as the administrator, and returns its output."""
-        result = self._execute(words, via, stdin)
+    def run(self, words, via=None, stdin=None, user="admin"):
+        """Runs a `quorate` command with the password of the administrator, and returns its output."""
+        result = self._execute(words, via, stdin, user)
         if result.returncode != 0:
             raise CommandFailed(f"`quorate {words}` failed: {result.stderr}{result.stdout}")
         return result.stdout
@@ -102,9 +102,9 @@ class Cluster:
             raise CommandFailed(f"`quorate cluster status` failed: {result.stderr}")
         return json.loads(result.stdout)
 
-    def _execute(self, words, via=None, stdin=None):
+    def _execute(self, words, via=None, stdin=None, user="admin"):
         addresses = ",".join(node.addresses["client"] for node in via or self.nodes)
-        options = [f"--nodes={addresses}", "--user=admin", f"--password-file={self.password_file}", "--output=json"]
+        options = [f"--nodes={addresses}", f"--user={user}", f"--password-file={self.password_file}", "--output=json"]
         if self.has_tls:
             options.append(f"--ca={self.directory}/ca.crt")
         command = [self.binary, *words.split(), *options]

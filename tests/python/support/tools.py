@@ -25,7 +25,6 @@ def _node(version):
 # Any other name stands for a program on the PATH.
 TOOLS = {
     "chromium": Tool("Chromium", 'command -v "${CHROMIUM:-chromium-headless-shell}" || command -v "${CHROMIUM:-chromium}"'),
-    "docker": Tool("a Docker engine", "docker version"),
     "go": Tool("Go 1.20", "go list -f '{{context.ReleaseTags}}' runtime | grep -F go1.20"),
     "java": Tool("JDK 17 with Maven", "command -v mvn && javac --release 17 --version"),
     "linux": Tool("Linux", 'test "$(uname)" = Linux'),

@@ -27,6 +27,7 @@ mod replicas;
 mod replies;
 pub(crate) mod restore;
 pub(crate) mod routing;
+pub(crate) mod traces;
 
 pub(crate) use dead_letters::failure_text;
 pub(crate) use history::{

@@ -185,7 +185,7 @@ impl QueueChecker {
             return Some(format!("the delay queue is not drained: {counters:?}"));
         }
 
-        let temporary = shard.queue_summaries().into_iter().find(|summary| {
+        let temporary = shard.queue_summaries(Default::default()).into_iter().find(|summary| {
             let name = summary.name.as_str();
             name.starts_with(SERVER_NAMED_PREFIX) || self.used_auto_delete_queues.contains(name)
         });

@@ -26,6 +26,7 @@ fn run_with_faults(faults: &[(FaultKind, u64)], chaos_seconds: u64) {
         assert!(report.violation.is_none(), "with {faults:?}: {}", report.explain(None));
         assert!(report.confirmed > 0, "seed {seed} confirmed nothing");
         assert_eq!(report.faults == 0, faults.is_empty());
+        assert!(report.faults > 0 || !report.probe_hits.contains_key("trace with a gap"));
     }
 }
 

@@ -390,33 +390,25 @@ fn peek_and_trace_work_through_every_node() {
                     let delayed = PeekOptions { states, linearizable: true, ..Default::default() };
                     assert_eq!(client.peek("s", delayed).await.unwrap().messages.len(), 1);
 
-                    let traced = client.trace("t", 1, true).await.unwrap();
-                    assert_eq!(traced.message.unwrap().message.routing_key, "odd");
-                    let outcomes: Vec<_> = traced
-                        .routes
-                        .iter()
-                        .map(|r| (r.queue.as_str(), r.outcome, r.statuses.len()))
-                        .collect();
-                    let unsettled = v1::TraceOutcome::Unsettled;
-                    assert_eq!(outcomes, [("odd", unsettled, 1), ("s", unsettled, 1)]);
-                    let gone = client.trace("t", 0, true).await.unwrap();
-                    assert_eq!(gone.message, None);
-                    let [odd, ended] = &gone.routes[..] else {
-                        panic!("expected two routes: {:?}", gone.routes)
+                    let at = |offset| v1::TraceRequest {
+                        topic: "t".to_owned(),
+                        offset,
+                        linearizable: true,
+                        ..Default::default()
                     };
+                    let traced = client.trace(at(1), drop).await.unwrap();
+                    let waiting = traced.stories[0].events.iter().filter(|event| event.status.is_some());
+                    assert_eq!(waiting.count(), 2);
+                    assert_eq!(client.message_at("t", 0).await.unwrap(), None);
+
+                    let gone = client.trace(at(0), drop).await.unwrap();
+                    let [_, _, acked] = &gone.stories[0].events[..] else { panic!("{gone:?}") };
                     assert_eq!(
-                        (odd.outcome, odd.history.len()),
-                        (v1::TraceOutcome::NoRecord, 0),
-                        "never routed"
+                        [&acked.queue, &acked.cause, &acked.consumer],
+                        ["s", "acked", holder.as_str()]
                     );
-                    let acked = &ended.history[0];
-                    assert_eq!(
-                        (ended.outcome, acked.outcome()),
-                        (v1::TraceOutcome::Finished, v1::FinishOutcome::Acked)
-                    );
-                    assert_eq!((acked.attempts, acked.consumer.as_str()), (1, holder.as_str()));
-                    assert!(gone.history_since.get() < acked.at_ms);
-                    let beyond = client.trace("t", 8, true).await.unwrap_err();
+                    assert!(gone.gaps.is_empty() && !acked.client.is_empty());
+                    let beyond = client.trace(at(8), drop).await.unwrap_err();
                     assert!(matches!(beyond, CallError::Refused(r) if r.reason == Reason::OffsetOutOfRange));
 
                     let key = Some("odd".into());

@@ -3,17 +3,13 @@
 //! A list omits these objects. Where a permitted object refers to one, the name becomes [`HIDDEN_NAME`] instead. Omitting a
 //! binding or a route would tell the caller that messages go nowhere.
 
+use crate::auth::Requirement::{AllRoutingKeys, OnName};
 use crate::auth::{Caller, VisibleNames};
-use bytes::Bytes;
-use prost::Message as _;
 use quorate_topology::{ValueKind, exchange_name, table};
+use quorate_types::Permission::{Consume, Observe};
 use quorate_types::{DEFAULT_EXCHANGE, HIDDEN_NAME, Refusal};
 use quorate_wire::v1;
 use serde_json::Value as Json;
-
-/// The headers in which a node says where a message came from.
-const ORIGIN_HEADERS: [&str; 3] =
-    ["quorate-origin-topic", "quorate-dead-letter-topic", "quorate-dead-letter-queue"];
 
 /// A part of a response that can name other topics or queues.
 pub trait HideNames {
@@ -26,12 +22,14 @@ pub trait HideNames {
 /// # Errors
 /// `UNAUTHENTICATED` if the caller's credentials are no longer valid.
 pub(crate) fn as_seen_by<T: HideNames>(mut response: T, caller: &Caller, vhost: &str) -> Result<T, Refusal> {
-    let visible = VisibleNames::new(caller.grants()?, vhost);
-    if !matches!(visible, VisibleNames::All) {
-        response.hide_names(&visible);
-    }
-
+    response.hide_names(&VisibleNames::new(caller, caller.grants()?, vhost));
     Ok(response)
+}
+
+/// Whether the caller may learn the routing keys and the fates of a topic's messages.
+pub(crate) fn may_inspect_topic(caller: &Caller, vhost: &str, topic: &str) -> bool {
+    [Observe, Consume].into_iter().any(|permission| caller.may(OnName(permission, vhost, topic)))
+        && caller.may(AllRoutingKeys(Consume, vhost, topic))
 }
 
 /// Replaces a name that is not visible, and returns whether it did.
@@ -161,49 +159,6 @@ impl HideNames for Json {
     }
 }
 
-impl HideNames for v1::TraceResponse {
-    fn hide_names(&mut self, visible: &VisibleNames) {
-        self.routes.hide_names(visible);
-        // The position of a hidden name among the visible ones would reveal how it begins.
-        self.routes.sort_by(|one, other| one.queue.cmp(&other.queue));
-
-        for message in self.run.iter_mut().flat_map(|run| &mut run.messages) {
-            hide_origin(message, visible);
-        }
-    }
-}
-
-impl HideNames for v1::TraceRoute {
-    fn hide_names(&mut self, visible: &VisibleNames) {
-        for record in &mut self.history {
-            record.dead_letter_topic.hide_names(visible);
-        }
-
-        if hide(&mut self.queue, visible) {
-            self.filters.clear();
-            self.statuses.iter_mut().for_each(|status| status.failure.clear());
-            self.history.iter_mut().for_each(|record| record.failure.clear());
-        }
-    }
-}
-
-fn hide_origin(encoded: &mut Bytes, visible: &VisibleNames) {
-    // Decoding cannot fail: messages are validated when they are published.
-    let Ok(mut message) = v1::Message::decode(encoded.clone()) else { return };
-
-    let mut is_changed = false;
-    for header in message.headers.iter_mut().filter(|header| ORIGIN_HEADERS.contains(&header.name.as_str())) {
-        if !visible.contains(&String::from_utf8_lossy(&header.value)) {
-            header.value = HIDDEN_NAME.into();
-            is_changed = true;
-        }
-    }
-
-    if is_changed {
-        *encoded = message.encode_to_vec().into();
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -222,8 +177,8 @@ mod tests {
         let mut proto = v1::Declaration::from(&declaration);
         let mut json = json!({ "arguments": declaration.arguments(Family::Queue), "policy": declaration.policies.definition.to_json() });
 
-        proto.hide_names(&VisibleNames::Matching(Vec::new()));
-        json.hide_names(&VisibleNames::Matching(Vec::new()));
+        proto.hide_names(&VisibleNames::new(&Caller::Unrestricted, Vec::new(), "/"));
+        json.hide_names(&VisibleNames::new(&Caller::Unrestricted, Vec::new(), "/"));
 
         for shown in [format!("{proto:?}"), json.to_string()] {
             assert!(!shown.contains("secret") && shown.contains('7'), "{shown}");

@@ -237,6 +237,7 @@ impl NodeStatus {
             memory_high: shortage.memory || !pressure.groups_over_share().is_empty(),
             faults: Fault::ALL.map(|known| (known.code(), fault == Some(known))).into(),
             free_bytes: pressure.free_bytes(),
+            journal: self.gateway.journal().stats(),
             pending_bytes,
             pending_bytes_max,
             storage: self.storage.stats(),

@@ -26,7 +26,7 @@ pub(crate) struct Shared {
     config: Config,
     access: Option<AccessControl>,
     pub(super) connect: Arc<dyn Connect>,
-    pub(super) entropy: Arc<dyn Entropy>,
+    pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) ports: OnceLock<Vec<BoundPort>>,
     pub(crate) services: OnceLock<Arc<Services>>,
     pub(crate) stop: CancellationToken,

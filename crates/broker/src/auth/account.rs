@@ -3,6 +3,7 @@
 //! A *grant* gives permissions for the topics and queues whose names match a pattern. A *topic permission* then restricts the
 //! routing keys that the user may use in one topic.
 
+use super::Caller;
 use super::caller::Requirement;
 use super::exclusions::allows_pattern;
 use super::expressions::Expressions;
@@ -213,7 +214,7 @@ impl Account<'_> {
         let is_own_session =
             || ClientId::of_queue(name).is_some_and(|id| Some(id.as_str()) == self.client_id);
 
-        if mqtt::is_reserved_queue(name) && !is_own_session() {
+        if name == quorate_machine::RETAINED_TOPIC || (mqtt::is_reserved_queue(name) && !is_own_session()) {
             Some(mqtt::TOPIC)
         } else {
             delayed_topic(name)
@@ -228,38 +229,42 @@ pub(super) fn unlimited_grant() -> Grant {
 
 /// The names in one virtual host for which a caller has any grant. It evaluates [`Requirement::AnyOnName`] for many names.
 #[derive(Debug)]
-pub enum VisibleNames {
-    /// Every name is visible.
-    All,
-    /// The names that match one of these patterns are visible.
-    Matching(Vec<NameMatcher>),
+pub struct VisibleNames {
+    /// `None` if the grants cover every name.
+    matchers: Option<Vec<NameMatcher>>,
+    /// Topic permissions confine the caller, so it may not see the queues of MQTT clients.
+    hides_devices: bool,
 }
 
 impl VisibleNames {
-    pub(crate) fn new(mut grants: Vec<Grant>, vhost: &str) -> Self {
+    /// `grants` are those of `caller`. The ones for other virtual hosts may be missing.
+    pub(crate) fn new(caller: &Caller, mut grants: Vec<Grant>, vhost: &str) -> Self {
         let vhost = vhost_or_default(vhost);
         grants.retain(|grant| {
             Permission::ALL.into_iter().any(|permission| grant.applies_in(permission, vhost))
         });
 
-        if grants.iter().any(|grant| grant.names.matches_all()) {
-            return Self::All;
-        }
-
         let variables = Variables { user: "", vhost: Some(vhost), client_id: None };
-        Self::Matching(
-            grants.iter().map(|grant| NameMatcher::new(variables.in_pattern(&grant.names))).collect(),
-        )
+        let matchers = grants.iter().map(|grant| NameMatcher::new(variables.in_pattern(&grant.names)));
+
+        Self {
+            matchers: grants.iter().all(|grant| !grant.names.matches_all()).then(|| matchers.collect()),
+            hides_devices: !caller.may(Requirement::AllRoutingKeys(Permission::Consume, vhost, mqtt::TOPIC)),
+        }
+    }
+
+    /// Whether the grants cover every name.
+    pub fn has_all_grants(&self) -> bool {
+        self.matchers.is_none()
     }
 
     /// Whether the caller may see this topic or queue.
     pub fn contains(&self, name: &str) -> bool {
-        match self {
-            Self::All => true,
-            Self::Matching(matchers) => {
-                matchers.iter().any(|names| covers(names.pattern(), name, |name| names.matches(name)))
-            }
-        }
+        let is_granted = self.matchers.as_ref().is_none_or(|all| {
+            all.iter().any(|names| covers(names.pattern(), name, |name| names.matches(name)))
+        });
+
+        is_granted && !(self.hides_devices && mqtt::is_reserved_queue(name))
     }
 }
 

@@ -121,7 +121,7 @@ fn visible_names_agree_with_the_permission_check() {
     ];
     for caller in [user_with(grants, &[]), user_with(Vec::new(), &[]), Caller::Unrestricted] {
         for vhost in ["", "shop", "other"] {
-            let visible = VisibleNames::new(caller.grants().unwrap(), vhost);
+            let visible = VisibleNames::new(&caller, caller.grants().unwrap(), vhost);
             for name in ["orders.eu", "bills", "salaries", "other.clerk", "shop.clerk", "other.ann"] {
                 let is_permitted = caller.may(Requirement::AnyOnName(vhost, name));
                 assert_eq!(visible.contains(name), is_permitted, "{vhost} {name}");

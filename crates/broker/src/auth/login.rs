@@ -70,6 +70,15 @@ impl Login {
         access.authenticate(&headers, &extensions).await.map(Self)
     }
 
+    /// The login in Base64. Anybody could forge this text, so it needs a signature.
+    pub(crate) fn to_text(&self) -> String {
+        self.0.to_header().and_then(|header| header.to_str().map(str::to_owned).ok()).unwrap_or_default()
+    }
+
+    pub(crate) fn from_text(access: &AccessControl, text: &str) -> Self {
+        Self(access.caller_from_header(text.as_bytes()))
+    }
+
     /// The user's name, or `None` if authentication is off.
     pub fn user(&self) -> Option<&str> {
         self.0.user()

@@ -77,6 +77,8 @@ pub struct Config {
     pub node_bytes_max: usize,
     /// Publishes are refused (`DISK_LOW`) while the data disk has fewer free bytes than this. Default 1 GiB.
     pub disk_free_bytes_min: u64,
+    /// Maximum size of the journal, and 0 to switch it off. Default `None`, which means 1 GiB, or 2 % of the disk if that is less.
+    pub journal_bytes: Option<u64>,
     /// Publishes are refused (`MEMORY_HIGH`) while the process uses more memory than this. Default 0, which means 80%
     /// of the control group's limit or of the host's memory.
     pub memory_bytes_max: u64,
@@ -252,6 +254,7 @@ impl Default for Config {
             connection_bytes_max: 16 << 20,
             node_bytes_max: 256 << 20,
             disk_free_bytes_min: 1 << 30,
+            journal_bytes: None,
             memory_bytes_max: 0,
             client_buffer_bytes_max: 512 << 20,
             connections_max: 10_000,

@@ -145,6 +145,9 @@ impl RunningBroker {
                 serving.local.registry.shutdown().await;
             }
             self.storage.close().await;
+            if let Some(serving) = self.serving() {
+                serving.local.gateway.journal().close().await;
+            }
         };
         if tokio::time::timeout_at(deadline, close).await.is_err() {
             tracing::warn!("stopping without a last checkpoint: the next start replays the log");

@@ -278,6 +278,7 @@ impl Replicas {
         let Some(((placed_again, departed), placements)) = view else { return false };
         for group in departed {
             tracing::info!(%group, "deleting the group's files");
+            self.gateway.journal().remove_group(group);
             if let Err(error) = self.storage.remove_group(group).await {
                 tracing::warn!(%group, %error, "the group's files were not deleted: the next start tries again");
             }

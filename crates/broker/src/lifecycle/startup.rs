@@ -45,6 +45,7 @@ use crate::web::monitoring::{self, Endpoints};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use quorate_consensus::{Registry, StartError as GroupStartError, spawn_supervised};
+use quorate_journal::Journal;
 use quorate_machine::{NodeRecord, System};
 use quorate_storage::Storage;
 use quorate_types::ClusterId;
@@ -255,13 +256,21 @@ impl Startup {
             "consensus watch",
             stop_on_consensus_failure(plane.registry.clone(), self.failure.clone()),
         );
+        spawn_supervised(
+            "journal",
+            Arc::clone(plane.gateway.journal()).run(self.stop.clone().cancelled_owned()),
+        );
         // Serve Raft RPCs early: other nodes may need entries from this node's log before they can start.
         self.raft.set(plane.registry.service());
         let liveness = plane.gateway.liveness().clone();
         let handover = Handover { me: self.me.node, state: plane.state.clone(), liveness };
         let replicas = self.replicas(&plane, &handover);
         replicas.start_system(&self.identity).await?;
-        plane.gateway.pressure().measure(self.me.node, &self.storage, &plane.registry).await;
+        plane
+            .gateway
+            .pressure()
+            .measure(self.me.node, &self.storage, &plane.registry, plane.gateway.journal())
+            .await;
         self.start_services(&plane, handover);
         tracing::info!(node = %self.me.node, %cluster, "serving");
         self.spawn_tasks(plane);
@@ -270,7 +279,8 @@ impl Startup {
 
     fn data_plane(&self, cluster: ClusterId, pool: Arc<PeerPool>) -> DataPlane {
         let (environment, metrics) = (&self.environment, self.pages.metrics.clone());
-        let effects = Arc::new(EffectRouter::default());
+        let journal = Journal::new(Arc::clone(&environment.disk), cluster, self.config.journal_bytes);
+        let effects = Arc::new(EffectRouter::new(journal));
         let Config { disk_free_bytes_min, memory_bytes_max, .. } = self.config;
         let watermarks = Watermarks { disk_free_bytes_min, memory_bytes_max };
         let block_cache_bytes = usize::try_from(self.config.storage.cache_bytes / 2).unwrap_or(usize::MAX);
@@ -428,7 +438,13 @@ impl Startup {
         let (storage, stop) = (self.storage.clone(), self.stop.clone());
         spawn_supervised(
             "disk and memory watch",
-            Arc::clone(gateway.pressure()).run(self.me.node, storage, registry.clone(), stop),
+            Arc::clone(gateway.pressure()).run(
+                self.me.node,
+                storage,
+                registry.clone(),
+                Arc::clone(gateway.journal()),
+                stop,
+            ),
         );
         let registration = Registration {
             me: self.me.clone(),

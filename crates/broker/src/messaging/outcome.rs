@@ -6,7 +6,7 @@ use crate::data::forwarder::Completion;
 use crate::data::gateway::unexpected_answer;
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Spans;
-use quorate_machine::{Answer, Appended, RenderedReply};
+use quorate_machine::{Answer, Appended, Publishes, RenderedReply};
 use quorate_types::Reason;
 use quorate_types::{LogId, Refusal};
 use std::collections::BTreeMap;
@@ -31,6 +31,7 @@ pub(super) struct Submission {
     pub(super) deadline: Instant,
     /// The size of each publish's payloads.
     pub(super) sizes: Vec<u32>,
+    pub(super) publishes: Publishes,
     /// Number of messages that a commit settles.
     pub(super) settled_messages: u64,
     pub(super) refused: LocalRefusals,
@@ -96,6 +97,7 @@ impl Submission {
             Ok(published) => {
                 published.record(&self.sizes, self.started_at.elapsed(), metrics);
                 metrics.settled_messages.inc_by(self.settled_messages);
+                published.record_unrouted(&self.publishes, shard);
 
                 for _ in published.outcomes.iter().flatten().filter(|appended| !appended.refused.is_empty()) {
                     shard.client.report_refused_publish(&Refusal::new(
@@ -132,6 +134,18 @@ impl Published {
             Err(refusal) if refusal.is_final() => Err(refused.err().unwrap_or(refusal)),
             // The sequence number was not used up, or had been used before. That matters more than this node's reason.
             Err(refusal) => Err(refusal),
+        }
+    }
+
+    fn record_unrouted(&self, publishes: &Publishes, shard: &ShardClient) {
+        let mut outcomes = self.outcomes.iter().enumerate();
+        let unrouted =
+            outcomes.find_map(|(index, outcome)| Some((index, outcome.as_ref().ok()?.discarded.first()?)));
+
+        if let Some((index, discarded)) = unrouted
+            && let Some(publish) = publishes.iter().nth(index)
+        {
+            shard.client.admission.details().record_unrouted(&shard.vhost, &publish, discarded.first);
         }
     }
 

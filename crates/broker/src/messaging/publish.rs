@@ -208,11 +208,20 @@ impl ShardClient {
         let transfer_time = slow_transfer_time(request.payloads.len());
         let reservation = self.reserve_memory(publishes).await?;
 
+        let publishes = publishes.clone();
         let operation = Operation::new(numbering, request.op.into(), request.payloads);
         let answer = self.submit(Operation { reservation, ..operation }).await?;
         let deadline = self.gateway.deadline() + transfer_time;
 
-        Ok(Submission { answer, started_at, deadline, sizes, settled_messages, refused: Ok(request.refused) })
+        Ok(Submission {
+            answer,
+            started_at,
+            deadline,
+            sizes,
+            publishes,
+            settled_messages,
+            refused: Ok(request.refused),
+        })
     }
 
     async fn reserve_memory(&self, publishes: &Publishes) -> Result<Option<OwnedSemaphorePermit>, Refusal> {

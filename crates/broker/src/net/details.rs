@@ -3,7 +3,7 @@
 use super::meter::Meter;
 use crate::config::ports::Protocol;
 use parking_lot::Mutex;
-use quorate_machine::Publishes;
+use quorate_machine::{PublishView, Publishes};
 use quorate_types::{ConsumerId, GroupId, QueueName, VhostName, routing_keys};
 use quorate_wire::v1::{AmqpChannel, MessageCount, PublishAddress};
 use quorate_wire::{ChannelTraffic, sanitize_client_name};
@@ -14,6 +14,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
+
+/// A connection remembers this many addresses to which it has published.
+const ADDRESSES_MAX: usize = 8;
 
 /// Where a connection comes from, and how.
 #[derive(Clone, Copy, Debug)]
@@ -48,8 +51,11 @@ pub struct ConnectionDetails {
 #[derive(Default)]
 struct Publishing {
     meter: Meter,
-    /// Renewed once per second, so that other publishes allocate nothing.
-    last_address: PublishAddress,
+    /// Distinct, and oldest first.
+    addresses: Vec<PublishAddress>,
+    /// Only the first addresses of each second are recorded, so that other publishes allocate nothing.
+    samples_left: usize,
+    last_unrouted: Option<PublishAddress>,
 }
 
 impl ConnectionDetails {
@@ -132,16 +138,35 @@ impl ConnectionDetails {
         let mut publishing = self.publishing.lock();
         let publishing = publishing.get_or_insert_default();
 
-        if publishing.meter.add(count, self.opened_at.elapsed())
-            && let Some(mut publish) = publishes.iter().next()
-        {
-            let routing_key = publish.runs.next().and_then(|run| routing_keys(run.routing_key).next());
-            publishing.last_address = PublishAddress {
-                vhost: vhost.to_string(),
-                topic: publish.topic.to_owned(),
-                routing_key: routing_key.unwrap_or_default().to_owned(),
-            };
+        if publishing.meter.add(count, self.opened_at.elapsed()) {
+            publishing.samples_left = ADDRESSES_MAX;
         }
+
+        let runs = publishes
+            .iter()
+            .flat_map(|publish| publish.runs.map(move |run| (publish.topic, run.routing_key)));
+        for (topic, keys) in runs.take(publishing.samples_left) {
+            publishing.samples_left -= 1;
+
+            let address = address_of(vhost, topic, keys);
+            publishing.addresses.retain(|known| *known != address);
+            if publishing.addresses.len() == ADDRESSES_MAX {
+                publishing.addresses.remove(0);
+            }
+            publishing.addresses.push(address);
+        }
+    }
+
+    /// Remembers that the message with this number in a publish has matched no binding.
+    pub(crate) fn record_unrouted(&self, vhost: &VhostName, publish: &PublishView<'_>, number: u32) {
+        let mut keys = publish.runs.flat_map(|run| std::iter::repeat_n(run.routing_key, run.count as usize));
+
+        self.publishing.lock().get_or_insert_default().last_unrouted =
+            keys.nth(number as usize).map(|keys| address_of(vhost, publish.topic, keys));
+    }
+
+    pub(crate) fn last_unrouted(&self) -> Option<PublishAddress> {
+        self.publishing.lock().as_ref()?.last_unrouted.clone()
     }
 
     /// The messages that the client has sent.
@@ -150,9 +175,9 @@ impl ConnectionDetails {
         meter.unwrap_or_default().read(self.opened_at.elapsed())
     }
 
-    /// The address of a recent message. `None` until the first publish.
-    pub(crate) fn last_publish(&self) -> Option<PublishAddress> {
-        self.publishing.lock().as_ref().map(|publishing| publishing.last_address.clone())
+    /// The addresses of some recent messages, oldest first.
+    pub(crate) fn recent_addresses(&self) -> Vec<PublishAddress> {
+        self.publishing.lock().as_ref().map(|publishing| publishing.addresses.clone()).unwrap_or_default()
     }
 
     /// The open AMQP channels, by number.
@@ -200,6 +225,14 @@ impl ConnectionDetails {
         let consumer = Arc::new(consumer);
         self.consumers.lock().insert(consumer.id.number, Arc::clone(&consumer));
         ListedConsumer { connection: Arc::clone(self), consumer }
+    }
+}
+
+fn address_of(vhost: &VhostName, topic: &str, keys: &str) -> PublishAddress {
+    PublishAddress {
+        vhost: vhost.to_string(),
+        topic: topic.to_owned(),
+        routing_key: routing_keys(keys).next().unwrap_or_default().to_owned(),
     }
 }
 
@@ -255,6 +288,17 @@ pub(crate) struct ConsumerDetails {
     /// Empty if the client has not named itself.
     pub(crate) client_name: Arc<str>,
     pub(crate) last_ack: Arc<LastAck>,
+}
+
+impl ConsumerDetails {
+    /// The name of the client, or else its user and address.
+    pub(crate) fn client_label(&self) -> String {
+        match &self.user {
+            _ if !self.client_name.is_empty() => self.client_name.to_string(),
+            Some(user) => format!("{user} at {}", self.remote),
+            None => self.remote.to_string(),
+        }
+    }
 }
 
 /// The time of a consumer's last ack.

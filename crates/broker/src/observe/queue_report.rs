@@ -107,7 +107,11 @@ impl QueueSelection {
     }
 
     /// Adds a queue. The queues of one group must be added in the same order at every scrape.
-    pub(crate) fn add(&mut self, group: GroupId, queue: QueueStats) {
+    pub(crate) fn add(&mut self, group: GroupId, mut queue: QueueStats) {
+        if queue.health.is_parked(self.now) {
+            queue.oldest_due = None;
+        }
+
         let priority = Priority::of(&queue, self.now);
         let count = self.counts.entry((group, priority)).or_default();
         *count += 1;

@@ -2,6 +2,7 @@
 
 use super::queue_report::QueueReport;
 use quorate_consensus::{GroupStatus, Role};
+use quorate_journal::JournalStats;
 use quorate_machine::{Backlog, MqttStats, ShardStats};
 use quorate_storage::StorageStats;
 use quorate_types::{MemoryUse, NodeId};
@@ -32,6 +33,7 @@ pub(crate) struct NodeStats {
     pub(crate) pending_bytes: u64,
     pub(crate) pending_bytes_max: u64,
     pub(crate) storage: StorageStats,
+    pub(crate) journal: JournalStats,
     /// The longest lag of each standby in the groups that this node leads. `None` if it is unknown for one of them.
     pub(crate) standby_lags: BTreeMap<NodeId, Option<Duration>>,
     /// The stats of each local replica, ordered by group ID.

@@ -13,6 +13,7 @@ use crate::admin::cluster::connections::list_local;
 use crate::admin::cluster::reports::{collect_reports, report};
 use crate::admin::cluster::stats::stats_to_proto;
 use crate::admin::node_status::{NodeStatus, placed_groups};
+use crate::admin::reader::trace::continue_search;
 use crate::admin::topology::listing;
 use crate::cluster::callers::Callers;
 use crate::cluster::formation::{PeerList, format_peer_list, record_from_proto, record_to_proto};
@@ -321,6 +322,11 @@ impl Peers for PeersService {
         Ok(Response::new(peer::StateHashesResponse {
             entries: request.entries.into_iter().filter_map(with_hash).collect(),
         }))
+    }
+
+    async fn search_journal(&self, request: Request<peer::JournalSearch>) -> RpcResult<peer::JournalSearch> {
+        let (local, _) = self.admit(request.get_ref().link.as_ref())?;
+        continue_search(local, request.get_ref()).await.map(Response::new).map_err(|r| status_of(&r))
     }
 
     async fn report(&self, request: Request<peer::ReportRequest>) -> RpcResult<peer::ReportResponse> {

@@ -8,9 +8,11 @@ mod host;
 pub(crate) mod monitoring;
 mod request;
 mod server;
+mod sign_ins;
 #[cfg(test)]
 mod tests;
 
 pub use connection::WebConnection;
 pub use request::{RequestBody, is_from_web_page};
 pub use server::WebServer;
+pub use sign_ins::{Purpose, SignIns};

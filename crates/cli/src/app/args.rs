@@ -3,8 +3,8 @@
 use crate::commands::{
     backup, bench, binding, cluster, completion, connection, consume, dead_letters, definitions, dev, export,
     health, import, link, migrate, move_messages, mqtt, permission, policy, producer, profile, prove,
-    publish, queue, quota, read, request, restore, role, search, serve, token, top, topic, user, vhost,
-    webhook,
+    publish, queue, quota, read, request, restore, role, search, serve, token, top, topic, trace, user,
+    vhost, webhook,
 };
 use crate::connect::clients::ClientArgs;
 use crate::output::{COMMON_OPTIONS, Format};
@@ -61,6 +61,8 @@ pub(crate) enum Command {
     Webhook(webhook::WebhookCommand),
     /// Find queues, streams and exchanges in all virtual hosts.
     Search(search::SearchArgs),
+    /// Tell what has happened to a message, by its ID.
+    Trace(trace::TraceArgs),
     /// Limit the publish rate and streams of virtual hosts and users.
     #[command(subcommand)]
     Quota(quota::QuotaCommand),

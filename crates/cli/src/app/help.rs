@@ -16,18 +16,18 @@ Messages                                    top          Watch live rates
   consume       Print and ack messages      mqtt         Manage MQTT sessions
   read          Print without consuming     health       Check one node
   request       Publish, await a reply      bench, prove Test speed and safety
-  move          Move messages to a queue  Access
-  redrive       Redeliver dead letters      user, role   Manage users and roles
-  discard       Delete dead letters         permission   Permit users in vhosts
-Topics and queues                           token        Create keys and tokens
-  topic         Manage topics (exchanges)   quota        Limit rates and streams
-  queue         Manage queues             Backup
-  binding       List bindings               backup       Save virtual hosts
-  policy        Manage policies             restore      Restore a backup
-  vhost         Manage virtual hosts        export       Write messages as JSON
-  producer      Manage named publishers     import       Publish JSON messages
-  link          Manage shovels              definitions  Copy queues and users
-  webhook       Manage webhooks             migrate      Move from RabbitMQ";
+  trace         Find where a message went Access
+  move          Move messages to a queue    user, role   Manage users and roles
+  redrive       Redeliver dead letters      permission   Permit users in vhosts
+  discard       Delete dead letters         token        Create keys and tokens
+Topics and queues                           quota        Limit rates and streams
+  topic         Manage topics (exchanges) Backup
+  queue         Manage queues               backup       Save virtual hosts
+  binding       List bindings               restore      Restore a backup
+  policy        Manage policies             export       Write messages as JSON
+  vhost         Manage virtual hosts        import       Publish JSON messages
+  producer      Manage named publishers     definitions  Copy queues and users
+  link, webhook Manage shovels, webhooks    migrate      Move from RabbitMQ";
 
 /// The headings in [`COMMANDS`], which are printed in bold.
 const HEADINGS: [&str; 6] = ["Start", "Messages", "Topics and queues", "Cluster", "Access", "Backup"];

@@ -54,15 +54,32 @@ pub(crate) fn parse(arguments: Vec<OsString>) -> Result<(Cli, Invocation), Exit>
     {
         let output = Output::new(first.get_one("output").copied().unwrap_or(Format::Text));
         let options = profile_options(name, typed, output).map_err(|failure| output.failure(&failure))?;
-        let end = arguments.iter().position(|argument| argument == "--").unwrap_or(arguments.len());
-        arguments.splice(end..end, options);
+        add_options(&mut arguments, options);
         command = profile_command;
     }
-    let matches = command.try_get_matches_from(arguments).map_err(print_clap_error)?;
+    let mut matches = command.try_get_matches_from_mut(&arguments).map_err(print_clap_error)?;
+    if let Some(vhost) = container_vhost(innermost_subcommand(&matches).1) {
+        add_options(&mut arguments, vec![format!("--vhost={vhost}").into()]);
+        matches = command.try_get_matches_from(arguments).map_err(print_clap_error)?;
+    }
+
     let cli = Cli::from_arg_matches(&matches).map_err(print_clap_error)?;
     let (command, typed) = innermost_subcommand(&matches);
     let client = has_client_args(typed).then(|| ClientArgs::from_arg_matches(typed).ok()).flatten();
     Ok((cli, Invocation { command, client, is_vhost_typed, arguments: typed.clone() }))
+}
+
+fn add_options(arguments: &mut Vec<OsString>, options: Vec<OsString>) {
+    let end = arguments.iter().position(|argument| argument == "--").unwrap_or(arguments.len());
+    arguments.splice(end..end, options);
+}
+
+/// The virtual host that replaces the default inside the container of a node.
+fn container_vhost(typed: &ArgMatches) -> Option<String> {
+    let has_default =
+        has_client_args(typed) && typed.value_source("vhost") == Some(ValueSource::DefaultValue);
+
+    has_default.then(|| ClientArgs::from_arg_matches(typed).ok()?.container_vhost()).flatten()
 }
 
 /// Reads `--auto-delete false` as `--auto-delete=false`. The flag would otherwise be switched on, and `false` would be a name.

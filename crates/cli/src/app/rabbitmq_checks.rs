@@ -10,9 +10,11 @@ use std::path::Path;
 pub(crate) const NOT_FOUND_STATUS: u8 = 127;
 
 /// The error for any other use of the links.
-pub(crate) const NOT_FOUND: &str = "error: this image has no shell, and runs only the health checks of RabbitMQ's tools, such as `rabbitmq-diagnostics ping`: see `/quorate --help`";
+pub(crate) const NOT_FOUND: &str = "error: this image has no shell, and runs only the health checks of RabbitMQ's tools, such as `rabbitmq-diagnostics ping`: see `quorate --help`";
 
 const TOOLS: [&str; 2] = ["rabbitmq-diagnostics", "rabbitmqctl"];
+
+const OPTIONS_WITH_VALUES: [&str; 6] = ["-t", "--timeout", "-n", "--node", "--formatter", "--erlang-cookie"];
 
 const CHECKS: [&str; 10] = [
     "ping",
@@ -32,30 +34,37 @@ pub(crate) fn translate(arguments: Vec<OsString>) -> Option<Vec<OsString>> {
     let texts: Vec<String> = arguments.iter().map(|argument| argument.to_string_lossy().into()).collect();
     let words: Vec<&str> = texts.iter().map(String::as_str).collect();
 
-    let is_health_check = match words[..] {
-        [program, "-c", script] if file_name(program) == "sh" => is_script_of_checks(script),
+    let options = match words[..] {
+        [program, "-c", script] if file_name(program) == "sh" => options_of_script(script)?,
         [program, ..] if file_name(program) == "sh" || TOOLS.contains(&file_name(program)) => {
-            is_check(&words)
+            options_of_check(&words)?
         }
         _ => return Some(arguments),
     };
-
-    is_health_check.then(|| vec!["quorate".into(), "health".into()])
+    Some(["quorate".into(), "health".into()].into_iter().chain(options).collect())
 }
 
 /// Accepts `CHECK && CHECK || exit 1`, and its shorter forms.
-fn is_script_of_checks(script: &str) -> bool {
-    let checks = script.trim().trim_end_matches("|| exit 1");
+fn options_of_script(script: &str) -> Option<Vec<OsString>> {
+    let checks = Some(script.trim().trim_end_matches("|| exit 1"))
+        .filter(|checks| !checks.contains([';', '|', '\n']))?;
+    let options = checks.split("&&").map(|check| options_of_check(&Vec::from_iter(check.split_whitespace())));
 
-    !checks.contains([';', '|', '\n'])
-        && checks.split("&&").all(|check| is_check(&Vec::from_iter(check.split_whitespace())))
+    Some(options.collect::<Option<Vec<_>>>()?.concat())
 }
 
-fn is_check(words: &[&str]) -> bool {
-    let [program, arguments @ ..] = words else { return false };
-    let command = arguments.iter().find(|word| !word.starts_with('-'));
+/// The options of `quorate health` for one check.
+fn options_of_check(words: &[&str]) -> Option<Vec<OsString>> {
+    words.first().filter(|program| TOOLS.contains(&file_name(program)))?;
+    let mut operands = words
+        .windows(2)
+        .filter(|pair| !OPTIONS_WITH_VALUES.contains(&pair[0]) && !pair[1].starts_with('-'))
+        .map(|pair| pair[1]);
 
-    TOOLS.contains(&file_name(program)) && command.is_some_and(|command| CHECKS.contains(command))
+    match operands.next().filter(|command| CHECKS.contains(command))? {
+        "check_port_listener" => Some(vec![format!("--listener={}", operands.next()?).into()]),
+        _ => Some(Vec::new()),
+    }
 }
 
 fn file_name(path: &str) -> &str {

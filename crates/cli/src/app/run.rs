@@ -62,6 +62,7 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
             Box::pin(commands::permission::run(args, client()?, invocation.typed_vhost(), output))
         }
         Command::Search(args) => Box::pin(commands::search::run(args, output)),
+        Command::Trace(args) => Box::pin(commands::trace::by_id(args, output)),
         Command::Status(args) => Box::pin(commands::cluster::run(ClusterCommand::Status(args), None, output)),
         Command::Quota(args) => Box::pin(commands::quota::run(args, client()?, output)),
         Command::Producer(args) => Box::pin(commands::producer::run(args, client()?, output)),

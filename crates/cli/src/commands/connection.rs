@@ -8,6 +8,7 @@ use crate::output::{Column, Output};
 use clap::Subcommand;
 use quorate_client::syntax::format_address;
 use quorate_client::{CallError, Client, Reason, v1};
+use quorate_types::mqtt::ClientId;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -136,7 +137,13 @@ const COLUMNS: &[Column<v1::ClientConnection>] = &[
     ("CHANNELS", |connection| connection.channels_total.to_string()),
     ("PUBLISH/S", |connection| format!("{:.1}", publish_rate(connection))),
     ("PUBLISHES-TO", |connection| {
-        or_dash(&connection.last_publish.as_ref().map(format_address).unwrap_or_default())
+        or_dash(
+            &connection
+                .last_publish
+                .as_ref()
+                .map(|address| format_address(address, &connection.protocol))
+                .unwrap_or_default(),
+        )
     }),
     ("CONSUMERS", |connection| connection.consumers_total.to_string()),
     ("UNSETTLED", |connection| connection.unsettled.to_string()),
@@ -152,7 +159,11 @@ fn or_dash(text: &str) -> String {
 }
 
 fn queues_text(connection: &v1::ClientConnection) -> String {
-    let names: BTreeSet<&str> = connection.consumers.iter().map(|one| one.queue.as_str()).collect();
+    let names: BTreeSet<&str> = connection
+        .consumers
+        .iter()
+        .map(|one| if ClientId::of_queue(&one.queue).is_some() { "(MQTT session)" } else { &one.queue })
+        .collect();
     let more = (names.len() > QUEUES_SHOWN_MAX).then_some("…");
     names.into_iter().take(QUEUES_SHOWN_MAX).chain(more).collect::<Vec<_>>().join(",")
 }

@@ -7,6 +7,11 @@ use quorate_client::syntax;
 use quorate_processes::http_get;
 use serde_json::json;
 use std::time::Duration;
+use tokio::net::TcpStream;
+
+/// The default of `listen.http`. The image's single node has the port of RabbitMQ's metrics instead.
+const HTTP_PORT: u16 = 7431;
+const IMAGE_HTTP_PORT: u16 = 15692;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -16,26 +21,45 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct HealthArgs {
-    /// URL of the health endpoint.
+    /// URL of the health endpoint [default: /readyz on port 7431 or 15692].
     #[arg(long, value_name = "URL", env = "QUORATE_HEALTH_URL")]
-    #[arg(default_value = "http://127.0.0.1:7431/readyz")]
-    url: String,
+    url: Option<String>,
+    /// Also check that this local port accepts connections.
+    #[arg(long, value_name = "PORT", hide = true)]
+    listener: Vec<u16>,
     /// How long to wait for a response.
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = quorate_client::syntax::parse_duration)]
     timeout: Duration,
 }
 
 pub(crate) async fn run(args: HealthArgs, output: Output) -> Result<(), Failure> {
-    let (address, path) = split_url(&args.url)?;
-    let unhealthy = |why: String| Failure::Unhealthy { url: args.url.clone(), why };
+    for port in args.listener {
+        connect(port)
+            .await
+            .map_err(|error| Failure::Unhealthy { url: format!("port {port}"), why: error.to_string() })?;
+    }
+
+    let url = match args.url {
+        Some(url) => url,
+        None => {
+            let is_in_image = connect(HTTP_PORT).await.is_err() && connect(IMAGE_HTTP_PORT).await.is_ok();
+            format!("http://127.0.0.1:{}/readyz", if is_in_image { IMAGE_HTTP_PORT } else { HTTP_PORT })
+        }
+    };
+    let (address, path) = split_url(&url)?;
+    let unhealthy = |why: String| Failure::Unhealthy { url: url.clone(), why };
     let response = tokio::time::timeout(args.timeout, http_get(address, path)).await;
     let response = response
         .map_err(|_| unhealthy(format!("no response within {}", syntax::format_duration(args.timeout))))?;
     match response.map_err(|error| unhealthy(error.to_string()))? {
-        Some((200, body)) => output.result(&body, &json!({ "url": args.url, "answer": body })),
+        Some((200, body)) => output.result(&body, &json!({ "url": url, "answer": body })),
         Some((_, body)) => Err(unhealthy(body)),
         None => Err(unhealthy("the response is not valid HTTP".to_owned())),
     }
+}
+
+async fn connect(port: u16) -> std::io::Result<TcpStream> {
+    TcpStream::connect(("127.0.0.1", port)).await
 }
 
 /// Splits a URL into `HOST:PORT` and the path.

@@ -1,7 +1,4 @@
-//! `quorate queue peek` and `quorate topic trace`: show the state of messages without changing it.
-//!
-//! `peek` lists the unsettled messages of one queue. `trace` follows one message of a topic: each *route*
-//! reports the state of that message in one queue.
+//! `quorate queue peek`: lists the unsettled messages of one queue, without changing their state.
 
 use super::choices::{Choices, one_of, word_for};
 use super::dead_letters::{dead_letter_cause, has_only_queued_dead_letters};
@@ -13,8 +10,7 @@ use crate::output::failure::Failure;
 use crate::output::message_text::{message_document, message_line};
 use clap::Args;
 use quorate_client::{
-    Client, ClientNames, Message, MessageTrace, PeekOptions, PeekedMessage, PeekedState, ReadFrom,
-    ReadOptions, TraceRoute, v1,
+    Client, ClientNames, Message, PeekOptions, PeekedMessage, PeekedState, ReadFrom, ReadOptions, v1,
 };
 use quorate_types::message::is_death_header;
 use serde_json::{Value, json};
@@ -38,19 +34,6 @@ pub(crate) struct PeekArgs {
     /// Only messages with this header or property; may be repeated.
     #[arg(long, value_name = "NAME[=VALUE]")]
     header: Vec<String>,
-    /// Include everything that was confirmed before this command started.
-    #[arg(long)]
-    linearizable: bool,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct TraceArgs {
-    /// Topic of the message.
-    topic: String,
-    /// Offset of the message, as printed by `publish`.
-    ///
-    /// Requires --shard if the topic is spread over several shards.
-    offset: u64,
     /// Include everything that was confirmed before this command started.
     #[arg(long)]
     linearizable: bool,
@@ -185,7 +168,7 @@ pub(super) async fn peek_stream(
     Ok(())
 }
 
-fn print_amqp_lines(message: &Message, output: Output) -> Result<(), Failure> {
+pub(super) fn print_amqp_lines(message: &Message, output: Output) -> Result<(), Failure> {
     amqp_lines(message).iter().try_for_each(|line| output.line(format!("    {line}")))
 }
 
@@ -249,155 +232,8 @@ fn peeked_document(peeked: &PeekedMessage) -> Value {
     document
 }
 
-pub(super) async fn trace(client: &Client, args: TraceArgs, output: Output) -> Result<(), Failure> {
-    let trace = client.trace(&args.topic, args.offset, args.linearizable).await?;
-    if output.is_json() {
-        return output.document(&trace_document(&args.topic, args.offset, &trace));
-    }
-
-    let shard = client.shard().unwrap_or(client.shards().await?.home_shard(&args.topic));
-    let mut names = ClientNames::default();
-    names.look_up_trace(client, &trace, shard).await;
-
-    trace_lines(&args.topic, args.offset, &trace, &names).iter().try_for_each(|line| output.line(line))
-}
-
-fn trace_lines(topic: &str, offset: u64, trace: &MessageTrace, names: &ClientNames) -> Vec<String> {
-    let mut lines = match &trace.message {
-        Some(stored) => vec![
-            message_line(topic, offset, &stored.message),
-            format!("stored         {}", time::format_millis(stored.timestamp.get())),
-            format!("entry          {} of group {}", trace.index, trace.group),
-        ],
-        None => vec![format!("{topic}@{offset}  is no longer retained")],
-    };
-    lines.extend(trace.message.iter().flat_map(|stored| amqp_lines(&stored.message)));
-    lines.push(match trace.history_since.get() {
-        0 => "history        complete".to_owned(),
-        since => format!("history        only since {}", time::format_millis(since)),
-    });
-    let route_line = |route: &TraceRoute| format!("{:<14} {}", route.queue, route_text(route, names));
-    lines.extend(trace.routes.iter().map(route_line));
-    lines
-}
-
-fn route_text(route: &TraceRoute, names: &ClientNames) -> String {
-    let current = match route.outcome {
-        v1::TraceOutcome::Unsettled => {
-            let status = |(position, attempts, state): &(u64, u32, PeekedState)| {
-                let label =
-                    if matches!(state, PeekedState::Dead { .. }) { "dead letter" } else { "at position" };
-                format!("{label} {position}, {}", state_text(*attempts, state, names))
-            };
-            route.statuses.iter().map(status).collect::<Vec<_>>().join("; ")
-        }
-        v1::TraceOutcome::NotReached => "not reached yet".to_owned(),
-        v1::TraceOutcome::Finished => String::new(),
-        v1::TraceOutcome::NoRecord => "settled before the history begins, or never routed".to_owned(),
-        v1::TraceOutcome::Unknown | v1::TraceOutcome::Unspecified => "unknown".to_owned(),
-    };
-    let finished = route.history.iter().map(|record| finish_text(record, names));
-    let events =
-        finished.chain(Some(current).filter(|current| !current.is_empty())).collect::<Vec<_>>().join("; ");
-    let backfill_note =
-        if route.backfill_pending && !route.statuses.is_empty() { "; will be routed again" } else { "" };
-    let filters = if route.filters.is_empty() {
-        String::new()
-    } else {
-        format!(" (selected by {})", route.filters.join(" "))
-    };
-    format!("{events}{backfill_note}{filters}")
-}
-
-/// Describes how and when a message left a queue.
-fn finish_text(record: &v1::FinishRecord, names: &ClientNames) -> String {
-    let v1::FinishRecord { reason, dead_letter_topic: topic, dead_letter_offset: offset, .. } = record;
-    let outcome = match record.outcome() {
-        v1::FinishOutcome::DeadLettered if topic.is_empty() => format!("dead-lettered ({reason})"),
-        v1::FinishOutcome::DeadLettered => format!("dead-lettered ({reason}) to {topic}@{offset}"),
-        v1::FinishOutcome::Dropped => format!("dropped ({reason})"),
-        v1::FinishOutcome::Redriven => {
-            let failed_at = time::format_millis(record.dead_lettered_at_ms);
-            let redriven_at = time::format_millis(record.at_ms);
-            return format!("dead-lettered ({reason}) at {failed_at} and redriven at {redriven_at}");
-        }
-        outcome => finish_name(outcome).to_owned(),
-    };
-    let consumer = if record.consumer.is_empty() {
-        String::new()
-    } else {
-        format!(" by consumer {}", names.describe(&record.consumer))
-    };
-    let attempt =
-        if record.attempts > 0 { format!(" in attempt {}", record.attempts) } else { String::new() };
-    let failure = failure_suffix(&record.failure);
-
-    format!("{outcome} at {}{attempt}{consumer}{failure}", time::format_millis(record.at_ms))
-}
-
 fn failure_suffix(failure: &str) -> String {
     if failure.is_empty() { String::new() } else { format!(": {failure:?}") }
-}
-
-fn finish_name(outcome: v1::FinishOutcome) -> &'static str {
-    match outcome {
-        v1::FinishOutcome::Acked => "acked",
-        v1::FinishOutcome::Expired => "expired",
-        v1::FinishOutcome::DeadLettered => "dead_lettered",
-        v1::FinishOutcome::Dropped => "dropped",
-        v1::FinishOutcome::Purged => "purged",
-        v1::FinishOutcome::Redriven => "redriven",
-        v1::FinishOutcome::Unspecified => "ended",
-    }
-}
-
-fn finish_document(record: &v1::FinishRecord) -> Value {
-    let text = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
-    let target_topic = text(&record.dead_letter_topic);
-    json!({
-        "how": finish_name(record.outcome()),
-        "reason": text(&record.reason),
-        "failure": text(&record.failure),
-        "dead_letter_offset": target_topic.as_ref().map(|_| record.dead_letter_offset),
-        "dead_letter_topic": target_topic,
-        "attempts": record.attempts,
-        "consumer": text(&record.consumer),
-        "at_ms": record.at_ms,
-    })
-}
-
-fn trace_document(topic: &str, offset: u64, trace: &MessageTrace) -> Value {
-    let status =
-        |(position, attempts, state): &(u64, u32, PeekedState)| status_document(*position, *attempts, state);
-    let routes = trace.routes.iter().map(|route| {
-        json!({
-            "queue": route.queue,
-            "filters": route.filters,
-            "outcome": outcome_name(route.outcome),
-            "statuses": route.statuses.iter().map(status).collect::<Vec<_>>(),
-            "ahead": route.backfill_pending,
-            "ended": route.history.iter().map(finish_document).collect::<Vec<_>>(),
-        })
-    });
-    json!({
-        "topic": topic,
-        "offset": offset,
-        "message": trace.message.as_ref().map(|stored| message_document(topic, stored)),
-        "group": trace.group,
-        "index": Some(trace.index).filter(|_| trace.message.is_some()),
-        "remembers_since_ms": trace.history_since.get(),
-        "routes": routes.collect::<Vec<_>>(),
-    })
-}
-
-fn outcome_name(outcome: v1::TraceOutcome) -> &'static str {
-    match outcome {
-        v1::TraceOutcome::Unsettled => "unsettled",
-        v1::TraceOutcome::NotReached => "not_reached",
-        v1::TraceOutcome::Finished => "ended",
-        v1::TraceOutcome::NoRecord => "gone",
-        v1::TraceOutcome::Unknown | v1::TraceOutcome::Unspecified => "unknown",
-    }
 }
 
 fn status_document(position: u64, attempts: u32, state: &PeekedState) -> Value {
@@ -444,77 +280,4 @@ fn state_text(attempts: u32, state: &PeekedState, names: &ClientNames) -> String
         PeekedState::Unknown => "in a state unknown to this version of quorate".to_owned(),
     };
     format!("{label}, attempts {attempts}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use quorate_client::StoredMessage;
-    use quorate_types::{Millis, NodeId};
-
-    #[test]
-    fn trace_shows_the_state_in_each_queue() {
-        let leased = PeekedState::Leased {
-            consumer: "4.9".to_owned(),
-            node: Some(NodeId::new(2)),
-            until: Some(Millis::new(1_500)),
-        };
-        let route = |queue: &str, outcome, statuses| TraceRoute {
-            queue: queue.to_owned(),
-            filters: vec!["#".to_owned()],
-            outcome,
-            statuses,
-            backfill_pending: false,
-            history: Vec::new(),
-        };
-        let acked = v1::FinishRecord {
-            outcome: v1::FinishOutcome::Acked.into(),
-            attempts: 2,
-            consumer: "4.9".to_owned(),
-            at_ms: 1_200,
-            ..v1::FinishRecord::default()
-        };
-        let dropped = v1::FinishRecord {
-            outcome: v1::FinishOutcome::Dropped.into(),
-            reason: "backlog_full".to_owned(),
-            at_ms: 1_400,
-            ..v1::FinishRecord::default()
-        };
-        let message = Message::new("a book").routing_key("7.paid");
-        let stored = StoredMessage { offset: 3, shard: 0, timestamp: Millis::new(1_000), message };
-        let trace = MessageTrace {
-            message: Some(stored),
-            group: 1,
-            index: 8,
-            history_since: Millis::new(500),
-            routes: vec![
-                route("packing", v1::TraceOutcome::Unsettled, vec![(5, 2, leased)]),
-                route("audit", v1::TraceOutcome::NoRecord, Vec::new()),
-                TraceRoute {
-                    history: vec![acked, dropped],
-                    ..route("billing", v1::TraceOutcome::Finished, Vec::new())
-                },
-            ],
-        };
-        assert_eq!(
-            trace_lines("orders", 3, &trace, &ClientNames::default()).join("\n"),
-            "orders@3  7.paid  a book\n\
-             stored         1970-01-01T00:00:01.000Z\n\
-             entry          8 of group 1\n\
-             history        only since 1970-01-01T00:00:00.500Z\n\
-             packing        at position 5, unacked, held by 4.9 on node 2 until 1970-01-01T00:00:01.500Z, attempts 2 (selected by #)\n\
-             audit          settled before the history begins, or never routed (selected by #)\n\
-             billing        acked at 1970-01-01T00:00:01.200Z in attempt 2 by consumer 4.9; \
-             dropped (backlog_full) at 1970-01-01T00:00:01.400Z (selected by #)"
-        );
-        let document = trace_document("orders", 3, &trace);
-        assert_eq!(document["message"]["payload"], "a book");
-        assert_eq!(document["routes"][0]["statuses"][0]["state"], "unacked");
-        assert_eq!(document["routes"][0]["statuses"][0]["until_ms"], 1_500);
-        assert_eq!(document["routes"][1]["outcome"], "gone");
-        let ended = &document["routes"][2]["ended"];
-        assert_eq!((&ended[0]["how"], &ended[1]["reason"]), (&json!("acked"), &json!("backlog_full")));
-        let gone = MessageTrace { message: None, index: 0, ..trace };
-        assert_eq!(trace_document("orders", 3, &gone)["index"], Value::Null);
-    }
 }

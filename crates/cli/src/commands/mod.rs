@@ -1,6 +1,5 @@
 //! The commands of the binary, which `crate::app::run` dispatches to. Most modules hold the arguments of one command and its
-//! `run` function. `choices`, `configure` and `time` are shared helpers, and `inspect` implements `queue peek`
-//! and `topic trace`.
+//! `run` function. `choices`, `configure` and `time` are shared helpers, and `inspect` implements `queue peek`.
 
 mod authority;
 pub(crate) mod backup;
@@ -44,6 +43,7 @@ mod time;
 pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod topic;
+pub(crate) mod trace;
 pub(crate) mod user;
 pub(crate) mod vhost;
 pub(crate) mod webhook;

@@ -5,6 +5,7 @@ use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output, counted, insert_bytes_field, table_of};
 use clap::{Args, Subcommand};
+use quorate_client::trace::format_session_losses;
 use quorate_client::{Client, v1};
 use quorate_types::units::format_duration_ms;
 use serde_json::{Value, json};
@@ -148,7 +149,7 @@ fn show_session(details: v1::DescribeMqttSessionResponse, output: Output) -> Res
     let text = format!(
         "{}\n\nmissed: {}\nwill: {}\nqueue: {}\n\n{}",
         table_of(SESSION_COLUMNS, [&session]),
-        session.missed,
+        format_session_losses(&session),
         session.will_topic.as_deref().unwrap_or("none"),
         session.queue,
         table_of(columns, &details.subscriptions)
@@ -183,6 +184,7 @@ fn session_document(session: &v1::MqttSession) -> Value {
         "waiting": session.waiting,
         "unacked": session.unacked,
         "missed": session.missed,
+        "losses": session.losses,
         "will_topic": session.will_topic,
     })
 }

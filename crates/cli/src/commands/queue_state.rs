@@ -15,8 +15,9 @@ pub(super) fn format_state(backlog: &Backlog) -> String {
         Condition::Delays => "delays messages",
         Condition::DeadEnd => "expired messages reach no queue",
         Condition::ReadsStream => "reads a stream",
-        Condition::Losing { .. } if backlog.stats.consumers == 0 => "no consumer, messages fail",
-        Condition::Losing { .. } => "more fail than are acked",
+        Condition::Losing { .. } if backlog.stats.consumers == 0 => "no consumer",
+        Condition::Losing { .. } | Condition::Dropping => "",
+        Condition::Parked => "parked",
         Condition::LinkBlocked => "link blocked",
         Condition::LinkPaused => "link paused",
         Condition::NoConsumer => "no consumer",
@@ -31,7 +32,10 @@ pub(super) fn format_state(backlog: &Backlog) -> String {
         Condition::CatchingUp { .. } => "catching up",
     };
 
-    if backlog.is_behind() { format!("{cause}, behind") } else { cause.to_owned() }
+    let losses = backlog.format_losses().unwrap_or_default();
+    let parts = [cause, if backlog.is_behind() { "behind" } else { "" }, &losses];
+
+    Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(", ")
 }
 
 /// The state of a queue by the clock of this machine.

@@ -1,9 +1,10 @@
 //! `quorate serve`: loads the configuration and runs one node until it is stopped or fails.
 
-use crate::config::{LogFormat, RawSettings, Settings, default_user, read};
+use crate::config::{LogFormat, RawSettings, Settings, container, read};
 use crate::output::Output;
 use crate::output::SLOW_BUILD_WARNING;
 use crate::output::failure::Failure;
+use crate::process::default_user;
 use crate::process::runtime::block_on;
 use crate::process::signals::Signals;
 use clap::Args;
@@ -59,8 +60,10 @@ pub(crate) fn run(args: ServeArgs, output: Output) -> Result<(), Failure> {
     }
     // Check this before any file is created or port is opened.
     settings.node.check_exposure()?;
+    container::leave_root(&settings)?;
     crate::config::logging::install(&settings.log, settings.node.node.get())?;
     default_user::apply(&mut settings.node.auth);
+    container::warn_about_ignored_files(&settings, args.config.as_deref());
     if let Some(warning) = SLOW_BUILD_WARNING {
         tracing::warn!("{warning}");
     }
@@ -83,7 +86,7 @@ async fn serve(settings: Settings, exit_with_parent: bool, output: Output) -> Re
     };
     // A node without a web port still serves the requests to the HTTP API that other nodes relay.
     let has_web_port = node.ports().iter().any(|port| port.protocol == Protocol::WEB);
-    let pages = has_web_port.then(|| quorate_dashboard::router(node.services()));
+    let pages = has_web_port.then(|| quorate_dashboard::router(node.services(), node.sign_ins()));
     node.serve_web(pages.unwrap_or_default());
 
     let ports = node

@@ -1,10 +1,10 @@
 //! `quorate topic`: creates, describes, configures, binds and deletes topics, and cancels scheduled messages.
 
 use super::configure::{Confirmation, nothing_to_change, suggest_yes};
-use super::inspect::{self, TraceArgs};
 use super::queue::binding::{ConditionArgs, bindings_document, filter_kind_word, with_headers};
 use super::setting_args::{NewTopicArgs, SettingArgs, TopicChangeArgs};
 use super::setting_output::{note_ineffective, policies_cell, settings_text, with_settings};
+use super::trace::{self, OffsetArgs};
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output, counted};
@@ -68,8 +68,8 @@ pub(crate) enum TopicCommand {
         #[command(flatten)]
         confirmation: Confirmation,
     },
-    /// Show the state of one message in each queue.
-    Trace(TraceArgs),
+    /// Tell what has happened to the message at an offset.
+    Trace(OffsetArgs),
     /// Forward matching messages to another topic.
     ///
     /// Applies to messages that are published from now on. Payloads are not copied.
@@ -180,7 +180,7 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
             note_effect(&client, &topic, &settings.0, output).await;
             confirmation.report(("topic", &topic), deleted, output)
         }
-        TopicCommand::Trace(trace) => inspect::trace(&client, trace, output).await,
+        TopicCommand::Trace(args) => trace::by_offset(&client, args, output).await,
         TopicCommand::Bind(binding) => {
             add_forwarding(&client, binding.to_proto(&client).await?, output).await
         }
@@ -252,6 +252,13 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         format_rounded_size(bytes)
     );
     text += &format!("\nunrouted     {}", topic.unrouted);
+    text.extend(description.unrouted_keys.iter().map(|key| {
+        format!(
+            "\nunrouted key {} at {}",
+            syntax::format_routing_key(name, &key.routing_key),
+            super::time::format_seconds(key.at_ms)
+        )
+    }));
     text += &format!("\nretention    {}", format_retention(&topic));
     text += &format!("\ngroup        {}", format_groups(&topic));
     let paused = paused_queues(client).await;

@@ -4,7 +4,8 @@
 //! [`RawSettings`] and the file another, in which every value is optional. The merged values are validated and become
 //! [`Settings`]. Defaults are declared only in [`quorate_node::Config`] and in `settings`.
 
-pub(crate) mod default_user;
+pub(crate) mod container;
+
 mod file;
 pub(crate) mod logging;
 mod raw;

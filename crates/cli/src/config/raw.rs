@@ -54,6 +54,11 @@ section! {
         /// mounted. --data-dir overrides this.
         #[arg(long, value_name = "PATH,…", env = "QUORATE_DATA_VOLUMES", value_delimiter = ',')]
         data_volumes: Vec<PathBuf>,
+        /// If started as root, continue with this user and group ID.
+        ///
+        /// For containers. The node first gives its data directory to that user.
+        #[arg(long, value_name = "ID", env = "QUORATE_RUN_AS")]
+        run_as: u32,
         /// Peer addresses of the cluster's first nodes [default: a single node].
         ///
         /// Give the same list to every node. A node that is added later is not in the list, and needs --join.
@@ -314,6 +319,11 @@ section! {
         /// Refuse publishes (DISK_LOW) when less disk space is free.
         #[arg(long, value_name = "SIZE", env = "QUORATE_DISK_FREE_BYTES_MIN")]
         disk_free_bytes_min: ByteSize,
+        /// Size of the journal for `quorate trace`; 0 switches it off.
+        ///
+        /// The default is 1 GiB, or 2% of the disk if that is less.
+        #[arg(id = "limits.journal_bytes", long = "journal-bytes", value_name = "SIZE", env = "QUORATE_JOURNAL_BYTES")]
+        journal_bytes: ByteSize,
         /// Refuse publishes (MEMORY_HIGH) when the process uses more memory.
         ///
         /// 0 means 80% of the memory of the control group or the machine.

@@ -13,11 +13,14 @@ const IDENTITY_FILE: &str = "identity";
 /// # Errors
 /// [`ConfigFailure::DataInOtherVolume`] if the node would start empty although one of the paths has data.
 pub(super) fn find_data_dir(paths: &[PathBuf]) -> Result<Option<PathBuf>, ConfigFailure> {
-    // Only Linux has this file. The second field of each line is a mount point (proc_mounts(5)).
-    let table = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    let mounts = table.lines().filter_map(|line| line.split(' ').nth(1)).map(Path::new);
+    choose(paths, &Vec::from_iter(mount_points().iter().map(PathBuf::as_path).filter(|mount| mount.is_dir())))
+}
 
-    choose(paths, &Vec::from_iter(mounts.filter(|mount| mount.is_dir())))
+/// Only Linux has this file. The second field of each line is a mount point (`proc_mounts(5)`).
+pub(super) fn mount_points() -> Vec<PathBuf> {
+    let table = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+
+    table.lines().filter_map(|line| line.split(' ').nth(1)).map(PathBuf::from).collect()
 }
 
 fn choose(paths: &[PathBuf], mounts: &[&Path]) -> Result<Option<PathBuf>, ConfigFailure> {

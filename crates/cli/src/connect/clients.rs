@@ -3,20 +3,24 @@
 use crate::connect::access::{AccessArgs, ClusterTarget};
 use crate::output::COMMON_OPTIONS;
 use crate::output::failure::Failure;
+use crate::process::default_user;
 use crate::process::random::SplitMix64;
 use clap::{Args, Command};
 use parking_lot::Mutex;
-use quorate_client::{Client, ClientOptions};
+use quorate_client::{Client, ClientOptions, Credentials};
+use quorate_node::DefaultUser;
 use quorate_types::{Entropy, VhostName};
 use std::sync::Arc;
 use std::time::Duration;
+
+const LOCAL_NODES: &str = "127.0.0.1:7411,127.0.0.1:7412,127.0.0.1:7413";
 
 /// The common options for connecting to a cluster.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ClientArgs {
     /// Addresses of nodes; one reachable node is enough.
     #[arg(long, value_name = "HOST:PORT,…", env = "QUORATE_NODES", value_delimiter = ',')]
-    #[arg(default_value = "127.0.0.1:7411,127.0.0.1:7412,127.0.0.1:7413", help_heading = COMMON_OPTIONS)]
+    #[arg(default_value = LOCAL_NODES, help_heading = COMMON_OPTIONS)]
     pub(crate) nodes: Vec<String>,
     /// Virtual host of the topics and queues.
     #[arg(short = 'p', long, value_name = "NAME", env = "QUORATE_VHOST", default_value = VhostName::DEFAULT)]
@@ -61,15 +65,32 @@ impl ClientArgs {
         Ok(client)
     }
 
+    /// The virtual host of [`Self::container_user`].
+    pub(crate) fn container_vhost(&self) -> Option<String> {
+        self.container_user().map(|user| user.virtual_host)
+    }
+
+    /// The first user of the node in this container. Its password never goes to another address, and replaces no other login.
+    fn container_user(&self) -> Option<DefaultUser> {
+        let AccessArgs { user, token_file, cert, .. } = &self.access;
+        let has_login = user.is_some() || token_file.is_some() || cert.is_some();
+
+        default_user::from_environment().filter(|_| !has_login && self.nodes.join(",") == LOCAL_NODES)
+    }
+
     /// Returns a client that connects on first use.
     pub(crate) fn lazy_client(&self) -> Result<Client, Failure> {
-        let options = ClientOptions {
+        let mut options = ClientOptions {
             vhost: self.vhost().to_owned(),
             name: self.client_name.clone().unwrap_or_default(),
             call_timeout: self.timeout,
             attempt_timeout: self.timeout.min(ClientOptions::default().attempt_timeout),
             ..self.access.options()?
         };
+
+        if let Some(user) = self.container_user() {
+            options.credentials = Credentials::password(&user.name, &user.password).ok();
+        }
         let client = Client::new(&self.nodes, options)?;
         Ok(self.shard.map_or_else(|| client.clone(), |shard| client.on_shard(shard)))
     }

@@ -58,7 +58,7 @@ fn text_output_shows_key_and_dead_letter_reason() {
         assert!(text.contains("failed@0  paid  key=c7  dead-letter=rejected  book"), "{command}: {text}");
     }
     let trace = dev.run("topic trace orders 0");
-    assert!(trace.contains("history        complete") && !trace.contains("1970"), "{trace}");
+    assert!(trace.contains("has no gaps") && !trace.contains("1970"), "{trace}");
 }
 
 #[test]

@@ -42,7 +42,7 @@ mod tests {
     fn rates_count_only_the_intervals_in_their_window() {
         let intervals = [(30_000, 1_000), (40_000, 500), (90_000, 100), (100_000, 50)]
             .map(|(start_ms, acked)| v1::ActivityInterval { start_ms, acked, ..Default::default() });
-        let activity = Some(v1::QueueActivity { intervals: intervals.into(), last_progress_ms: 0 });
+        let activity = Some(v1::QueueActivity { intervals: intervals.into(), ..Default::default() });
         let stats = v1::QueueStats { activity, ..Default::default() };
         let acked = |seconds, now_ms| EventRates::over(&stats, Duration::from_secs(seconds), now_ms).acked;
 

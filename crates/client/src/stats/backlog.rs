@@ -5,8 +5,10 @@
 use super::activity::EventRates;
 use super::history::{Key, Rates};
 use super::sample::ClusterSample;
-use quorate_types::{ACTIVITY_INTERVAL, BEHIND_AFTER};
+use crate::trace::format_cause;
+use quorate_types::{ACTIVITY_INTERVAL, BEHIND_AFTER, RECENT_LOSS};
 use quorate_wire::v1;
+use std::cmp::Reverse;
 
 /// Messages younger than this do not affect the order of queues.
 const NEW_MESSAGE_MS: u64 = 2_000;
@@ -35,6 +37,12 @@ pub struct Backlog {
     pub last_progress_ms: u64,
     /// The diagnosis.
     pub condition: Condition,
+    /// The causes for which messages were dropped within [`RECENT_LOSS`], in words.
+    pub drops: Vec<String>,
+    /// The same for dead letters.
+    pub deaths: Vec<String>,
+    /// Whether the drops have been frequent in the last minute.
+    pub keeps_dropping: bool,
 }
 
 /// The state of a queue. The variants up to `NoConsumer` take precedence, in their order. Otherwise a queue that is not
@@ -65,6 +73,10 @@ pub enum Condition {
     LinkPaused,
     /// No consumer is attached.
     NoConsumer,
+    /// The queue has never had a consumer, and does not grow. Its old messages are no incident.
+    Parked,
+    /// The queue would keep up, but has [dropped](Backlog::drops) messages.
+    Dropping,
     /// The queue is not behind, and no backlog is building up.
     KeepsUp,
     /// A consumer has attached in the last minute, and none has acked yet.
@@ -113,26 +125,60 @@ impl Backlog {
             age_ms: age_ms(&stats, now_ms),
             last_progress_ms: last_progress_ms(&stats),
             condition: diagnose(&stats, now_ms),
+            keeps_dropping: recent_causes(&stats, v1::LossKind::Dropped, now_ms).next().is_some()
+                && EventRates::over(&stats, BEHIND_AFTER, now_ms).failed > FAILED_RATE_MIN,
+            drops: recent_causes(&stats, v1::LossKind::Dropped, now_ms).map(str::to_owned).collect(),
+            deaths: recent_causes(&stats, v1::LossKind::DeadLettered, now_ms).map(str::to_owned).collect(),
             stats,
         }
     }
 
-    /// A key that is lowest for the queue that is furthest behind. It is the same for all queues whose messages
-    /// are new, so that their rows do not change places at every update.
-    pub fn sort_key(stats: &v1::QueueStats, now_ms: u64) -> u64 {
-        stats.oldest_due_ms.filter(|_| age_ms(stats, now_ms) >= Some(NEW_MESSAGE_MS)).unwrap_or(u64::MAX)
+    /// A key that is lowest for the worst incident. First come queues that fall further behind or keep dropping messages, then
+    /// others that are behind, and then those at risk.
+    ///
+    /// The key is the same for all healthy queues whose messages are new, so that their rows do not change places at every update.
+    pub fn sort_key(stats: &v1::QueueStats, now_ms: u64) -> impl Ord + use<> {
+        let backlog = Self::at(stats.clone(), now_ms);
+        let minute = EventRates::over(stats, BEHIND_AFTER, now_ms);
+
+        let gets_worse = minute.routed > minute.acked
+            || !backlog.drops.is_empty()
+            || backlog.condition == Condition::Stuck;
+
+        let severity = [
+            backlog.keeps_dropping || (backlog.is_behind() && gets_worse),
+            backlog.is_behind(),
+            backlog.is_at_risk(),
+        ];
+        // The bits of positive numbers have the same order as the numbers.
+        let drop_rate = backlog.keeps_dropping.then_some(minute.failed.round().to_bits());
+
+        Reverse((severity, drop_rate, backlog.age_ms.filter(|age_ms| *age_ms >= NEW_MESSAGE_MS)))
     }
 
     /// Whether messages fail or the consumers are too slow, although the queue is not behind yet.
     pub fn is_at_risk(&self) -> bool {
-        !self.is_behind()
-            && matches!(
-                self.condition,
-                Condition::DeadEnd
-                    | Condition::Failing { .. }
-                    | Condition::Losing { .. }
-                    | Condition::TooSlow { .. }
-            )
+        let is_failing = matches!(
+            self.condition,
+            Condition::DeadEnd
+                | Condition::Failing { .. }
+                | Condition::Losing { .. }
+                | Condition::TooSlow { .. }
+        );
+
+        !self.is_behind() && (is_failing || !self.drops.is_empty())
+    }
+
+    /// Such as "drops messages (rejected, expired)". Dead letters are safe, so they count only if most messages end that way.
+    pub fn format_losses(&self) -> Option<String> {
+        let deaths = if matches!(self.condition, Condition::Losing { .. }) { &self.deaths[..] } else { &[] };
+        let kinds = [("drops", &self.drops[..]), ("dead-letters", deaths)]
+            .into_iter()
+            .filter(|(_, causes)| !causes.is_empty());
+
+        kinds
+            .map(|(verb, causes)| format!("{verb} messages ({})", causes.join(", ")))
+            .reduce(|one, other| format!("{one} and {other}"))
     }
 
     /// Whether the oldest ready or leased message has been due for more than a minute.
@@ -157,7 +203,25 @@ impl Backlog {
 }
 
 fn age_ms(stats: &v1::QueueStats, now_ms: u64) -> Option<u64> {
-    stats.oldest_due_ms.map(|due| now_ms.saturating_sub(due))
+    stats.oldest_due_ms.map(|due| now_ms.saturating_sub(due)).filter(|_| !is_parked(stats, now_ms))
+}
+
+/// A new queue may just be waiting for its first consumer, and a stopped link should be its consumer.
+fn is_parked(stats: &v1::QueueStats, now_ms: u64) -> bool {
+    stats.health.and_then(|health| health.parked_from_ms).is_some_and(|from| from <= now_ms)
+        && is_too_old(stats.oldest_due_ms.map(|due| now_ms.saturating_sub(due)))
+        && cause_of_missing_consumer(stats) == Condition::NoConsumer
+}
+
+fn recent_causes(stats: &v1::QueueStats, kind: v1::LossKind, now_ms: u64) -> impl Iterator<Item = &str> {
+    let losses = stats.activity.iter().flat_map(|activity| &activity.losses);
+
+    losses
+        .filter(move |loss| {
+            loss.kind() == kind
+                && u128::from(now_ms.saturating_sub(loss.last_at_ms)) < RECENT_LOSS.as_millis()
+        })
+        .map(|loss| format_cause(&loss.cause))
 }
 
 fn is_too_old(age_ms: Option<u64>) -> bool {
@@ -183,12 +247,18 @@ fn diagnose(stats: &v1::QueueStats, now_ms: u64) -> Condition {
         _ if is_behind => cause_of_delay(stats, minute, now_ms),
         v1::QueuePurpose::Delay => Condition::Delays,
         v1::QueuePurpose::StreamReader => Condition::ReadsStream,
+        _ if is_parked(stats, now_ms) => Condition::Parked,
         _ if stats.consumers == 0 => cause_of_missing_consumer(stats),
         // Messages that wait for a retry count as delayed, so a queue can fail without falling behind.
         _ if minute.retried > FAILED_RATE_MIN && is_failing(stats, minute) => {
             Condition::Failing { retried: minute.retried }
         }
-        _ => trend_of_queue(stats, now_ms),
+        _ => match trend_of_queue(stats, now_ms) {
+            Condition::KeepsUp if recent_causes(stats, v1::LossKind::Dropped, now_ms).next().is_some() => {
+                Condition::Dropping
+            }
+            trend => trend,
+        },
     }
 }
 
@@ -292,7 +362,11 @@ mod tests {
             failed,
         };
         let last_progress_ms = if acked > 0 { NOW_MS } else { NOW_MS - 240_000 };
-        let activity = v1::QueueActivity { intervals: (1..=6).map(interval).collect(), last_progress_ms };
+        let activity = v1::QueueActivity {
+            intervals: (1..=6).map(interval).collect(),
+            last_progress_ms,
+            losses: Vec::new(),
+        };
 
         v1::QueueStats { activity: Some(activity), ..stats.clone() }
     }
@@ -380,6 +454,42 @@ mod tests {
             assert_eq!(judge(blocked, age_ms), Condition::LinkBlocked);
             assert_eq!(judge(paused, age_ms), Condition::LinkPaused);
         }
+    }
+
+    #[test]
+    fn one_drop_is_named_for_ten_minutes() {
+        let judge = |age_ms: u64| {
+            let mut stats = steady(&aged(0), [9, 9, 0, 0]);
+            let loss = v1::QueueLoss {
+                cause: "rejected".to_owned(),
+                kind: v1::LossKind::Dropped.into(),
+                count: 1,
+                last_at_ms: NOW_MS - age_ms,
+            };
+            stats.activity.as_mut().unwrap().losses.push(loss);
+            Backlog::at(stats, NOW_MS)
+        };
+
+        assert_eq!(judge(599_000).format_losses().unwrap(), "drops messages (rejected)");
+        assert_eq!(
+            [599_000, 600_000].map(|age_ms| judge(age_ms).condition),
+            [Condition::Dropping, Condition::KeepsUp]
+        );
+    }
+
+    #[test]
+    fn growing_queue_comes_first_and_parked_queue_is_no_incident() {
+        let growing = steady(&aged(70_000), [90, 30, 0, 0]);
+        let recovering = steady(&aged(900_000), [30, 90, 0, 0]);
+        let health = Some(v1::QueueHealth { parked_from_ms: Some(0), ..Default::default() });
+        let parked = v1::QueueStats { consumers: 0, health, ..aged(9_000_000) };
+
+        assert!(
+            [&growing, &recovering, &aged(3_000), &parked]
+                .is_sorted_by_key(|stats| Backlog::sort_key(stats, NOW_MS))
+        );
+        assert_eq!(diagnose(&parked, NOW_MS), Condition::Parked);
+        assert!(!Backlog::is_behind_at(&parked, NOW_MS));
     }
 
     #[test]

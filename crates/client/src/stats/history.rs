@@ -15,7 +15,7 @@ const RATE_WINDOW: Duration = Duration::from_secs(3);
 /// By default, no rate is computed for a time shorter than this.
 const RATE_WINDOW_MIN: Duration = Duration::from_millis(900);
 /// The most counters of one key. A queue has this many.
-const COUNTERS_MAX: usize = 3;
+const COUNTERS_MAX: usize = 4;
 
 /// Values over time, oldest first. Each time is in milliseconds since 1970.
 pub type Series = Vec<(u64, f64)>;
@@ -27,7 +27,7 @@ pub enum Key<'a> {
     Traffic(&'a str),
     /// Waiting messages and dead letters of a virtual host. These are current values, not counters.
     Amounts(&'a str),
-    /// Messages routed, acked and redelivered in a queue, by virtual host and name.
+    /// Messages routed, acked and redelivered in a queue, and its length, by virtual host and name.
     Queue(&'a str, &'a str),
     /// Messages published and unrouted in a topic, by virtual host and name.
     Topic(&'a str, &'a str),
@@ -54,6 +54,8 @@ pub enum Counter {
     Waiting,
     /// The current number of dead letters.
     DeadLetters,
+    /// The current number of ready, leased and delayed messages in a queue.
+    Length,
 }
 
 impl Counter {
@@ -63,6 +65,7 @@ impl Counter {
             Self::Routed | Self::Published | Self::Waiting => 0,
             Self::Acked | Self::Delivered | Self::Unrouted | Self::DeadLetters => 1,
             Self::Redelivered => 2,
+            Self::Length => 3,
         }
     }
 }
@@ -236,7 +239,7 @@ mod tests {
     async fn current_rate_follows_a_change_that_a_longer_window_averages() {
         let history = history((0..=100).map(|second| (second, 1, 10 * second.min(70))));
         assert_eq!(history.rates(KEY), Some(Rates([0.0; COUNTERS_MAX])));
-        assert_eq!(history.rates_over(KEY, Duration::from_secs(60)), Some(Rates([5.0, 0.0, 0.0])));
+        assert_eq!(history.rates_over(KEY, Duration::from_secs(60)), Some(Rates([5.0, 0.0, 0.0, 0.0])));
         assert_eq!(history.rate_series(KEY, Counter::Routed)[6..8], [(70_000, 10.0), (80_000, 0.0)]);
     }
 
@@ -245,7 +248,10 @@ mod tests {
         assert_eq!(history([(0, 1, 5)]).rates(KEY), None);
         assert_eq!(history([(0, 1, 500), (10, 1, 5)]).rates(KEY), None);
         assert_eq!(history([(0, 1, 5), (10, 2, 500)]).rates(KEY), None);
-        assert_eq!(history([(0, 1, 500), (10, 1, 5), (11, 1, 7)]).rates(KEY), Some(Rates([2.0, 0.0, 0.0])));
+        assert_eq!(
+            history([(0, 1, 500), (10, 1, 5), (11, 1, 7)]).rates(KEY),
+            Some(Rates([2.0, 0.0, 0.0, 0.0]))
+        );
     }
 
     #[tokio::test]

@@ -96,11 +96,16 @@ impl ClusterSample {
             let vhost = self.vhosts.entry(name.clone()).or_default();
 
             let mut queues: Vec<_> = all.queues.into_values().collect();
-            queues.sort_by_key(|sum| {
+            queues.sort_by_cached_key(|sum| {
                 (Backlog::sort_key(&sum.stats, self.clock_ms), Backlog::dead_letters(&sum.stats) == 0)
             });
             for Sum { stats, shards } in queues.into_iter().take(queue_shares[index]) {
-                let values = [stats.routed, stats.acked, stats.redelivered];
+                let values = [
+                    stats.routed,
+                    stats.acked,
+                    stats.redelivered,
+                    stats.ready + stats.leased + stats.delayed,
+                ];
                 counters.push(Counters::new(Key::Queue(&name, &stats.name), shards, values));
                 vhost.queues.push(stats);
             }

@@ -22,7 +22,7 @@ pub use quorate_topology::{parse_duration, parse_size as parse_size_or_zero};
 pub use quorate_types::units::{
     format_duration, format_duration_ms, format_rounded_ms, format_rounded_size, format_size,
 };
-pub use routing::{format_address, format_binding, format_filter, format_topic_binding};
+pub use routing::{format_address, format_binding, format_filter, format_routing_key, format_topic_binding};
 pub use shovel::shovel_definition;
 pub use size::parse_size;
 pub use time::parse_time;

@@ -9,6 +9,7 @@ pub fn format_object_kind(kind: ObjectKind) -> &'static str {
         ObjectKind::Queue => "queue",
         ObjectKind::Stream => "stream",
         ObjectKind::Exchange => "exchange",
+        ObjectKind::MqttSession => "MQTT session",
         ObjectKind::Unspecified => "unknown",
     }
 }

@@ -1,5 +1,6 @@
 //! Formats the conditions under which a binding routes a message to a queue: its filter for routing keys, and its headers.
 
+use quorate_types::mqtt::{self, TopicPath};
 use quorate_wire::v1;
 
 /// Formats a filter, followed by its kind unless it is a pattern: `orders.*`, `eu (exact)` or `all messages`.
@@ -55,10 +56,27 @@ fn with_headers(filter: &str, kind: v1::FilterKind, required: Option<&v1::Header
     format!("{} with {rule} of {}", format_filter(filter, kind), headers.join(" "))
 }
 
-/// Where a client publishes to: `TOPIC`, `TOPIC:ROUTING_KEY`, or the name of the queue for the default exchange.
-pub fn format_address(address: &v1::PublishAddress) -> String {
+/// Where a client publishes to: `TOPIC`, `TOPIC:ROUTING_KEY`, or the name of the queue for the default exchange. For an MQTT client, it is the
+/// topic name.
+pub fn format_address(address: &v1::PublishAddress, protocol: &str) -> String {
+    if protocol == "mqtt"
+        && let Some(name) = TopicPath::of_routing_key(&address.routing_key)
+    {
+        return name.to_string();
+    }
+
     match (address.topic.as_str(), address.routing_key.as_str()) {
         (name, "") | (quorate_types::DEFAULT_EXCHANGE, name) => name.to_owned(),
         (topic, routing_key) => format!("{topic}:{routing_key}"),
+    }
+}
+
+/// A routing key in quotes. In the topic of MQTT, its topic name follows if that differs.
+pub fn format_routing_key(topic: &str, routing_key: &str) -> String {
+    match TopicPath::of_routing_key(routing_key)
+        .filter(|name| topic == mqtt::TOPIC && name.as_str() != routing_key)
+    {
+        Some(name) => format!("{routing_key:?} ({name} in MQTT)"),
+        None => format!("{routing_key:?}"),
     }
 }

@@ -9,7 +9,9 @@ use crate::codec;
 use crate::effects::GroupEvent;
 use crate::type_config::{Entry, Payload, SnapshotMeta, StoredMembership, log_id};
 use quorate_machine::{Answer, Batch, block};
-use quorate_machine::{Applied, DeathReason, Effect, FinishedRun, History, Outcome, Reply, entry};
+use quorate_machine::{
+    Applied, Cause, Effect, EntryEvents, EventKind, MessageEvent, MessageRef, Place, Reply, Shard, entry,
+};
 use quorate_types::GroupId;
 use quorate_types::simulation::{self, Fact};
 use std::io;
@@ -44,18 +46,18 @@ impl Replica {
             Payload::Blank | Payload::Membership(_) => None,
         };
         let mut state = self.lock_unpoisoned().map_err(io::Error::other)?;
-        let Applied { replies, mut effects, finished, .. } = match (raft_entry.payload, batch) {
+        let Applied { replies, mut effects, events, .. } = match (raft_entry.payload, &batch) {
             (_, Some(batch)) => {
                 if simulation::bug_enabled("apply an entry twice")
                     && self.me.node.get() == 2
                     && at.index.is_multiple_of(16)
                 {
-                    state.machine.apply(at, &batch);
+                    state.machine.apply(at, batch);
                 }
-                let applied = state.machine.apply(at, &batch);
+                let applied = state.machine.apply(at, batch);
                 state.applied_at = Instant::now();
                 state.entry_times.record(at.index, batch.timestamp);
-                report_offsets(&batch, &applied.replies);
+                report_offsets(batch, &applied.replies);
                 applied
             }
             (payload, None) => {
@@ -75,18 +77,15 @@ impl Replica {
         simulation::record(|| Fact::Applied { voter, group, id: at, state: hash });
         state.hashes.record(StateHash { index: at.index, hash });
         report_leases(group, &effects);
-        report_evictions(group, &finished);
+        report_evictions(group, &events);
         let should_wake = state.count_applied(bytes);
         let is_replaying = state.replay_until.is_some();
         let caught_up = state.replay_until.is_some_and(|until| at.index >= until);
         if caught_up {
             state.replay_until = None;
         }
-        if is_replaying {
-            state.history = History::new(state.machine.now());
-        } else {
-            state.history.record(&finished);
-        }
+        let timeline = state.machine.shard().map(Shard::timeline);
+        let now = state.machine.now();
         self.publish_progress(state, at.index);
         if should_wake {
             self.maintenance_wakeup.notify_one();
@@ -97,6 +96,11 @@ impl Replica {
         }
         if !is_replaying && !effects.is_empty() {
             self.effects.emit(group, GroupEvent::Effects { at, effects });
+        }
+        if let Some(timeline) = timeline {
+            let block = batch.as_ref().map_or(&[][..], |batch| &batch.block);
+            self.effects
+                .record(group, &EntryEvents { timeline, index: at.index, at: now, events: &events, block });
         }
         Ok(())
     }
@@ -184,14 +188,14 @@ fn report_leases(group: GroupId, effects: &[Effect]) {
 }
 
 /// Reports to the simulator the messages that were removed because a backlog was full.
-fn report_evictions(group: GroupId, finished: &[FinishedRun]) {
-    for FinishedRun { queue, topic, offset, count, outcome, .. } in finished.iter().copied() {
-        let (Outcome::Dropped { reason: Some(reason) } | Outcome::DeadLettered { reason, .. }) = outcome
-        else {
-            continue;
-        };
-        if reason == DeathReason::BacklogFull {
-            simulation::record(|| Fact::Evicted { group, queue, topic, offset, count });
+fn report_evictions(group: GroupId, events: &[MessageEvent]) {
+    for event in events.iter().take_while(|_| simulation::ENABLED) {
+        if let Place::Queue(queue, _) = event.place
+            && let EventKind::Removed(Cause::OverLimit, _)
+            | EventKind::Died(Cause::OverLimit | Cause::Refused, _) = event.kind
+        {
+            let MessageRef { topic, offset } = event.first;
+            simulation::record(|| Fact::Evicted { group, queue, topic, offset, count: event.count });
         }
     }
 }

@@ -32,7 +32,7 @@ use crate::type_config::{SnapshotMeta, StoredMembership, raft_log_id};
 use entry_times::EntryTimes;
 use hash_history::HashHistory;
 use parking_lot::{Mutex, MutexGuard};
-use quorate_machine::{History, Machine, Shard};
+use quorate_machine::{Machine, Shard};
 use quorate_storage::{GroupStorage, Row, StorageError};
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{GroupId, LogId, Millis, Voter};
@@ -90,8 +90,7 @@ struct State {
     machine: Machine,
     /// When the last batch was applied, or the state was loaded.
     applied_at: Instant,
-    /// Outcomes of recent messages, recorded since the replay after startup finished.
-    history: History,
+
     hashes: HashHistory,
     entry_times: EntryTimes,
     membership: StoredMembership,
@@ -236,14 +235,9 @@ impl Replica {
 
     /// Calls `query` with the state machine. It must be short, because it blocks the applying of entries.
     pub(crate) fn read<R>(&self, query: impl FnOnce(&Machine) -> R) -> R {
-        self.read_with_history(|machine, _| query(machine))
-    }
-
-    /// Like [`Self::read`], but also passes the history of recently settled messages.
-    pub(crate) fn read_with_history<R>(&self, query: impl FnOnce(&Machine, &History) -> R) -> R {
         // A reader cannot leave the state half-changed, so its panic must not poison the lock and stop the replica.
         let state = blocking::lock(&self.state);
-        query(&state.machine, &state.history)
+        query(&state.machine)
     }
 
     /// Like [`Self::read`], but returns `None` instead of waiting for an entry that is being applied.
@@ -345,7 +339,7 @@ impl State {
         Self {
             hashes,
             entry_times: EntryTimes::new(machine.applied().map_or(0, |id| id.index)),
-            history: History::new(machine.now()),
+
             machine,
             applied_at: Instant::now(),
             membership,

@@ -123,12 +123,9 @@ pub(super) async fn publish_copy(visit: &Visit) -> Result<Done, Failure> {
 }
 
 async fn stored_message(visit: &Visit) -> Result<Message, Failure> {
-    let trace = visit.shard_client().trace(visit.name(), visit.offset()?, false).await?;
+    let stored = visit.shard_client().message_at(visit.name(), visit.offset()?).await?;
 
-    trace
-        .message
-        .map(|stored| stored.message)
-        .ok_or_else(|| Failure::invalid("the message is no longer retained"))
+    stored.map(|stored| stored.message).ok_or_else(|| Failure::invalid("the message is no longer retained"))
 }
 
 async fn send(visit: &Visit, destination: &Destination, message: Message) -> Result<Done, Failure> {
@@ -186,7 +183,7 @@ pub(super) async fn cancel_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         "No queue of this topic will receive it. A copy that was forwarded to another topic must be cancelled there.",
     );
     // The viewer may lack the permission to look at the message.
-    if let Some(stored) = client.trace(topic, offset, false).await.ok().and_then(|trace| trace.message) {
+    if let Ok(Some(stored)) = client.message_at(topic, offset).await {
         dialog = dialog.fact("Payload", preview(&stored.message.payload));
     }
     Ok(dialog

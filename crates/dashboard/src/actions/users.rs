@@ -10,8 +10,8 @@ use quorate_client::v1;
 /// The fields of the three patterns: the name, the label and the hint.
 const PATTERNS: [(&str, &str, &str); 3] = [
     ("configure", "Configure", "The queues and exchanges that the user may declare and delete."),
-    ("write", "Write", "The exchanges that the user may publish to."),
-    ("read", "Read", "The queues that the user may consume."),
+    ("write", "Write", "The exchanges that the user may publish to, and the queues that it may bind."),
+    ("read", "Read", "The queues that the user may consume, and the exchanges that it may bind them to."),
 ];
 
 pub(super) async fn add_dialog(visit: &Visit) -> Result<Dialog, Failure> {

@@ -22,6 +22,7 @@ pub(crate) trait Explain {
 impl Explain for Backlog {
     fn level(&self) -> Level {
         match self.condition {
+            _ if self.keeps_dropping => Level::Bad,
             Condition::CatchingUp { .. } => Level::Warning,
             _ if self.is_behind() => Level::Bad,
             Condition::HoldsDeadLetters => Level::Warning,
@@ -38,7 +39,8 @@ impl Explain for Backlog {
     }
 
     fn reason(&self, now: Now) -> String {
-        match self.condition {
+        let losses = self.format_losses();
+        let condition = match self.condition {
             Condition::NoLeader => "its group has no leader".to_owned(),
             Condition::Paused => match self.stats.pause.clone().unwrap_or_default() {
                 pause if pause.user.is_empty() => format!("it was paused at {}", now.time(pause.at_ms)),
@@ -49,12 +51,11 @@ impl Explain for Backlog {
             }
             Condition::Delays => "it delays its messages".to_owned(),
             Condition::ReadsStream => "it reads a stream".to_owned(),
-            Condition::Losing { failed } if self.stats.consumers == 0 => {
-                format!("it has no consumer, and {}/s of its messages fail", format_rate(Some(failed)))
+            Condition::Losing { .. } if self.stats.consumers == 0 => "it has no consumer".to_owned(),
+            Condition::Losing { .. } | Condition::Dropping => {
+                return format!("it {}", losses.as_deref().unwrap_or("loses messages"));
             }
-            Condition::Losing { failed } => {
-                format!("{}/s of its messages are rejected, expire or overflow", format_rate(Some(failed)))
-            }
+            Condition::Parked => "it is parked".to_owned(),
             Condition::LinkBlocked => "its link is blocked".to_owned(),
             Condition::LinkPaused => "its link is paused".to_owned(),
             Condition::NoConsumer => "it has no consumer".to_owned(),
@@ -80,11 +81,18 @@ impl Explain for Backlog {
             Condition::CatchingUp { remaining_ms } => {
                 format!("it is catching up, and needs about {}", format_rough_duration(remaining_ms))
             }
-        }
+        };
+
+        condition + &losses.map(|losses| format!(", and it {losses}")).unwrap_or_default()
     }
 
     fn verdict(&self, now: Now) -> String {
         match (self.is_behind(), self.condition) {
+            (false, Condition::Dropping) => format!(" {}.", self.format_losses().unwrap_or_default()),
+            (false, _) if !self.drops.is_empty() => format!(" is failing: {}.", self.reason(now)),
+            (false, Condition::Parked) => {
+                " is parked: it has never had a consumer, and does not grow.".to_owned()
+            }
             (false, Condition::KeepsUp) => " keeps up.".to_owned(),
             (false, Condition::HoldsDeadLetters) => {
                 format!(" holds {}.", Self::dead_letters(&self.stats).counted("dead letter"))
@@ -99,7 +107,7 @@ impl Explain for Backlog {
             }
             (false, Condition::TooSlow { .. }) => format!(" is falling behind because {}.", self.reason(now)),
             (false, _) => format!(" is not behind, but {}.", self.reason(now)),
-            (true, Condition::Starting) => {
+            (true, Condition::Starting) if self.drops.is_empty() => {
                 format!(" is {} behind.", format_rough_duration(self.age_ms.unwrap_or_default()))
             }
             (true, Condition::CatchingUp { .. }) => format!(" is behind, but {}.", self.reason(now)),
@@ -118,8 +126,7 @@ mod tests {
         let health = Some(v1::QueueHealth { queued_dead_letters: 17_950, ..Default::default() });
         let stats = v1::QueueStats { consumers: 3, ready: 17_950, health, pause, ..Default::default() };
 
-        Backlog { stats, rates: None, age_ms: Some(age_ms), last_progress_ms: 0, condition }
-            .verdict(Now(50_700_000))
+        Backlog { age_ms: Some(age_ms), condition, ..Backlog::at(stats, 0) }.verdict(Now(50_700_000))
     }
 
     #[test]
@@ -143,11 +150,15 @@ mod tests {
     #[test]
     fn queue_with_expiring_messages_names_its_missing_consumer() {
         let condition = Condition::Losing { failed: 12.0 };
-        let backlog = Backlog { condition, ..Backlog::at(v1::QueueStats::default(), 0) };
+        let backlog = Backlog {
+            condition,
+            drops: vec!["expired".to_owned()],
+            ..Backlog::at(v1::QueueStats::default(), 0)
+        };
 
         assert_eq!(
             backlog.verdict(Now(0)),
-            " is failing: it has no consumer, and 12/s of its messages fail."
+            " is failing: it has no consumer, and it drops messages (expired)."
         );
     }
 

@@ -8,6 +8,7 @@ use crate::visit::{Failure, Visit};
 use askama::Template;
 use quorate_client::syntax::format_address;
 use quorate_client::v1::{self, ConnectionRanking};
+use quorate_types::mqtt::ClientId;
 use std::collections::BTreeSet;
 
 /// A row names at most this many of a connection's queues, and of its proxied consumers.
@@ -37,8 +38,11 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 
     let order = ORDERS.iter().find(|(value, ..)| *value == visit.params.get("sort"));
     let contains = visit.params.get("contains").trim();
+    let queue = visit.params.get("queue");
     let request = v1::ListConnectionsRequest {
         contains: contains.to_owned(),
+        queue: queue.to_owned(),
+        with_publishers: !queue.is_empty(),
         ranking: order.map_or(ConnectionRanking::Unspecified, |(_, ranking, _)| *ranking).into(),
         after: visit.params.get("after").to_owned(),
         limit: Pager::ROWS,
@@ -52,11 +56,15 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     };
     let answer = format!(
         "{} {} {held}.",
-        list.total.counted(if contains.is_empty() { "connection" } else { "matching connection" }),
+        list.total.counted(if contains.is_empty() && queue.is_empty() {
+            "connection"
+        } else {
+            "matching connection"
+        }),
         list.total.choose("is open, and holds", "are open, and hold")
     );
-    let evidence = match list.unreachable_nodes.as_slice() {
-        [] => {
+    let evidence = match list.unreachable_nodes.as_slice() { [] if !queue.is_empty() => format!("These clients consume {}, or have recently published to it.", shorten(queue)),
+[] => {
             "This covers all nodes and virtual hosts. When a connection closes, its messages become ready again."
                 .to_owned()
         }
@@ -82,6 +90,12 @@ impl Connections<'_> {
         let names: BTreeSet<_> =
             connection.consumers.iter().map(|consumer| (&consumer.vhost, consumer.queue.as_str())).collect();
         let link = |(vhost, name): (&String, &str)| {
+            if let Some(client) = ClientId::of_queue(name) {
+                return (
+                    format!("subscriptions of {client}"),
+                    self.visit.link_to("/mqtt-session", client.as_str()).with("vhost", vhost),
+                );
+            }
             let label = format!("{name}{}", self.visit.pause_mark(vhost, name));
             (label, self.visit.link_to("/queue", name).with("vhost", vhost))
         };
@@ -113,7 +127,7 @@ impl Connections<'_> {
             self.visit.link_to("/topic", &address.topic)
         };
 
-        Some((shorten(&format_address(address)), url.with("vhost", &address.vhost)))
+        Some((shorten(&format_address(address, &connection.protocol)), url.with("vhost", &address.vhost)))
     }
 
     /// The text of each order, with its link unless it is the current one.

@@ -62,6 +62,8 @@ pub(crate) struct Page {
     pub(crate) status: StatusCode,
     /// Whether the browser receives updates of the page. False for forms and search results, for example.
     pub(crate) is_live: bool,
+    /// The page that the browser loads next by itself, because this one only shows progress.
+    pub(crate) continues_at: Option<Url>,
 }
 
 /// The result of an action, shown once at the top of the next page.
@@ -80,7 +82,14 @@ impl Page {
     }
 
     pub(crate) fn without_body(verdict: Verdict) -> Self {
-        Self { verdict, body: String::new(), tab: None, status: StatusCode::OK, is_live: true }
+        Self {
+            verdict,
+            body: String::new(),
+            tab: None,
+            status: StatusCode::OK,
+            is_live: true,
+            continues_at: None,
+        }
     }
 
     /// A page that explains why another page or a form cannot be shown.

@@ -1,32 +1,36 @@
 //! The page of one message: "What happened to it?"
 
 use super::Page;
-use super::message_history::{Event, MessageHistory};
-use super::message_row::scheduled_for_ms;
-use crate::view::{
-    Button, Command, Count, Fact, Sentence, Url, Verdict, indent_json, preview, printable, shorten,
-};
+use super::message_row::{added_header, scheduled_for_ms};
+use super::story::{self, Story};
+use crate::view::{Button, Command, Count, Fact, Sentence, Url, indent_json, preview, printable, shorten};
 use crate::visit::{Failure, Visit};
 use askama::Template;
 use quorate_client::syntax::{Metadata, format_duration};
-use quorate_client::{Death, Message, StoredMessage};
+use quorate_client::trace::format_gaps;
+use quorate_client::{Death, Message, StoredMessage, v1};
 use quorate_types::DEFAULT_EXCHANGE;
-use quorate_types::Permission::{Configure, Publish};
+use quorate_types::Permission::{Configure, Consume, Publish};
 use quorate_types::message::{Value, is_death_header};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// The page shows at most this many characters of a payload. It is also the limit in bytes for an argument of the
 /// command that publishes a copy: shells accept longer arguments, but they are unreadable.
 const PAYLOAD_CHARS_MAX: usize = 16 << 10;
 /// The page lists at most this many headers, and this many deaths.
 const HEADERS_LISTED_MAX: usize = 100;
+/// Each update of the page searches the journal again, so the page updates itself only if that takes less than this time.
+const LIVE_SEARCH_MAX: Duration = Duration::from_millis(300);
 
 #[derive(Template)]
 #[template(path = "pages/message.html")]
 struct MessagePage {
     topic: String,
-    events: Vec<Event>,
-    /// The start of the node's record of settlements, if the message may be older.
-    known_since: Option<String>,
+    story: Story,
+    /// The page of the message in the topic to which it was published, if that is another one.
+    origin: Option<Url>,
+    gaps: String,
     /// `None` if the message is no longer retained.
     content: Option<Content>,
 }
@@ -51,29 +55,49 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     visit.require_shard_leaders()?;
     let (topic, shard) = (visit.name(), visit.shard_of_message());
     let offset = visit.offset()?;
-    let mut history = MessageHistory::load(visit, topic, shard, offset).await?;
-    let is_scheduled =
-        history.message.as_ref().is_some_and(|stored| scheduled_for_ms(stored, visit.now()).is_some());
-    let action =
-        |path| visit.link_to(path, topic).with("offset", offset).with_all("shard", visit.named_shard(shard));
-    let mut buttons = std::mem::take(&mut history.buttons);
-    if is_scheduled && history.is_unsettled && visit.may(Configure, topic) {
-        buttons.push(Button::link("Cancel", action("/actions/cancel")));
-    }
-    if history.message.is_some() && (visit.may(Publish, topic) || visit.may(Publish, DEFAULT_EXCHANGE)) {
-        buttons.push(Button::link("Publish a copy", action("/actions/publish-copy")));
-    }
+    let client = visit.shard_client();
+    let request =
+        v1::TraceRequest { topic: topic.to_owned(), offset, linearizable: true, ..Default::default() };
+    let started_at = Instant::now();
+    let mut found = client.trace(request, drop).await?;
+    let is_live = started_at.elapsed() < LIVE_SEARCH_MAX;
+    let story = found.stories.pop().unwrap_or_default();
+    let stored = client.message_at(topic, offset).await?;
 
     let question = Sentence::default().link(topic, visit.link_to("/topic", topic));
-    let question = question.text(format!(" / {offset}: what happened to this message?"));
-    let (answer, evidence) = history.verdict();
+    let mut verdict =
+        story::verdict(visit, question.text(format!(" / {offset}: what happened to this message?")), &story);
+
+    let is_scheduled = stored.as_ref().is_some_and(|stored| scheduled_for_ms(stored, visit.now()).is_some());
+    let action =
+        |path| visit.link_to(path, topic).with("offset", offset).with_all("shard", visit.named_shard(shard));
+
+    if is_scheduled && story.events.iter().any(|event| event.status.is_some()) && visit.may(Configure, topic)
+    {
+        verdict.buttons.push(Button::link("Cancel", action("/actions/cancel")));
+    }
+    if stored.is_some() && (visit.may(Publish, topic) || visit.may(Publish, DEFAULT_EXCHANGE)) {
+        verdict.buttons.push(Button::link("Publish a copy", action("/actions/publish-copy")));
+    }
+
     let body = MessagePage {
         topic: shorten(topic),
-        content: history.message.as_ref().map(|stored| Content::new(visit, stored, action("/payload"))),
-        known_since: history.known_since.map(|since| visit.now().time(since)),
-        events: history.events,
+        content: stored.as_ref().map(|stored| Content::new(visit, stored, action("/payload"))),
+        story: Story::new(visit, &story),
+        origin: stored.as_ref().and_then(|stored| origin_of(visit, &stored.message, shard)),
+        gaps: format_gaps(&found.gaps, |at| visit.now().time(at)),
     };
-    Page::new(Verdict { buttons, ..Verdict::new(question, answer, evidence) }, &body)
+    Ok(Page { is_live, ..Page::new(verdict, &body)? })
+}
+
+fn origin_of(visit: &Visit, message: &Message, shard: u32) -> Option<Url> {
+    ["dead-letter", "origin"].into_iter().find_map(|kind| {
+        let topic =
+            added_header(message, &format!("{kind}-topic")).filter(|topic| visit.may(Consume, topic))?;
+        let offset = added_header(message, &format!("{kind}-offset"))?.parse().ok()?;
+
+        Some(visit.link_to_message(topic, shard, offset))
+    })
 }
 
 impl Content {
@@ -111,7 +135,8 @@ impl Content {
 
 /// Whether a header repeats what the table of deaths and the history show.
 fn describes_death(header: &str) -> bool {
-    is_death_header(header.as_bytes()) || header.starts_with("quorate-dead-letter-")
+    is_death_header(header.as_bytes())
+        || (header.starts_with("quorate-dead-letter-") && !header.ends_with("-failure"))
 }
 
 fn option_facts(message: &Message) -> impl Iterator<Item = Fact> {

@@ -8,7 +8,6 @@ mod layout;
 mod link;
 mod links;
 mod message;
-mod message_history;
 mod message_row;
 mod mqtt;
 mod nodes;
@@ -21,9 +20,11 @@ mod queues;
 mod remedies;
 mod routes;
 mod search;
+mod story;
 mod topic;
 mod topic_messages;
 mod topics;
+mod trace;
 mod user;
 mod virtual_hosts;
 
@@ -44,7 +45,7 @@ pub(crate) struct Route {
 }
 
 /// All pages.
-pub(crate) const ROUTES: [Route; 19] = [
+pub(crate) const ROUTES: [Route; 20] = [
     Route { path: "/", tab: Tab::Overview, load: |visit| Box::pin(async { overview::page(visit) }) },
     Route { path: "/queues", tab: Tab::Queues, load: |visit| Box::pin(queues::page(visit)) },
     Route { path: "/queue", tab: Tab::Queues, load: |visit| Box::pin(queue::page(visit)) },
@@ -52,6 +53,7 @@ pub(crate) const ROUTES: [Route; 19] = [
     Route { path: "/topics", tab: Tab::Topics, load: |visit| Box::pin(topics::page(visit)) },
     Route { path: "/topic", tab: Tab::Topics, load: |visit| Box::pin(topic::page(visit)) },
     Route { path: "/message", tab: Tab::Topics, load: |visit| Box::pin(message::page(visit)) },
+    Route { path: "/trace", tab: Tab::Topics, load: |visit| Box::pin(trace::page(visit)) },
     Route { path: "/nodes", tab: Tab::Nodes, load: |visit| Box::pin(async { nodes::page(visit) }) },
     Route { path: "/connections", tab: Tab::Connections, load: |visit| Box::pin(connections::page(visit)) },
     Route {

@@ -6,6 +6,7 @@ use crate::view::{
 };
 use crate::visit::{Failure, Visit};
 use askama::Template;
+use quorate_client::trace::format_session_losses;
 use quorate_client::v1;
 use quorate_types::Permission::Configure;
 use quorate_types::mqtt::TOPIC;
@@ -108,7 +109,7 @@ pub(super) async fn session_page(visit: &Visit) -> Result<Page, Failure> {
         Fact::new("User", if session.user.is_empty() { "none" } else { &session.user }),
         Fact::new("Ends", ending(&session)),
         Fact::new("Will", session.will_topic.as_deref().unwrap_or("none")),
-        Fact::new("Missed messages", session.missed.grouped()),
+        Fact::new("Missed messages", format_session_losses(&session)),
         Fact::new("Subscriptions", session.subscriptions.grouped()),
     ];
     Page::new(

@@ -43,6 +43,11 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
     let tracked = visit.tracked(&visit.vhost).filter(|_| vhost.is_some()).filter(is_work_queue);
     let furthest_behind: Vec<_> =
         tracked.take(LISTED_MAX).map(|stats| visit.backlog(stats.clone())).collect();
+    let oldest = visit
+        .tracked(&visit.vhost)
+        .filter(is_work_queue)
+        .map(|stats| visit.backlog(stats.clone()))
+        .max_by_key(|backlog| backlog.age_ms);
     let mut problems = problems::all(visit);
     let more_problems = problems.split_off(problems.len().min(LISTED_MAX)).len() as u64;
 
@@ -50,7 +55,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
     if let Some(Safety { is_safe, answer, evidence }) = Safety::of(&visit.sample.status) {
         verdict = Verdict::new("Is everything safe, and does it flow?", answer, evidence);
         if is_safe {
-            let (answer, evidence) = flow(visit, vhost, furthest_behind.first());
+            let (answer, evidence) = flow(visit, vhost, oldest.as_ref());
             verdict.answer = verdict.answer.then(answer);
             verdict.evidence = verdict.evidence.text(evidence);
         }
@@ -61,7 +66,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
     // The figures are sums over all names of the virtual host.
     let figures = vhost
         .filter(|_| visit.viewer.sees_all(&visit.vhost))
-        .map(|found| figures(visit, found, furthest_behind.first()))
+        .map(|found| figures(visit, found, oldest.as_ref()))
         .unwrap_or_default();
     let hosts = virtual_hosts::most_urgent(visit);
 
@@ -92,10 +97,13 @@ fn flow(visit: &Visit, vhost: Option<&VhostSample>, worst: Option<&Backlog>) -> 
     };
     let start = Sentence::from(" ");
     if behind == 0
-        && let Some(Backlog { stats, .. }) = visit.at_risk().next()
+        && let Some(Backlog { stats, drops, .. }) = visit.at_risk().next()
     {
         let name = start.link(&stats.name, visit.link_to("/queue", &stats.name));
-        return (name.text(" does not keep up."), evidence);
+        return (
+            name.text(if drops.is_empty() { " does not keep up." } else { " drops messages." }),
+            evidence,
+        );
     }
 
     if behind == 0

@@ -9,8 +9,8 @@ use quorate_client::v1::{self, Severity};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// The overview names this many queues that are behind, and as many that are at risk. They often share one cause.
-const BEHIND_NAMED_MAX: usize = 2;
+/// The overview names this many queues. They often share one cause.
+const QUEUES_NAMED_MAX: usize = 3;
 /// The sentence about dead letters names at most this many queues.
 const DEAD_LETTERS_NAMED_MAX: usize = 3;
 
@@ -113,10 +113,11 @@ pub(super) fn all(visit: &Visit) -> Vec<Advice> {
     let to_nodes = |problem: Advice| problem.button(Button::link("Check the nodes", visit.link("/nodes")));
     let mut problems: Vec<Advice> =
         of_cluster(&visit.sample.status, &visit.viewer).into_iter().map(to_nodes).collect();
-    problems.extend(behind(visit));
-    problems.extend(visit.at_risk().take(BEHIND_NAMED_MAX).map(|backlog| of_queue(visit, &backlog)));
-    problems.extend(dead_letters(visit));
+    let (named, others) = of_queues(visit);
+    problems.extend(named);
     problems.extend(unrouted(visit));
+    problems.extend(dead_letters(visit));
+    problems.extend(others);
     let others = visit.sample.vhosts.keys().filter(|name| **name != visit.vhost);
     problems.extend(others.filter_map(|vhost| in_other_vhost(visit, vhost)));
     problems.sort_by_key(|problem| Reverse(problem.level));
@@ -126,19 +127,18 @@ pub(super) fn all(visit: &Visit) -> Vec<Advice> {
     problems
 }
 
-/// Names the queues that are furthest behind, and counts the others.
-fn behind(visit: &Visit) -> Vec<Advice> {
+/// Names the worst queues, and counts the others.
+fn of_queues(visit: &Visit) -> (Vec<Advice>, Option<Advice>) {
     let backlogs = visit.tracked(&visit.vhost).map(|stats| visit.backlog(stats.clone()));
-    // The queues are sorted furthest behind first.
-    let named = backlogs.take_while(Backlog::is_behind).take(BEHIND_NAMED_MAX);
-    let mut problems: Vec<Advice> = named.map(|backlog| of_queue(visit, &backlog)).collect();
-    if let others @ 1.. = visit.problem_counts(&visit.vhost).behind.saturating_sub(problems.len() as u64) {
-        let fact = format!("{} {} behind.", others.counted("more queue"), others.choose("is", "are"));
-        let problem = Advice::new(fact, "The list of queues gives the reason for each.");
-        problems
-            .push(problem.level(Level::Warning).button(Button::link("See the list", visit.link("/queues"))));
-    }
-    problems
+    let worst = backlogs.take(QUEUES_NAMED_MAX).filter(|backlog| backlog.is_behind() || backlog.is_at_risk());
+    let named = Vec::from_iter(worst.map(|backlog| of_queue(visit, &backlog)));
+
+    let total = visit.problem_counts(&visit.vhost).behind + visit.at_risk().count() as u64;
+    let others = total.saturating_sub(named.len() as u64);
+    let fact = format!("{} {} attention.", others.counted("more queue"), others.choose("needs", "need"));
+    let rest = Advice::new(fact, "The list of queues gives the reason for each.").level(Level::Warning);
+
+    (named, (others > 0).then(|| rest.button(Button::link("See the list", visit.link("/queues")))))
 }
 
 fn of_queue(visit: &Visit, backlog: &Backlog) -> Advice {
@@ -184,7 +184,7 @@ fn unrouted(visit: &Visit) -> Option<Advice> {
     Some(
         problem
             .level(Level::Warning)
-            .button(Button::link("See its bindings", visit.link_to("/topic", &topic.name))),
+            .button(Button::link("See their keys", visit.link_to("/topic", &topic.name))),
     )
 }
 

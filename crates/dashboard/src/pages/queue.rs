@@ -5,12 +5,14 @@ use super::routes::{describe_dead_letters, describe_delay, topic_label};
 use super::{Page, Tab, link, remedies};
 use crate::diagnosis::Explain;
 use crate::view::{
-    Advice, Button, Count, Fact, Level, Sentence, ThroughputChart, UNKNOWN, Url, Verdict, shorten,
+    Advice, Button, Count, Fact, Figure, Level, Sentence, Sparkline, ThroughputChart, UNKNOWN, Url, Verdict,
+    shorten,
 };
 use crate::visit::{Failure, Search, Visit};
 use askama::Template;
 use quorate_client::stats::{Backlog, Condition, Counter, Key, stats_of};
 use quorate_client::syntax::format_binding;
+use quorate_client::trace::format_cause;
 use quorate_client::{CallError, Reason, v1};
 use quorate_topology::Family;
 use quorate_types::HIDDEN_NAME;
@@ -28,6 +30,7 @@ struct Queue<'a> {
     backlog: Backlog,
     remedies: Vec<Advice>,
     chart: ThroughputChart,
+    length: Figure,
     consumers: Vec<Consumer>,
     consumers_total: u64,
     /// An error if the viewer may not consume the queue, or if the peek failed.
@@ -95,6 +98,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
             now,
         ),
         consumers: consumers.map(|attached| Consumer::new(visit, attached, &connections, &backlog)).collect(),
+        length: length_figure(visit, &backlog),
         consumers_total: queue.consumers.into(),
         changes: changes(visit, &backlog, queue.can_replay),
         name,
@@ -105,6 +109,19 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 
     let verdict = Verdict { buttons: message_buttons(visit, &queue), ..verdict };
     Ok(Page { is_live: Search::of(&visit.params).is_empty(), ..Page::new(verdict, &body)? })
+}
+
+fn length_figure(visit: &Visit, backlog: &Backlog) -> Figure {
+    let series = visit.sample.history.value_series(Key::Queue(&visit.vhost, visit.name()), Counter::Length);
+    let highest = series.iter().map(|(_, length)| *length).fold(backlog.unsettled() as f64, f64::max);
+
+    Figure {
+        name: "Messages in the queue",
+        value: backlog.unsettled().grouped(),
+        note: format!("highest {highest}"),
+        history: Some(Sparkline::of_amount(&series, visit.now())),
+        ..Figure::default()
+    }
 }
 
 async fn explain_missing(visit: &Visit, error: CallError) -> Failure {
@@ -246,6 +263,9 @@ fn facts(visit: &Visit, queue: &v1::Queue, details: &v1::DescribeQueueResponse) 
         Fact::new("Dead letters", describe_dead_letters(visit, &config)),
         Fact::new("Routed so far", counters.routed.grouped()).note(outcomes.join(", ")),
     ]);
+    facts.extend(
+        queue.activity.iter().flat_map(|activity| &activity.losses).map(|loss| loss_fact(visit, loss)),
+    );
     facts.extend(details.owner.map(|v1::QueueOwner { node, connection }| {
         Fact::new("Deleted", format!("when its owner, connection {connection} of node {node}, closes"))
     }));
@@ -257,6 +277,17 @@ fn facts(visit: &Visit, queue: &v1::Queue, details: &v1::DescribeQueueResponse) 
             .map(|mark| Fact::new("Mark", mark.name.clone()).note(visit.now().time(mark.at_ms))),
     );
     facts
+}
+
+fn loss_fact(visit: &Visit, loss: &v1::QueueLoss) -> Fact {
+    let name = match loss.kind() {
+        v1::LossKind::Dropped => "Dropped",
+        v1::LossKind::DeadLettered => "Dead-lettered",
+        v1::LossKind::Unspecified => "Removed",
+    };
+
+    Fact::new(name, format!("{}: {}", loss.count.grouped(), format_cause(&loss.cause)))
+        .note(format!("the last at {}", visit.now().time(loss.last_at_ms)))
 }
 
 fn binding_fact(visit: &Visit, binding: &v1::Binding) -> Fact {

@@ -28,7 +28,7 @@ const STATES: [(&str, QueueState); 4] = [
 
 /// The values of the parameter `sort`, each with its description. The first is the default.
 const ORDERS: [(&str, &str, Order); 6] = [
-    ("oldest", "oldest message first", Order::AtNode(QueueOrder::Oldest)),
+    ("oldest", "worst first", Order::AtNode(QueueOrder::Oldest)),
     ("name", "by name", Order::AtNode(QueueOrder::Unspecified)),
     ("unsettled", "most messages first", Order::AtNode(QueueOrder::Unsettled)),
     ("in", "most arrivals first", Order::ByRate(Counter::Routed)),

@@ -101,9 +101,23 @@ pub(super) fn remedies(
         | Condition::HoldsDeadLetters
         | Condition::Delays
         | Condition::ReadsStream
+        | Condition::Parked
+        | Condition::Dropping
         | Condition::KeepsUp
         | Condition::Starting => Vec::new(),
     };
+    remedies.extend(for_failed_messages(visit, backlog, config));
+    remedies
+}
+
+fn for_failed_messages(visit: &Visit, backlog: &Backlog, config: &QueueConfig) -> Vec<Advice> {
+    let name = &backlog.stats.name;
+    let mut remedies = Vec::new();
+    if !backlog.drops.is_empty() {
+        let explanation = "A dead-letter exchange with a bound queue keeps those that fail, expire or overflow. \
+                           To see the fate of one message, search for its ID.";
+        remedies.push(Advice::new("Keep the messages that it drops.", explanation));
+    }
     if let count @ 1.. = Backlog::dead_letters(&backlog.stats) {
         let advice = Advice::new(
             format!("Review its {}.", count.counted("dead letter")),

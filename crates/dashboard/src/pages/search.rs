@@ -1,7 +1,7 @@
 //! The search in all virtual hosts: "Where is it?"
 
 use super::Page;
-use crate::view::{Command, Count, Url, Verdict, join_with_and, shorten};
+use crate::view::{Button, Command, Count, Url, Verdict, join_with_and, shorten};
 use crate::visit::{Failure, Visit};
 use askama::Template;
 use quorate_client::syntax::format_object_kind;
@@ -35,6 +35,10 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let found = visit.client.search(text, RESULTS_MAX).await?;
 
     let count = found.results.len() as u64;
+    if count == 0 && found.unavailable_vhosts.is_empty() && !text.is_empty() {
+        return super::trace::page(visit).await;
+    }
+
     let answer = match count {
         0 => format!("No name contains \"{}\".", shorten(text)),
         _ if found.has_more => format!("More than {count} names contain \"{}\".", shorten(text)),
@@ -46,7 +50,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         ),
     };
     let evidence = match found.unavailable_vhosts.as_slice() {
-        [] => "The search covers the queues, streams and exchanges of all virtual hosts that you may see."
+        [] => "The search covers the queues, streams, exchanges and MQTT clients of all virtual hosts that you may see."
             .to_owned(),
         all => format!(
             "The result is incomplete: {} did not answer, such as {}.",
@@ -57,7 +61,12 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 
     let rows = found.results.iter().map(|result| Row::new(visit, result)).collect();
     let body = Search { rows, command: Command::new("search").argument(text) };
-    Ok(Page { is_live: false, ..Page::new(Verdict::new("Where is it?", answer, evidence), &body)? })
+    let buttons =
+        vec![Button::link("Look for a message with this ID", visit.link("/trace").with("find", text))];
+    Ok(Page {
+        is_live: false,
+        ..Page::new(Verdict { buttons, ..Verdict::new("Where is it?", answer, evidence) }, &body)?
+    })
 }
 
 impl<'a> Row<'a> {
@@ -65,6 +74,7 @@ impl<'a> Row<'a> {
         let url = match result.kind() {
             ObjectKind::Queue => visit.link_to("/queue", &result.name),
             ObjectKind::Exchange => visit.link_to("/topic", &result.name),
+            ObjectKind::MqttSession => visit.link_to("/mqtt-session", &result.name),
             ObjectKind::Stream => {
                 let topic = QueueName::parse(&result.name).ok().as_ref().and_then(stream_topic);
                 visit.link("/topic").with_all("name", topic)

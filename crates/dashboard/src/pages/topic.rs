@@ -9,13 +9,16 @@ use crate::view::{Button, Count, Fact, Figure, Level, Sparkline, Url, Verdict, f
 use crate::visit::{Failure, Visit};
 use askama::Template;
 use quorate_client::stats::{Counter, Key};
-use quorate_client::syntax::{format_binding, format_topic_binding};
+use quorate_client::syntax::{format_binding, format_routing_key, format_topic_binding};
 use quorate_client::v1;
 use quorate_topology::{Family, Routing, TopicConfig, is_stream_topic};
 use quorate_types::Permission::{Configure, Publish};
 
 /// Maximum number of arrows in the drawing of the bindings. `quorate topic describe` lists all of them.
 const DRAWN_MAX: usize = 12;
+
+/// Instances of one program make the same mistake, so a few of them suffice.
+const CLIENTS_NAMED_MAX: usize = 3;
 /// Maximum length of a name or filter in the drawing, in characters.
 const LABEL_CHARS_MAX: usize = 20;
 
@@ -34,6 +37,7 @@ struct Topic<'a> {
     /// Whether MQTT sessions can receive the messages.
     has_sessions: bool,
     facts: Vec<Fact>,
+    unrouted: Vec<UnroutedRow>,
     /// An error if the viewer may not read the topic, the search is invalid, or the read failed.
     messages: Result<Messages, Failure>,
 }
@@ -44,6 +48,13 @@ struct Arrow {
     target: String,
     kind: String,
     url: Url,
+}
+
+struct UnroutedRow {
+    routing_key: String,
+    time: String,
+    /// Some connected clients whose last unrouted message had this key.
+    clients: String,
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
@@ -65,9 +76,36 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
             && visit.vhost_sample().is_some_and(|sample| sample.mqtt_sessions > 0),
         routes_by_name: config.routing == Routing::Name,
         facts: facts(&topic),
+        unrouted: unrouted_rows(visit, &details.unrouted_keys).await,
         messages,
     };
     Ok(Page { is_live: !Messages::is_search(visit), ..Page::new(verdict(visit, &topic, &config), &body)? })
+}
+
+/// The rows are useful without their clients, so a failure is ignored.
+async fn unrouted_rows(visit: &Visit, keys: &[v1::UnroutedKey]) -> Vec<UnroutedRow> {
+    let mut connections = Vec::new();
+    if !keys.is_empty() && visit.viewer.observes_cluster() {
+        let request = v1::ListConnectionsRequest { contains: visit.name().to_owned(), ..Default::default() };
+        connections = visit.client.list_connections(request).await.unwrap_or_default().connections;
+    }
+
+    let rows = keys.iter().map(|key| {
+        let address = Some(v1::PublishAddress {
+            vhost: visit.vhost.clone(),
+            topic: visit.name().to_owned(),
+            routing_key: key.routing_key.clone(),
+        });
+        let senders = connections.iter().filter(|one| one.last_unrouted == address).take(CLIENTS_NAMED_MAX);
+
+        UnroutedRow {
+            routing_key: format_routing_key(visit.name(), &key.routing_key),
+            time: visit.now().time(key.at_ms),
+            clients: Vec::from_iter(senders.map(|one| format!("{} {} {}", one.name, one.user, one.address)))
+                .join(", "),
+        }
+    });
+    rows.collect()
 }
 
 fn kind_of(topic: &v1::Topic) -> String {

@@ -1,12 +1,12 @@
-//! The two cookies of the dashboard: the session's ID, and the notice that an action leaves for the next page.
+//! The two cookies of the dashboard: the sign-in, and the notice that an action leaves for the next page.
 
-use super::sessions::{Purpose, Sessions};
 use crate::pages::Notice;
 use crate::view::Params;
-use axum::http::header::{COOKIE, HOST, SET_COOKIE};
+use axum::http::header::{COOKIE, SET_COOKIE};
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use cookie::{Cookie, SameSite};
+use quorate_broker::{Purpose, SignIns};
 
 /// Browsers drop cookies above 4 KiB. A notice that is longer than this when encoded is stored without its command.
 const NOTICE_BYTES_MAX: usize = 3_500;
@@ -23,12 +23,9 @@ pub(super) struct Cookies {
 }
 
 impl Cookies {
-    pub(super) fn of(headers: &HeaderMap, is_tls: bool) -> Self {
-        // Browsers share cookies among all ports of a host, but each node has its own sessions.
-        let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-        let port: u16 = host.and_then(|host| host.rsplit_once(':')?.1.parse().ok()).unwrap_or_default();
+    pub(super) fn of(headers: &HeaderMap, is_tls: bool, sign_ins: &SignIns) -> Self {
         // With `__Host-`, browsers do not let other hosts of the domain set the cookie (RFC 6265bis §4.1.3).
-        let prefix = format!("{}quorate-{port}-", if is_tls { "__Host-" } else { "" });
+        let prefix = format!("{}{}", if is_tls { "__Host-" } else { "" }, sign_ins.cookie_prefix());
         let find = |name: &str| {
             let lines =
                 headers.get_all(COOKIE).into_iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
@@ -46,15 +43,15 @@ impl Cookies {
         self.set(response, "session", id);
     }
 
-    /// The notice that this node has left for the page.
-    pub(super) fn notice(&self, sessions: &Sessions) -> Option<Notice> {
+    /// The notice that an action has left for the page.
+    pub(super) fn notice(&self, sign_ins: &SignIns) -> Option<Notice> {
         let (signature, encoded) = self.notice.as_ref()?.split_once('.')?;
-        sessions.verify(Purpose::Notice, encoded, signature).then(|| parse_notice(encoded))
+        sign_ins.verify(Purpose::Notice, encoded, signature).then(|| parse_notice(encoded))
     }
 
-    pub(super) fn set_notice(&self, response: &mut Response, sessions: &Sessions, notice: &Notice) {
+    pub(super) fn set_notice(&self, response: &mut Response, sign_ins: &SignIns, notice: &Notice) {
         let encoded = format_notice(notice);
-        self.set(response, "notice", Some(format!("{}.{encoded}", sessions.sign(Purpose::Notice, &encoded))));
+        self.set(response, "notice", Some(format!("{}.{encoded}", sign_ins.sign(Purpose::Notice, &encoded))));
     }
 
     /// Removes the notice cookie, if there is one.
@@ -94,21 +91,16 @@ fn parse_notice(encoded: &str) -> Notice {
 mod tests {
     use super::*;
 
-    fn request_with(cookie: &str) -> Cookies {
-        Cookies::of(&HeaderMap::from_iter([(COOKIE, cookie.parse().unwrap())]), false)
-    }
-
     #[test]
-    fn only_a_notice_from_this_node_is_shown() {
-        let (sessions, mut response) = (Sessions::default(), Response::default());
+    fn notice_survives_the_syntax_of_cookies() {
         let notice = Notice {
             text: "a; b=c".to_owned(),
             command: "quorate redrive a".to_owned(),
             undo: String::new(),
         };
-        request_with("").set_notice(&mut response, &sessions, &notice);
-        let cookie = response.headers()[SET_COOKIE].to_str().unwrap();
-        assert_eq!(request_with(cookie).notice(&sessions), Some(notice));
-        assert_eq!(request_with(&cookie.replace("redrive", "discard")).notice(&sessions), None);
+        let encoded = format_notice(&notice);
+
+        assert!(!encoded.contains([';', ' ']));
+        assert_eq!(parse_notice(&encoded), notice);
     }
 }

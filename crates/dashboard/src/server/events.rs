@@ -79,7 +79,8 @@ pub(super) async fn stream(user: Result<User, Rejection>) -> Response {
             Err(Rejection::Other(..)) => None,
         }
     });
-    Sse::new(events).into_response()
+    // nginx would hold the updates back.
+    ([("x-accel-buffering", "no")], Sse::new(events)).into_response()
 }
 
 fn signed_out() -> Event {

@@ -36,7 +36,7 @@ pub(super) async fn act(action: Action, user: User, request: Request) -> Result<
     // Otherwise the next page could show a sample from before the change.
     user.dashboard.monitor.taken_after(Instant::now()).await;
     let mut response = Redirect::to(&done.next.to_string()).into_response();
-    user.cookies.set_notice(&mut response, &user.dashboard.sessions, &done.notice);
+    user.cookies.set_notice(&mut response, &user.dashboard.sign_ins, &done.notice);
     Ok(response)
 }
 
@@ -44,18 +44,17 @@ pub(super) async fn act(action: Action, user: User, request: Request) -> Result<
 pub(super) async fn payload(user: User) -> Result<Response, Rejection> {
     let visit = read_only_visit(&user).await?;
     let offset = visit.params.number("offset").unwrap_or(u64::MAX);
-    let failure =
-        match visit.shard_client().trace(visit.name(), offset, false).await.map(|trace| trace.message) {
-            Ok(Some(stored)) => {
-                let headers = [
-                    (CONTENT_TYPE, "application/octet-stream"),
-                    (CONTENT_DISPOSITION, "attachment; filename=payload.bin"),
-                ];
-                return Ok((headers, stored.message.payload).into_response());
-            }
-            Ok(None) => Failure::invalid("the message is no longer retained"),
-            Err(error) => error.into(),
-        };
+    let failure = match visit.shard_client().message_at(visit.name(), offset).await {
+        Ok(Some(stored)) => {
+            let headers = [
+                (CONTENT_TYPE, "application/octet-stream"),
+                (CONTENT_DISPOSITION, "attachment; filename=payload.bin"),
+            ];
+            return Ok((headers, stored.message.payload).into_response());
+        }
+        Ok(None) => Failure::invalid("the message is no longer retained"),
+        Err(error) => error.into(),
+    };
     Ok(user.respond(&visit, &Page { is_live: false, ..Page::failure(&visit, &failure) }))
 }
 

@@ -4,7 +4,7 @@ mod cookies;
 mod events;
 mod handlers;
 mod security;
-mod sessions;
+
 mod sign_in;
 mod user;
 
@@ -17,8 +17,8 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::routing::{get, post};
 use axum::{Router, middleware};
 use events::SharedPages;
+use quorate_broker::SignIns;
 use quorate_client::{Client, ClientOptions, InProcess};
-use sessions::Sessions;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The state that all requests share.
 struct Dashboard {
     monitor: Monitor,
-    sessions: Sessions,
+    sign_ins: SignIns,
     shared_pages: SharedPages,
 }
 
@@ -45,10 +45,9 @@ struct Dashboard {
 /// other call is made as the signed-in user. Sampling ends when the router and its clones are dropped.
 ///
 /// Must be called within a Tokio runtime.
-pub fn router(services: InProcess) -> Router {
+pub fn router(services: InProcess, sign_ins: SignIns) -> Router {
     let monitor = Monitor::start(client(services, READ_TIMEOUT));
-    let dashboard =
-        Dashboard { monitor, sessions: Sessions::default(), shared_pages: SharedPages::default() };
+    let dashboard = Dashboard { monitor, sign_ins, shared_pages: SharedPages::default() };
     let mut router = Router::new()
         .route(
             "/sign-in",

@@ -1,7 +1,7 @@
 //! Keeps other web sites from using the dashboard through an operator's browser.
 //!
 //! This module refuses requests from other sites, and sets headers that forbid foreign content and framing. The other
-//! defences are elsewhere: forms carry a token (`sessions`), cookies are `SameSite=Strict` (`cookies`), and on a port
+//! defences are elsewhere: forms carry a token (`user`), cookies are `SameSite=Strict` (`cookies`), and on a port
 //! without TLS and authentication the node refuses a `Host` that could be DNS rebinding.
 
 use axum::extract::Request;
@@ -23,14 +23,25 @@ const HEADERS: [(&str, &str); 5] = [
     ("referrer-policy", "same-origin"),
 ];
 
+/// Over plain HTTP, a browser does not send `Sec-Fetch-Site`. This cookie stands in, because other sites cannot make it send that.
+const SAME_SITE_COOKIE: &str = "quorate-same-site=1";
+
 /// The middleware in front of all routes.
 pub(super) async fn protect(request: Request, next: Next) -> Response {
     let is_tls = request.extensions().get::<WebConnection>().is_some_and(WebConnection::is_tls);
+    let needs_cookie = !request.headers().contains_key("sec-fetch-site")
+        && has_text(request.headers(), "accept", "text/html");
+
     let mut response = if is_from_other_site(request.method(), request.headers(), is_tls) {
         (StatusCode::FORBIDDEN, "The request comes from another web site.\n").into_response()
     } else {
         next.run(request).await
     };
+    if needs_cookie
+        && let Ok(cookie) = format!("{SAME_SITE_COOKIE}; Path=/; HttpOnly; SameSite=Strict").try_into()
+    {
+        response.headers_mut().append("set-cookie", cookie);
+    }
     for (name, value) in HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
@@ -43,14 +54,26 @@ fn is_from_other_site(method: &Method, headers: &HeaderMap, is_tls: bool) -> boo
     let header = |name: &str| headers.get(name).map(HeaderValue::as_bytes);
     // A plain-text port may be behind a proxy that terminates TLS, so it also accepts an `https` origin.
     let schemes: &[&[u8]] = if is_tls { &[b"https://"] } else { &[b"https://", b"http://"] };
+    // A proxy can replace the host. A page of another site cannot set these headers.
+    if header("sec-fetch-site")
+        .map_or(has_text(headers, "cookie", SAME_SITE_COOKIE), |site| site == b"same-origin")
+    {
+        return false;
+    }
+    let hosts = [header(HOST.as_str()), header("x-forwarded-host")];
+
     let is_own = |origin: &[u8]| {
-        schemes.iter().any(|scheme| {
-            origin.strip_prefix(*scheme).is_some_and(|host| Some(host) == header(HOST.as_str()))
-        })
+        schemes
+            .iter()
+            .any(|scheme| origin.strip_prefix(*scheme).is_some_and(|host| hosts.contains(&Some(host))))
     };
     let is_link = method == Method::GET && header("sec-fetch-dest") == Some(b"document");
     header(ORIGIN.as_str()).is_some_and(|origin| !is_own(origin))
         || (matches!(header("sec-fetch-site"), Some(b"cross-site" | b"same-site")) && !is_link)
+}
+
+fn has_text(headers: &HeaderMap, name: &str, text: &str) -> bool {
+    headers.get_all(name).iter().any(|value| String::from_utf8_lossy(value.as_bytes()).contains(text))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use super::Dashboard;
 use super::cookies::Cookies;
-use super::sessions::Purpose;
+
 use super::user::{Rejection, User, query_of, with_token};
 use crate::view::{Params, Sentence, TOKEN_FIELD, Url, escape_invisible};
 use askama::Template;
@@ -11,7 +11,7 @@ use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{Html, IntoResponse, Redirect, Response};
-use quorate_broker::{LoginCredentials, WebConnection};
+use quorate_broker::{LoginCredentials, Purpose, WebConnection};
 use quorate_client::Reason;
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ pub(super) async fn submit(
     let params = Params::default().append(&body);
     let user = params.get("user").trim();
     let refuse = |status, error| (status, form(&dashboard, &uri, user, Some(error))).into_response();
-    if !dashboard.sessions.verify(Purpose::Form, ANYBODY, params.get("token")) {
+    if !dashboard.sign_ins.verify(Purpose::Form, ANYBODY, params.get("token")) {
         return refuse(StatusCode::FORBIDDEN, "The form was out of date. Try again.".into());
     }
     let credentials = match params.find("bearer") {
@@ -63,21 +63,31 @@ pub(super) async fn submit(
             return refuse(StatusCode::SERVICE_UNAVAILABLE, Sentence::from_message(&refusal.message));
         }
     };
-    let cookies = Cookies::of(&headers, connection.is_tls());
-    dashboard.sessions.close(cookies.session.as_deref().unwrap_or_default());
+    let cookies = Cookies::of(&headers, connection.is_tls(), &dashboard.sign_ins);
+
     let mut response = Redirect::to(local_path(query_of(&uri).get("next"))).into_response();
     // A login has no user if authentication is off, and then needs no session.
     if let Some(user) = login.user() {
         tracing::info!(target: "audit", user, remote = %connection.remote(), "signed in to the dashboard");
-        cookies.set_session(&mut response, Some(dashboard.sessions.open(user, login.clone())));
+        match dashboard.sign_ins.begin(&login) {
+            Ok(cookie) => cookies.set_session(&mut response, Some(cookie)),
+            Err(refusal) => return refuse(StatusCode::FORBIDDEN, Sentence::from_message(&refusal.message)),
+        }
     }
     response
 }
 
 pub(super) async fn sign_out(user: User, request: Request) -> Result<Response, Rejection> {
     user.form(request).await?;
-    user.dashboard.sessions.close(user.session.as_deref().unwrap_or_default());
-    let mut response = Redirect::to("/sign-in").into_response();
+    let ended = user.dashboard.sign_ins.end(user.session.as_deref().unwrap_or_default()).await;
+
+    let mut response = if ended.is_ok() {
+        Redirect::to("/sign-in").into_response()
+    } else {
+        let text = "This browser is signed out, but the cluster has no majority. A copy of its cookie stays valid until the password changes, for at most 12 hours.";
+        (StatusCode::SERVICE_UNAVAILABLE, form(&user.dashboard, &Uri::default(), "", Some(text.into())))
+            .into_response()
+    };
     user.cookies.set_session(&mut response, None);
     Ok(response)
 }
@@ -85,7 +95,7 @@ pub(super) async fn sign_out(user: User, request: Request) -> Result<Response, R
 fn form(dashboard: &Dashboard, uri: &Uri, user: &str, error: Option<Sentence>) -> Html<String> {
     let page = SignIn { action: Url::new("/sign-in", query_of(uri)), user, error };
     let html = escape_invisible(&page.render().unwrap_or_else(|error| error.to_string()));
-    Html(with_token(&html, &dashboard.sessions.sign(Purpose::Form, ANYBODY)))
+    Html(with_token(&html, &dashboard.sign_ins.sign(Purpose::Form, ANYBODY)))
 }
 
 /// Returns `next` if it is a page of this dashboard, and otherwise the overview. A link must not send a user to another site.

@@ -1,17 +1,18 @@
 //! Identifies the user of a request, and turns pages into responses for that user.
 
 use super::cookies::Cookies;
-use super::sessions::Purpose;
+
 use super::{Dashboard, client};
 use crate::pages::Page;
 use crate::view::{Params, TOKEN_FIELD, Url};
 use crate::visit::{Viewer, Visit};
 use axum::extract::{FromRequestParts, Request};
+use axum::http::header::REFRESH;
 use axum::http::request::Parts;
-use axum::http::{Method, StatusCode, Uri};
+use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::{RequestExt as _, body::Bytes};
-use quorate_broker::{Login, LoginCredentials, WebConnection};
+use quorate_broker::{Login, LoginCredentials, Purpose, WebConnection};
 use quorate_client::stats::ClusterSample;
 use quorate_client::{Client, Reason, Refusal};
 use std::sync::Arc;
@@ -25,7 +26,7 @@ pub(super) struct User {
     pub(super) uri: Uri,
     connection: WebConnection,
     login: Login,
-    /// The session's ID. `None` if the user has a client certificate instead, or if authentication is off.
+    /// The cookie of the sign-in. `None` if the user has a client certificate instead, or if authentication is off.
     pub(super) session: Option<String>,
 }
 
@@ -47,11 +48,10 @@ impl FromRequestParts<Arc<Dashboard>> for User {
             )
         };
         let connection = request.extensions.get::<WebConnection>().cloned().ok_or_else(no_connection)?;
-        let cookies = Cookies::of(&request.headers, connection.is_tls());
+        let cookies = Cookies::of(&request.headers, connection.is_tls(), &dashboard.sign_ins);
         let next = if request.method == Method::GET { request.uri.to_string() } else { "/".to_owned() };
         let reject = |refusal| Rejection::of(refusal, &next);
-        let signed_in =
-            cookies.session.as_ref().and_then(|id| dashboard.sessions.get(id)).filter(Login::is_valid);
+        let signed_in = cookies.session.as_ref().and_then(|id| dashboard.sign_ins.check(id));
         let (login, session) = match signed_in {
             Some(login) => (login, cookies.session.clone()),
             None => (connection.log_in(LoginCredentials::Connection).await.map_err(reject)?, None),
@@ -82,7 +82,7 @@ impl User {
     /// password. [`Rejection::Other`] if the node is at its connection limit or does not answer.
     pub(super) async fn identify(&self, timeout: Duration) -> Result<(Client, Viewer), Rejection> {
         let next = self.uri.to_string();
-        let has_ended = self.session.as_ref().is_some_and(|id| self.dashboard.sessions.get(id).is_none());
+        let has_ended = self.session.as_ref().is_some_and(|id| self.dashboard.sign_ins.check(id).is_none());
         if has_ended || !self.login.may_use_dashboard() {
             return Err(Rejection::SignedOut(next));
         }
@@ -111,7 +111,7 @@ impl User {
             request.extract().await.map_err(|error: axum::extract::rejection::BytesRejection| {
                 Rejection::Other(error.status(), error.body_text())
             })?;
-        if self.dashboard.sessions.verify(
+        if self.dashboard.sign_ins.verify(
             Purpose::Form,
             &self.token_owner(),
             Params::default().append(&form).get("token"),
@@ -128,17 +128,23 @@ impl User {
     pub(super) fn respond(&self, visit: &Visit, page: &Page) -> Response {
         let html = page.to_html(
             visit,
-            self.cookies.notice(&self.dashboard.sessions).as_ref(),
+            self.cookies.notice(&self.dashboard.sign_ins).as_ref(),
             self.session.is_some(),
         );
         let mut response = (page.status, Html(self.add_token(&html))).into_response();
         self.cookies.remove_notice(&mut response);
+
+        if let Some(next) = &page.continues_at {
+            response
+                .headers_mut()
+                .extend(HeaderValue::try_from(format!("0; url={next}")).map(|value| (REFRESH, value)));
+        }
         response
     }
 
     /// Fills this user's CSRF token into the forms of a page.
     pub(super) fn add_token(&self, html: &str) -> String {
-        with_token(html, &self.dashboard.sessions.sign(Purpose::Form, &self.token_owner()))
+        with_token(html, &self.dashboard.sign_ins.sign(Purpose::Form, &self.token_owner()))
     }
 
     /// The text that is signed to make the CSRF token. It ties the token to one session, or else to one user.

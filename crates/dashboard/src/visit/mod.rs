@@ -19,6 +19,7 @@ use quorate_types::{Permission, VhostName};
 use std::sync::Arc;
 
 /// One request of a signed-in user, or one update of an open page.
+#[derive(Clone)]
 pub(crate) struct Visit {
     /// Calls the node as the viewer, in the visit's virtual host.
     pub(crate) client: Client,
@@ -67,6 +68,11 @@ impl Visit {
         };
         let url = Url::new(path, query.clone()).with("vhost", &vhost);
         Self { client: client.vhost(&vhost), viewer, sample, vhost, url, params: query, is_submitted: false }
+    }
+
+    /// The same request in another virtual host.
+    pub(crate) fn in_vhost(&self, vhost: &str) -> Self {
+        Self { client: self.client.vhost(vhost), vhost: vhost.to_owned(), ..self.clone() }
     }
 
     pub(crate) fn with_form(self, form: &[u8]) -> Self {
@@ -186,15 +192,13 @@ impl Visit {
 
     /// The tracked queues whose consumers fail or are too slow, although they are not behind yet.
     pub(crate) fn at_risk(&self) -> impl Iterator<Item = Backlog> {
-        let used = self.tracked(&self.vhost).filter(|stats| stats.routed > stats.acked);
-
-        used.map(|stats| self.backlog(stats.clone())).filter(Backlog::is_at_risk)
+        self.tracked(&self.vhost).map(|stats| self.backlog(stats.clone())).filter(Backlog::is_at_risk)
     }
 
     /// Counts the problems in a virtual host, among the queues that the viewer may see.
     pub(crate) fn problem_counts(&self, vhost: &str) -> ProblemCounts {
         let is_behind = |stats: &&v1::QueueStats| Backlog::is_behind_at(stats, self.sample.clock_ms);
-        let behind = self.tracked(vhost).take_while(is_behind).count() as u64;
+        let behind = self.tracked(vhost).filter(is_behind).count() as u64;
         match self.sample.vhosts.get(vhost).filter(|_| self.viewer.sees_all(vhost)) {
             // The totals also cover the queues that are not tracked.
             Some(found) => ProblemCounts {

@@ -25,8 +25,8 @@ const DELAY_MS_MAX: u64 = MessageOptions::DELAY_MAX.as_secs() * 1_000;
 pub(crate) struct Outgoing {
     pub(crate) topic: TopicName,
     pub(crate) routing_key: RoutingKey,
-    /// Whether to refuse the message if it reaches no queue.
-    pub(crate) mandatory: bool,
+    /// Whether to refuse the message if it reaches no queue. `None` if the request does not say.
+    pub(crate) mandatory: Option<bool>,
     pub(crate) idempotency_key: Option<String>,
     key: Option<String>,
     delay_ms: u64,

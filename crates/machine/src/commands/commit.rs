@@ -74,7 +74,7 @@ impl Shard {
                 },
             };
             // This also finds a message id that occurs twice in this commit.
-            let original = self.drop_if_duplicate(publish.topic, checked, ctx).ok().flatten();
+            let original = self.drop_if_duplicate(publish.topic, checked, fragment, ctx).ok().flatten();
             appended.push(
                 original.unwrap_or_else(|| self.store(topic, routing, &publish, checked, fragment, ctx)),
             );

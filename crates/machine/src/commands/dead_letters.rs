@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::context::Receipt;
 use crate::expected::Expected;
 use crate::message::cause::Cause;
+use crate::message::event::EventKind;
 use crate::message::options::Label;
 use crate::message::provenance::{Death, DeathReason};
 use crate::op::applied::{Answer, Reply};
@@ -235,7 +236,8 @@ impl Shard {
         }
 
         target.enqueue(run, ctx.now, ctx);
-        ctx.receipt = Receipt { taken: run.count, ..Receipt::default() };
+        target.report(&run, EventKind::Redriven, ctx);
+        ctx.receipt = Receipt { taken: run.count };
         // The messages may now be queued after messages with higher offsets of the same topic.
         target.last_rewind_position = target.next_position;
     }

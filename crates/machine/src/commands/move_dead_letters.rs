@@ -11,7 +11,7 @@ use crate::op::applied::{Answer, Reply};
 use crate::op::publishes::{RunView, Runs};
 use crate::shard::{
     Admission, Block, Content, DeadRun, Destination, Guarantee, Messages, MoveState, NewIds, Queue, Room,
-    RoutingPlan, Shard,
+    RoutingPlan, Shard, Source,
 };
 use quorate_topology::QueueType;
 use quorate_types::{QueueId, TopicId, simulation};
@@ -27,7 +27,6 @@ struct Part<'a> {
 
 /// The first messages of a part, as their destination would store and route them.
 struct Plan {
-    topic: TopicId,
     block: Block,
     routing: RoutingPlan,
     steps: u64,
@@ -134,16 +133,17 @@ impl Shard {
             }
         }
 
-        let Plan { topic, mut block, routing, .. } =
+        let Plan { mut block, routing, .. } =
             if count == 1 { first } else { self.plan(&part, count, guarantee == Guarantee::Due, ctx)? };
         block.update_death(|death| death.needs_route = needs_route);
-        ctx.receipt = Receipt { topic, offset: self.topics.get(&topic)?.next_offset, ..Receipt::default() };
+        ctx.receipt = Receipt::default();
         if simulation::bug_enabled("a dead letter is lost") {
             ctx.receipt.record_taken(count);
         } else {
             simulation::reached("dead letter stored");
             let runs = [run_of(&block, part.read)];
             self.append_and_forward(
+                Source::Topic(part.dead.run.first_message()),
                 Runs::Listed(&runs),
                 block.clone(),
                 &routing,
@@ -224,7 +224,7 @@ impl Shard {
         let steps = u64::MAX - steps_left;
         ctx.count_steps(steps);
 
-        Some(Plan { topic, block, routing, steps })
+        Some(Plan { block, routing, steps })
     }
 
     /// How many of `count` messages may enter a queue. Unless that is full, one message may exceed its limit in bytes.

@@ -7,13 +7,14 @@
 
 use crate::block;
 use crate::context::Context;
+use crate::message::event::EventKind;
 use crate::message::options::KeyHash;
 use crate::op::applied::{Answer, Appended, Reply};
 use crate::op::publishes::{PublishView, Publishes, RunView};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{
     Admission, Block, ClaimedKeys, Content, MessageIdRecord, Messages, NewIds, Projection, RoutingPlan,
-    Shard, Target, Topic,
+    Shard, Source, Target, Topic,
 };
 use quorate_types::{TopicId, simulation};
 use std::time::Duration;
@@ -51,7 +52,7 @@ impl Shard {
         self.check_publish_shard(publish)?;
         self.check_accepts_publishes(publish.topic)?;
 
-        if let Some(original) = self.drop_if_duplicate(publish.topic, checked, ctx)? {
+        if let Some(original) = self.drop_if_duplicate(publish.topic, checked, fragment, ctx)? {
             return Ok(original);
         }
         self.check_message_id_limit(publish.topic, checked, 0, ctx)?;
@@ -124,7 +125,8 @@ impl Shard {
             ..Block::new(fragment, checked.count, publish.fragment_bytes, ctx)
         };
         let admission = if publish.allow_partial { Admission::Partial } else { Admission::Checked };
-        let appended = self.append_and_forward(publish.runs, block, &routing, admission, ctx);
+        let appended =
+            self.append_and_forward(Source::Client(fragment), publish.runs, block, &routing, admission, ctx);
 
         // The id of a discarded or refused message is not recorded, so that the message can be published again.
         if let Some(message_id) =
@@ -170,14 +172,16 @@ impl Shard {
         &self,
         topic: &str,
         checked: ValidatedPublish,
+        fragment: u32,
         ctx: &mut Context,
     ) -> Result<Option<Appended>, OpError> {
         let original = self.original_result(topic, checked, ctx)?;
 
-        if original.is_some()
+        if let Some(original) = &original
             && let Some(topic) = self.find_topic(topic)
         {
-            topic.drop_duplicates(1, ctx);
+            let event = EventKind::Published { fragment, is_duplicate: true };
+            topic.drop_duplicates(topic.message_at(original.first_offset), 1, event, ctx);
         }
         Ok(original)
     }

@@ -65,6 +65,8 @@ macro_rules! with_row_type {
             RowKey::RemovedNode(_) => $function::<quorate_types::Incarnation>($($argument),*),
             RowKey::DefinitionFiles => $function::<crate::system::definitions::KnownFiles>($($argument),*),
             RowKey::DefinitionEntries(_) => $function::<Vec<crate::Fingerprint>>($($argument),*),
+            RowKey::SigningKey => $function::<crate::SigningKeys>($($argument),*),
+            RowKey::SignOuts(_) => $function::<Vec<crate::SignIn>>($($argument),*),
             RowKey::Replicas => $function::<crate::ReplicaCount>($($argument),*),
             RowKey::Drain => $function::<crate::Drain>($($argument),*),
         }

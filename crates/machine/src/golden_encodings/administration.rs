@@ -12,6 +12,7 @@ use crate::op::restore::ShardHeader;
 use crate::op::restore::VhostRestore;
 use crate::system::definitions::{Fingerprint, KnownFiles};
 use crate::{Link, LinkChange, LinkKey, LinkKind, LinkPause, VhostConfig, VhostProperties, VhostSetting};
+use crate::{SignIn, SigningKey, SigningKeys};
 use quorate_topology::{Policy, PolicyKind, QueueType, SettingValue};
 
 use crate::op::applied::Answer;
@@ -38,6 +39,8 @@ fn role_name() -> RoleName {
 fn user_name() -> UserName {
     UserName::parse("ann@example.com").unwrap()
 }
+
+const SIGN_IN: SignIn = SignIn { user: 300, at: Millis::new(301), nonce: 302 };
 
 fn user() -> UserRecord {
     UserRecord {
@@ -163,6 +166,8 @@ fn ops() -> Vec<SystemOp> {
         SystemOp::BeginDrain { node, duration: Duration::from_millis(300_500) },
         SystemOp::EndDrain { node },
         SystemOp::RecordDefinitions { node, file: Fingerprint(1 << 60), entries: vec![Fingerprint(300)] },
+        SystemOp::OfferSigningKey(SigningKey([1, 2, 3, 300])),
+        SystemOp::SignOut(SIGN_IN),
     ]
 }
 
@@ -201,6 +206,15 @@ fn rows() -> Vec<Example> {
     let files = KnownFiles { by_node: [(node, Fingerprint(7))].into(), history: vec![Fingerprint(1 << 60)] };
     all.extend(Example::plain_row((RowKey::DefinitionFiles, ""), files));
     all.extend(Example::plain_row((RowKey::DefinitionEntries(44), ""), vec![Fingerprint(300)]));
+    all.extend(Example::plain_row(
+        (RowKey::SigningKey, ""),
+        SigningKeys {
+            current: SigningKey([1, 2, 3, 300]),
+            previous: Some(SigningKey([4; 4])),
+            renew_at: Millis::new(5),
+        },
+    ));
+    all.extend(Example::plain_row((RowKey::SignOuts(300), ""), vec![SIGN_IN]));
     all
 }
 

@@ -62,7 +62,7 @@ variants! {
     "system_op" SystemOp {
         FormCluster RegisterNode JoinNode RemoveNode ForgetNode KeepOnlyNode BeginDrain EndDrain SetReplicas
         MoveGroup GroupMoved RecoverGroup CreateVhost
-        CancelVhostDeletion DeleteVhost RestoreVhost Access PutQuota DeleteQuota RecordDefinitions
+        CancelVhostDeletion DeleteVhost RestoreVhost Access PutQuota DeleteQuota RecordDefinitions OfferSigningKey SignOut
     }
     "answer" Answer {
         Done SessionOpened ProducerOpened Published Committed Settled Purged Cancelled VhostCreated Restored DeadLetters
@@ -73,7 +73,7 @@ variants! {
         ExpiredProducers TopicBinding MessageIds KeyIndex BlockPage Restore RestoredVhost User Role Quota NodeStatus GroupMove RemovedNode Drain
         FencedProducers Superseded DeadLetters TopicDeclaration QueueDeclaration Cancelled
         ReadyPage DelayedPage EntryPage
-        QueueMessageIds VhostProperties Policy Link MqttFilter Will Retained Replicas DefinitionFiles DefinitionEntries
+        QueueMessageIds VhostProperties Policy Link MqttFilter Will Retained Replicas DefinitionFiles DefinitionEntries SigningKey SignOuts
     }
     "mqtt_op" MqttOp {
         Connect Configure Subscribe Unsubscribe Publish Handshake PublishWill DeleteRetained

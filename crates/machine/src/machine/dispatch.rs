@@ -277,6 +277,8 @@ impl Machine {
             SystemOp::Access(change) => system.change_access(change, ctx),
             SystemOp::PutQuota { target, quota } => system.put_quota(target, *quota, ctx),
             SystemOp::DeleteQuota { target } => system.delete_quota(target, ctx),
+            SystemOp::OfferSigningKey(key) => system.sign_ins.offer_key(*key, ctx),
+            SystemOp::SignOut(sign_in) => system.sign_ins.sign_out(*sign_in, ctx),
             SystemOp::RecordDefinitions { node, file, entries } => {
                 system.definitions.record(*node, *file, entries, ctx)
             }

@@ -106,6 +106,8 @@ impl Machine {
                 | SystemOp::PutQuota { .. }
                 | SystemOp::DeleteQuota { .. }
                 | SystemOp::RecordDefinitions { .. }
+                | SystemOp::OfferSigningKey(_)
+                | SystemOp::SignOut(_)
                 | SystemOp::FormCluster { .. }
                 | SystemOp::RegisterNode { .. }
                 | SystemOp::JoinNode { .. }

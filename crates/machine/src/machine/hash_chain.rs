@@ -80,7 +80,7 @@ mod tests {
             steps: 0,
             replies: vec![Ok(Answer::Purged { messages: 7 }), Err(OpError::EntryBudgetExhausted)],
             effects: vec![Effect::DropBlock { index: 3 }],
-            finished: vec![],
+            events: vec![],
         };
         let mut bytes = batch.block.to_vec();
         codec::append(&mut bytes, &(&ID, batch.timestamp, &batch.ops, &applied.replies, &applied.effects));

@@ -120,13 +120,14 @@ impl Machine {
             GroupState::System(_) => {}
         }
         self.dirty = std::mem::take(&mut ctx.dirty);
-        let (finished, encoded) = (std::mem::take(&mut ctx.finished), std::mem::take(&mut ctx.replies));
+        let events = std::mem::take(&mut ctx.events);
+        let encoded = std::mem::take(&mut ctx.replies);
         let applied = Applied {
             replies,
             steps: ctx.counted_work(),
             depends_on_block: ctx.has_read_block,
             effects: ctx.into_effects(),
-            finished,
+            events,
         };
         self.advance(id, Some(AppliedBatch { batch, applied: &applied, replies: &encoded }));
         applied

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// Why a queue or a topic has given up its copy of a message, or has not taken it.
 ///
 /// A message that becomes a dead letter has not ended, so it has no cause yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
     /// A consumer acked it, or was sent it without acks.
     Acked,
@@ -73,6 +73,32 @@ impl Cause {
         Self::Retention,
         Self::Unauthorized,
     ];
+
+    /// Whether the message is gone without an ack, although no user has asked to remove it.
+    pub const fn is_drop(self) -> bool {
+        match self {
+            Self::Expired
+            | Self::OverLimit
+            | Self::Rejected
+            | Self::DeliveryLimit
+            | Self::DeadLetterLimit
+            | Self::NotTaken
+            | Self::Unrouted
+            | Self::Refused
+            | Self::Cycle
+            | Self::Duplicate
+            | Self::Skipped
+            | Self::Unauthorized => true,
+            Self::Acked
+            | Self::Moved
+            | Self::Purged
+            | Self::Sought
+            | Self::Cancelled
+            | Self::Discarded
+            | Self::QueueDeleted
+            | Self::Retention => false,
+        }
+    }
 
     /// The stable name of the cause, as in metrics.
     pub const fn code(self) -> &'static str {

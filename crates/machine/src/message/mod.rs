@@ -3,8 +3,7 @@
 pub(crate) mod added_headers;
 pub(crate) mod cause;
 pub(crate) mod counters;
-pub(crate) mod finished;
-pub(crate) mod history;
+pub(crate) mod event;
 pub(crate) mod mqtt_options;
 pub(crate) mod options;
 pub(crate) mod provenance;

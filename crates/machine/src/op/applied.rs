@@ -1,8 +1,7 @@
-//! The result of applying a batch: replies for the proposers, effects for the nodes, and the messages that were
-//! finished.
+//! The result of applying a batch: replies for the proposers, effects for the nodes, and the events of messages.
 
 use crate::config::deletion::Deletion;
-use crate::message::finished::FinishedRun;
+use crate::message::event::MessageEvent;
 use crate::op::DeadLetterRange;
 use crate::op::restore::ContentHash;
 use crate::op_error::OpError;
@@ -17,9 +16,8 @@ pub struct Applied {
     /// Actions for the nodes, in order. Effects are only hints: a node that missed some compares the replicated state
     /// with its connections instead.
     pub effects: Vec<Effect>,
-    /// The messages that left their queues permanently, in order. Informational only, and not part of the hash
-    /// chain.
-    pub finished: Vec<FinishedRun>,
+    /// The events of messages, in order. They are not part of the hash chain.
+    pub events: Vec<MessageEvent>,
     /// Whether routing has read the entry's messages. Without them, the entry could have another result.
     pub depends_on_block: bool,
     /// The work that the entry has counted against all its limits, in [steps](quorate_types::Limits::steps_max).

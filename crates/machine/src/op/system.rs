@@ -4,6 +4,7 @@ use super::{NodeRecord, Op};
 use crate::op::restore::VhostRestore;
 use crate::system::definitions::Fingerprint;
 use crate::system::quota::{Quota, QuotaTarget};
+use crate::system::sign_ins::{SignIn, SigningKey};
 use crate::system::users::AccessChange;
 use crate::system::{RecoverySource, ReplicaCount};
 use quorate_types::{GroupId, NodeId, VhostId, VhostName, Voter};
@@ -155,6 +156,12 @@ pub enum SystemOp {
         /// The entries that need not be applied again. Ignored unless the file [is a change](crate::AppliedDefinitions::is_change).
         entries: Vec<Fingerprint>,
     },
+
+    /// Sets the key for the dashboard's cookies, unless the cluster has one.
+    OfferSigningKey(SigningKey),
+
+    /// Ends a sign-in to the dashboard.
+    SignOut(SignIn),
 }
 
 impl From<SystemOp> for Op {

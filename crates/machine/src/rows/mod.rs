@@ -170,6 +170,10 @@ pub(crate) enum RowKey {
     DefinitionFiles,
     /// A page of the applied entries of the newest definitions file.
     DefinitionEntries(u8),
+    /// The key for the dashboard's cookies.
+    SigningKey,
+    /// The sign-ins that one user has ended.
+    SignOuts(u64),
 }
 
 /// Decodes the value of a row that needs no conversion.

@@ -6,6 +6,7 @@
 
 use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
+use crate::shard::UnroutedKey;
 use crate::shard::{KeyIndex, LatestEntry, MessageIdRecord, MessageIds, Topic};
 use quorate_topology::TopicConfig;
 use quorate_types::{Selector, TopicId, TopicName, simulation};
@@ -57,6 +58,7 @@ pub(crate) struct TopicRow {
     skipped_offsets: Vec<Range<u64>>,
     appended_bytes: u64,
     unrouted: u64,
+    unrouted_keys: Vec<UnroutedKey>,
     retained_from: u64,
     is_deleted: bool,
     /// The number of the next message id, and the lowest number whose id still detects duplicates.
@@ -72,6 +74,7 @@ pub(crate) fn encode(topic: &Topic) -> Vec<u8> {
         skipped_offsets: topic.skipped_offsets.clone(),
         appended_bytes: topic.appended_bytes,
         unrouted: topic.unrouted,
+        unrouted_keys: topic.unrouted_keys.clone(),
         is_deleted: topic.is_deleted,
         message_ids: topic.message_ids.numbers(),
     })
@@ -86,6 +89,7 @@ pub(crate) fn decode(id: TopicId, bytes: &[u8]) -> Result<Topic, DecodeError> {
         skipped_offsets: row.skipped_offsets,
         appended_bytes: row.appended_bytes,
         unrouted: row.unrouted,
+        unrouted_keys: row.unrouted_keys,
         retained_from: row.retained_from.min(row.next_offset),
         is_deleted: row.is_deleted,
         message_ids: MessageIds::with_numbers(row.message_ids),

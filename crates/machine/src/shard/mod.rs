@@ -16,6 +16,7 @@ mod declarations;
 
 mod delivery;
 mod entries;
+mod events;
 mod failed_nodes;
 mod gate;
 mod lifetime;
@@ -52,7 +53,9 @@ pub use pages::entries_in_row;
 
 pub(crate) use delivery::consumer::{Consumer, Holding};
 pub(crate) use delivery::requeue::LeaseEndReason;
+pub(crate) use events::Source;
 pub(crate) use gate::Removed;
+pub use gate::UnroutedKey;
 #[cfg(test)]
 pub(crate) use lifetime::Abandonment;
 use lifetime::LifetimeIndex;
@@ -71,7 +74,7 @@ pub use query::view::{
 use queue::ConfigCounts;
 pub use queue::Pause;
 pub(crate) use queue::Queue;
-pub use queue::activity::{EventCounts, QueueActivity};
+pub use queue::activity::{EventCounts, Loss, QueueActivity};
 pub(crate) use queue::backlog::messages_for_bytes;
 pub use queue::backlog::{Backlog, Unmeasured};
 pub(crate) use queue::changes::LeasePart;

@@ -7,6 +7,7 @@ mod moves;
 pub(crate) mod quota;
 mod replica_count;
 mod replica_selection;
+pub(crate) mod sign_ins;
 pub(crate) mod users;
 
 pub use moves::Move;
@@ -23,6 +24,7 @@ use definitions::AppliedDefinitions;
 use quorate_types::{GroupId, Incarnation, Millis, NodeId, RoleName, UserName, VhostId, VhostName, Voter};
 use quota::{Quota, QuotaTarget};
 use serde::{Deserialize, Serialize};
+use sign_ins::SignIns;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use users::{RoleRecord, UserRecord};
@@ -113,6 +115,7 @@ pub struct System {
     /// Quotas by row number.
     pub(crate) quotas: BTreeMap<u64, (QuotaTarget, Quota)>,
     pub(crate) definitions: AppliedDefinitions,
+    pub(crate) sign_ins: SignIns,
 }
 
 impl System {
@@ -184,6 +187,11 @@ impl System {
     /// The definitions files that were applied.
     pub fn definitions(&self) -> &AppliedDefinitions {
         &self.definitions
+    }
+
+    /// The state of the sign-ins to the dashboard.
+    pub fn sign_ins(&self) -> &SignIns {
+        &self.sign_ins
     }
 
     /// All quotas.
@@ -271,6 +279,8 @@ impl System {
                 (!self.definitions.is_empty()).then(|| encode_row(&self.definitions.files))
             }
             RowKey::DefinitionEntries(page) => self.definitions.entries.get(&page).map(encode_row),
+            RowKey::SigningKey => self.sign_ins.signing_keys.as_ref().map(encode_row),
+            RowKey::SignOuts(user) => self.sign_ins.ended.get(&user).map(encode_row),
             _ => None,
         }
     }
@@ -290,6 +300,7 @@ impl System {
         keys.extend(self.drain.map(|_| RowKey::Drain));
         keys.extend(self.replicas.map(|_| RowKey::Replicas));
         keys.extend(self.definitions.keys());
+        keys.extend(self.sign_ins.keys());
         keys
     }
 
@@ -326,6 +337,8 @@ impl System {
             RowKey::DefinitionEntries(page) => {
                 _ = self.definitions.entries.insert(page, rows::decode(key, bytes)?)
             }
+            RowKey::SigningKey => self.sign_ins.signing_keys = Some(rows::decode(key, bytes)?),
+            RowKey::SignOuts(user) => _ = self.sign_ins.ended.insert(user, rows::decode(key, bytes)?),
             _ => return Err(LoadError::Key(key.encode())),
         }
         Ok(())

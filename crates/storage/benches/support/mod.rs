@@ -75,6 +75,10 @@ impl Disk for MemoryDisk {
         done(Ok(u64::MAX))
     }
 
+    fn total_bytes(&self) -> DiskFuture<u64> {
+        done(Ok(u64::MAX))
+    }
+
     fn random(&self) -> u64 {
         7
     }

@@ -59,6 +59,9 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns the free space in bytes.
     fn free_bytes(&self) -> DiskFuture<u64>;
 
+    /// Returns the size of the file system in bytes.
+    fn total_bytes(&self) -> DiskFuture<u64>;
+
     /// Returns an unguessable random number for the salt of a log segment. A simulated disk derives it from its seed.
     fn random(&self) -> u64;
 }

@@ -32,7 +32,9 @@ pub enum DiskOpenError {
         path: PathBuf,
     },
     /// A file system call failed.
-    #[error("cannot use data directory {path}: {source}")]
+    #[error(
+        "cannot use data directory {path}: {source}. The user of this process must be able to write it: change its owner, or choose another directory"
+    )]
     Io {
         /// The directory.
         path: PathBuf,
@@ -133,6 +135,13 @@ impl Disk for OsDisk {
             let stats = rustix::fs::statvfs(path)?;
             // `f_bavail` excludes the blocks that are reserved for root.
             Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
+        })
+    }
+
+    fn total_bytes(&self) -> DiskFuture<u64> {
+        self.run_on_path("", |path| {
+            let stats = rustix::fs::statvfs(path)?;
+            Ok(stats.f_blocks.saturating_mul(stats.f_frsize))
         })
     }
 

@@ -301,6 +301,10 @@ impl Disk for Mount {
         self.call(|state| Ok(state.free_bytes()))
     }
 
+    fn total_bytes(&self) -> DiskFuture<u64> {
+        self.call(|state| Ok(state.capacity_bytes))
+    }
+
     fn random(&self) -> u64 {
         self.disk.state.lock().salts.next()
     }

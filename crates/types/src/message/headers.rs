@@ -30,6 +30,11 @@ pub const REPLY_TO_HEADER: &str = "reply-to";
 /// The header of a gRPC message that stands for the AMQP property `correlation_id`.
 pub const CORRELATION_ID_HEADER: &str = "correlation-id";
 
+/// The AMQP header with MQTT correlation data that is too long for the property `correlation_id`, or is not text.
+pub const CORRELATION_DATA_HEADER: &str = "x-correlation-id";
+
+const CLOUD_EVENT_ID_HEADER: &str = "ce-id";
+
 /// The header that lists where and why an AMQP message was dead-lettered.
 pub const DEATH_HEADER: &str = "x-death";
 
@@ -178,6 +183,38 @@ impl<'a> FromIterator<Header<'a>> for Headers<'a> {
         sorted.sort_unstable();
         sorted.dedup();
         Self { sorted, cost }
+    }
+}
+
+/// Calls `visit` with each message ID and correlation ID of a message, whichever protocol has published it. There are at most six.
+pub fn visit_ids(message: &[u8], mut visit: impl FnMut(&[u8])) {
+    let mut own_id = None;
+    let mut encoded_properties = None;
+    let mut has_headers = false;
+
+    for field in Fields::new(message).map_while(Result::ok) {
+        match field.number {
+            HEADERS => has_headers = true,
+            MESSAGE_ID => own_id = field.bytes,
+            AMQP_PROPERTIES => encoded_properties = field.bytes,
+            _ => {}
+        }
+    }
+
+    own_id.map(&mut visit);
+    if has_headers
+        && let Some((_, id)) = own_headers(message).find(|(name, _)| *name == CORRELATION_ID_HEADER)
+    {
+        visit(id);
+    }
+
+    let Some(Ok(properties)) = encoded_properties.map(Properties::decode) else { return };
+    properties.message_id.filter(|id| own_id != Some(*id)).map(&mut visit);
+    properties.correlation_id.map(&mut visit);
+    for name in [CORRELATION_DATA_HEADER, CLOUD_EVENT_ID_HEADER] {
+        if let Some(Value::String(id)) = properties.headers.and_then(|table| table.get(name)) {
+            visit(id);
+        }
     }
 }
 

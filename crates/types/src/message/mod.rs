@@ -10,9 +10,9 @@ mod routing_keys;
 mod table;
 
 pub use headers::{
-    CORRELATION_ID_HEADER, DEATH_HEADER, DELAY_HEADER, Header, HeaderValue, Headers, ID_HEADER,
-    ID_TTL_HEADER, KEY_HEADER, REPLY_TO_HEADER, amqp_properties, is_death_header, message_id, own_headers,
-    parse_delay_ms, parse_id_ttl_ms, payload_bytes,
+    CORRELATION_DATA_HEADER, CORRELATION_ID_HEADER, DEATH_HEADER, DELAY_HEADER, Header, HeaderValue, Headers,
+    ID_HEADER, ID_TTL_HEADER, KEY_HEADER, REPLY_TO_HEADER, amqp_properties, is_death_header, message_id,
+    own_headers, parse_delay_ms, parse_id_ttl_ms, payload_bytes, visit_ids,
 };
 pub use properties::Properties;
 pub use routing_keys::{BCC, CC, append_further_routing_keys, keys_in};

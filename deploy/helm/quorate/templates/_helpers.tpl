@@ -105,7 +105,6 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 
 {{- define "quorate.toml" -}}
 {{- $listen := dict "peer" "0.0.0.0:7421" "http" "0.0.0.0:7431" -}}
-{{- if .Values.dashboard.expose }}{{ $_ := set $listen "dashboard" "0.0.0.0:7441" }}{{ end -}}
 {{- range include "quorate.clientPorts" . | fromJsonArray }}{{ $_ := set $listen .name (printf "0.0.0.0:%v" .port) }}{{ end -}}
 {{- $own := dict "data_dir" "/var/lib/quorate" "listen" $listen -}}
 {{- $amqp := dict -}}
@@ -142,9 +141,6 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- end -}}
 {{- if not (or .Values.insecure .Values.auth.enabled) -}}
 {{- fail "authentication is off: use values-tls.yaml, or set insecure=true if only trusted programs can reach the cluster" -}}
-{{- end -}}
-{{- if and .Values.dashboard.expose (not .Values.auth.enabled) -}}
-{{- fail "dashboard.expose needs tls.enabled and auth.enabled: use values-tls.yaml, or reach the dashboard with kubectl port-forward" -}}
 {{- end -}}
 {{- if and .Values.service.nodePorts (eq .Values.service.type "ClusterIP") -}}
 {{- fail "service.nodePorts needs service.type NodePort or LoadBalancer" -}}

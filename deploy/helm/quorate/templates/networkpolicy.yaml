@@ -90,16 +90,5 @@ spec:
         {{- toYaml .admin | nindent 8 }}
       ports:
         - { protocol: TCP, port: http }
-    {{- if $.Values.dashboard.expose }}
-    - from:
-        {{- toYaml .dashboard | nindent 8 }}
-        {{- if $.Values.podServices.enabled }}
-        {{- range .externalClients }}
-        - ipBlock: { cidr: {{ . | quote }} }
-        {{- end }}
-        {{- end }}
-      ports:
-        - { protocol: TCP, port: dashboard }
-    {{- end }}
 {{- end }}
 {{- end }}

@@ -14,10 +14,6 @@ spec:
     - { name: peer, port: 7421, targetPort: peer }
     - { name: client, port: 7411, targetPort: client }
     - { name: http, port: 7431, targetPort: http }
-    {{- if .Values.dashboard.expose }}
-    # Not on the Service for clients, which spreads requests over the nodes: a sign-in is valid on one node only.
-    - { name: dashboard, port: 7441, targetPort: dashboard, appProtocol: https }
-    {{- end }}
 ---
 # For clients inside Kubernetes: ready pods only.
 apiVersion: v1
@@ -99,9 +95,6 @@ spec:
       {{- with get $.Values.podServices.firstNodePorts .name }}
       nodePort: {{ add . $offset }}
       {{- end }}
-    {{- end }}
-    {{- if $.Values.dashboard.expose }}
-    - { name: dashboard, port: 7441, targetPort: dashboard }
     {{- end }}
 {{- end }}
 {{- end }}

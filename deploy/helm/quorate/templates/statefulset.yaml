@@ -89,10 +89,6 @@ spec:
               value: {{ include "quorate.advertisedAddress" . | quote }}
             - name: QUORATE_ADVERTISE_PEER
               value: $(QUORATE_POD).{{ include "quorate.peerDomain" . }}:7421
-            {{- with .Values.dashboard.advertisedUrl }}
-            - name: QUORATE_ADVERTISE_DASHBOARD
-              value: {{ replace "{pod}" "$(QUORATE_POD)" . | quote }}
-            {{- end }}
             {{- if .Values.insecure }}
             - name: QUORATE_INSECURE
               value: "true"
@@ -104,9 +100,6 @@ spec:
             {{- end }}
             - { name: peer, containerPort: 7421, protocol: TCP }
             - { name: http, containerPort: 7431, protocol: TCP }
-            {{- if .Values.dashboard.expose }}
-            - { name: dashboard, containerPort: 7441, protocol: TCP }
-            {{- end }}
           # The node has read its disk. Does not depend on other nodes.
           startupProbe:
             httpGet: { path: /startupz, port: http }

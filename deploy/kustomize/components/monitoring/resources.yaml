@@ -999,6 +999,17 @@ spec:
             summary: More messages fail than are acked in queue {{ $labels.queue }} of {{ $labels.job }}
             description: In five minutes, {{ $value | humanize }} messages were rejected, were requeued, expired or did not
               fit.
+        - alert: QuorateMessagesDropped
+          expr: |
+            max by (namespace, vhost, job, group, cause) (
+              increase(quorate_messages_removed_total{cause=~"rejected|delivery_limit|over_limit|dead_letter_limit|not_taken"}[5m])
+            ) > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: Virtual host {{ $labels.vhost }} of {{ $labels.job }} drops messages
+            description: In five minutes, {{ $value | humanize }} messages ended with the cause {{ $labels.cause }}.
         - alert: QuorateDeadLettersExpiring
           expr: |
             min by (namespace, vhost, job, group, queue) (

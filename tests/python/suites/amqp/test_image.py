@@ -1,4 +1,4 @@
-"""Starts the binary as the Dockerfile does, and uses it in the place of RabbitMQ. Only paths and addresses differ from a container."""
+"""Starts the binary as the Dockerfile does, and uses it in the place of RabbitMQ. Only paths, addresses and the user differ."""
 
 import base64
 import contextlib
@@ -137,7 +137,7 @@ def publish_with_example(container):
 
 
 class Container:
-    """One node with the command and the environment of the image. Its data outlives each start."""
+    """One node with the command of the image. Its data outlives each start."""
 
     def __init__(self, directory, name):
         binary = quorate_binary()
@@ -151,8 +151,7 @@ class Container:
         self.command = words("ENTRYPOINT") + words("CMD")
         self.health_command = words("HEALTHCHECK .* CMD")
 
-        own = dict(pair.split("=", 1) for line in re.findall(r"^ENV (.*)", FINAL_STAGE, re.M) for pair in line.split())
-        self.environment = {key: value for key, value in ENVIRONMENT.items() if not key.startswith("RABBITMQ_")} | own
+        self.environment = {key: value for key, value in ENVIRONMENT.items() if not key.startswith("RABBITMQ_")}
         self.ports = dict(zip(["amqp", "mqtt", "management", "http", "client", "peer", "dashboard"], free_ports()))
 
         self.directory = directory / name

@@ -174,6 +174,17 @@ tests:
         exp_samples:
           - { labels: '{queue="loop"}', value: 1 }
 
+  # A drop counts, however many messages are acked.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_messages_removed_total{job="q", group="1", cause="rejected"}', values: 0+1x30 }
+      - { series: 'quorate_messages_removed_total{job="q", group="1", cause="acked"}', values: 0+400x30 }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="QuorateMessagesDropped"}', value: 1 }
+
   # Queues that are reported without a name trigger the same alerts as named ones.
   - interval: 1m
     input_series:

@@ -8,3 +8,5 @@ skip-check:
   # the pull policy is irrelevant. A digest in the examples would soon be out of date.
   - CKV_K8S_43
   - CKV_K8S_15
+  # The image has no USER, because a node must take over a bind mount first. test_image.py checks that it then leaves root.
+  - CKV_DOCKER_3

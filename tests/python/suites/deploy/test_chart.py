@@ -92,24 +92,6 @@ def test_dashboard_listens_on_loopback_by_default():
     assert "dashboard" not in o.ports
 
 
-def test_exposed_dashboard_has_a_port_on_each_pod():
-    o = secure(
-        dashboard={"expose": True, "advertisedUrl": "https://{pod}.example.com"},
-        podServices={"enabled": True},
-        advertisedAddress="{pod}.example.com:7411",
-    )
-    assert consistency.problems(o.all) == []
-    assert [schema_problem(item, VERSIONS[-1]) for item in o.all] == [None] * len(o.all)
-    services = [s["metadata"]["name"] for s in o.of("Service") if 7441 in [p["port"] for p in s["spec"]["ports"]]]
-    assert sorted(services) == ["quorate-0", "quorate-1", "quorate-2", "quorate-peers"]
-    assert o.environment(2)["QUORATE_ADVERTISE_DASHBOARD"] == "https://quorate-2.example.com"
-
-
-def test_dashboard_is_not_exposed_without_authentication():
-    with pytest.raises(Exception, match="dashboard.expose needs"):
-        rendered("base", insecure=True, dashboard={"expose": True})
-
-
 def test_management_port_is_off_by_default():
     assert "management" not in consistency.Objects(rendered("base").values()).ports
 

@@ -1,4 +1,4 @@
-"""Runs the image as one node, and as a cluster with minimal privileges. Skipped if no Docker engine is available.
+"""Runs the image as one node, and as a cluster with minimal privileges. Needs a Docker engine, or root to start one.
 
 By default only the Dockerfile's final stage is built, from an existing binary. The build stage needs a registry and takes about
 15 minutes; pass `--build-image` to include it.
@@ -10,6 +10,7 @@ import pathlib
 import re
 import shutil
 import subprocess
+import tempfile
 import time
 import uuid
 
@@ -38,11 +39,9 @@ def docker(*arguments, check=True):
 def write_build_context(directory):
     """Creates a build context for the final stage: the binary, its shared libraries if any, and a Dockerfile."""
     image = pathlib.Path(directory, "image")
-    (image / "data").mkdir(parents=True)
+    image.mkdir()
     shutil.copy(quorate_binary(), image / "quorate")
-    (image / "bin").mkdir()
-    for name in re.search(r"for name in (.*?);", DOCKERFILE.read_text())[1].split():
-        (image / "bin" / name).symlink_to("/quorate")
+    subprocess.run(["sh", DOCKERFILE.parent / "lay-out", image], check=True)
     shutil.copytree(DOCKERFILE.parent, pathlib.Path(directory, "deploy", "docker"))
     linked = subprocess.run(["ldd", quorate_binary()], capture_output=True, text=True).stdout
     libraries = re.findall(r"(/\S+)", linked)
@@ -58,7 +57,28 @@ def write_build_context(directory):
 
 
 @pytest.fixture(scope="module")
-def image(pytestconfig, tmp_path_factory):
+def engine():
+    """Unless an engine is running, starts one in a network namespace, where it changes no rules of this machine."""
+    if docker("version", check=False).returncode == 0:
+        yield
+        return
+    if subprocess.run("unshare --net --mount dockerd --version", shell=True, capture_output=True).returncode:
+        pytest.skip("needs a Docker engine, or the permission to start one")
+
+    # The path of a socket must be short.
+    with tempfile.TemporaryDirectory() as root, pytest.MonkeyPatch.context() as patch:
+        patch.setenv("DOCKER_HOST", f"unix://{root}/socket")
+        paths = f"--host=unix://{root}/socket --data-root={root}/data --exec-root={root}/exec --pidfile={root}/pid"
+        with subprocess.Popen(f"unshare --net --mount dockerd --iptables=false --log-level=error {paths}".split()) as daemon:
+            try:
+                eventually(lambda: docker("version"))
+                yield
+            finally:
+                daemon.terminate()
+
+
+@pytest.fixture(scope="module")
+def image(engine, pytestconfig, tmp_path_factory):
     """Builds the image, and returns its tag."""
     tag = f"quorate-check:{uuid.uuid4().hex[:8]}"
 
@@ -100,7 +120,7 @@ def start(image, network, name, node, peers):
         "QUORATE_LISTEN_PEER": "0.0.0.0:7421",
     }
     environment = [word for name, value in environment_vars.items() for word in ("--env", f"{name}={value}")]
-    limits = ["--read-only", "--cap-drop=ALL", "--security-opt=no-new-privileges:true", "--memory=512m"]
+    limits = ["--user=10001:10001", "--read-only", "--cap-drop=ALL", "--security-opt=no-new-privileges:true", "--memory=512m"]
     volume = "--volume=/var/lib/quorate"
     docker("run", "--detach", "--name", name, "--network", network, volume, *limits, *environment, image, "serve")
 
@@ -130,8 +150,7 @@ def test_containers_form_a_cluster_and_stop_on_sigterm(containers):
     assert published.returncode == 0, published.stderr
 
     docker("exec", containers[1], "/bin/sh", "-c", "rabbitmq-diagnostics -q ping")
-    config = json.loads(docker("inspect", containers[1]).stdout)[0]["Config"]
-    assert config["User"] == "10001:10001"
+
     started = time.monotonic()
     docker("stop", "--time", "30", containers[1])
     elapsed = time.monotonic() - started
@@ -145,21 +164,65 @@ def test_containers_form_a_cluster_and_stop_on_sigterm(containers):
     wait_until_healthy(containers[1])
 
 
-@pytest.mark.parametrize("mount", ["/var/lib/rabbitmq", "/var/lib/rabbitmq/mnesia", "/var/lib/rabbitmq/data", "/var/lib/quorate"])
-def test_message_in_the_volume_of_the_user_outlives_its_container(image, cleanup, mount):
+@pytest.fixture
+def name(image, cleanup):
+    """A name for one container and its volume."""
     name = f"quorate-check-{uuid.uuid4().hex[:8]}"
-    options = ["--network=none", "--env=QUORATE_AUTH=false", "--env=QUORATE_INSECURE=true", f"--volume={name}:{mount}"]
     cleanup.callback(docker, "volume", "rm", name, check=False)
     cleanup.callback(docker, "rm", "--force", "--volumes", name, check=False)
+    return name
 
-    docker("run", "--detach", "--name", name, *options, image)
+
+def run_node(image, name, *options):
+    variables = [f"--env=RABBITMQ_DEFAULT_{pair}" for pair in ["USER=app", "PASS=secret", "VHOST=shop"]]
+    docker("run", "--detach", "--name", name, "--network=none", "--health-interval=300ms", *variables, *options, image)
     wait_until_healthy(name)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        "--volume={name}:/var/lib/rabbitmq --user=rabbitmq",
+        "--volume={name}:/var/lib/rabbitmq/mnesia --user=999:999",
+        "--volume={name}:/var/lib/rabbitmq/data",
+        "--volume={name}:/var/lib/quorate",
+        "--volume={directory}:/var/lib/rabbitmq",
+        "--volume={directory}/new:/var/lib/rabbitmq/mnesia",
+    ],
+)
+def test_message_in_the_volume_of_the_user_outlives_its_container(image, name, tmp_path, options):
+    options = options.format(name=name, directory=tmp_path).split()
+    run_node(image, name, *options)
     for command in ["topic create orders", "queue create packing orders", "publish orders lamp"]:
-        docker("exec", name, "/quorate", *command.split())
+        docker("exec", name, "quorate", *command.split())
 
     # This also deletes the anonymous volumes.
     docker("rm", "--force", "--volumes", name)
-    docker("run", "--detach", "--name", name, *options, image)
-    wait_until_healthy(name)
+    run_node(image, name, *options)
+    assert "lamp" in docker("exec", name, "quorate", "queue", "peek", "packing", "--linearizable").stdout
 
-    assert "lamp" in docker("exec", name, "/quorate", "queue", "peek", "packing", "--linearizable").stdout
+
+def test_node_leaves_root_and_does_not_trust_loopback(image, name):
+    run_node(image, name)
+
+    assert re.search(r"10001 +10001 +/quorate serve", docker("top", name, "-o", "pid,uid,gid,args").stdout)
+    for password in ["", "wrong"]:
+        refused = docker("exec", f"--env=RABBITMQ_DEFAULT_PASS={password}", name, "quorate", "queue", "list", check=False)
+        assert "UNAUTHENTICATED" in refused.stderr
+
+
+def test_checks_of_rabbitmq_tell_the_truth(image, name):
+    run_node(image, name)
+
+    for check, passes in {"-t 5 ping": True, "check_port_listener 15692": True, "check_port_listener 61613": False}.items():
+        result = docker("exec", name, "rabbitmq-diagnostics", *check.split(), check=False)
+        assert (result.returncode == 0) == passes, result
+
+
+def test_log_names_only_the_mounted_files_that_are_ignored(image, name, tmp_path):
+    (tmp_path / "file").write_text(json.dumps({"vhosts": [{"name": "shop"}]}))
+    mounts = [f"--volume={tmp_path}/file:{path}" for path in ["/etc/rabbitmq/rabbitmq.conf", "/opt/unused.json", "/opt/used.json"]]
+    run_node(image, name, *mounts, "--env=QUORATE_DEFINITIONS_FILE=/opt/used.json")
+
+    log = docker("logs", name)
+    assert re.findall("ignoring the mounted file (.*?):", log.stdout + log.stderr) == ["/etc/rabbitmq/rabbitmq.conf", "/opt/unused.json"]

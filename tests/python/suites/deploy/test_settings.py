@@ -162,7 +162,7 @@ def test_compose_nodes_have_minimal_privileges(services, subtests):
 def test_image_runs_as_non_root_and_has_a_health_check(dockerfile):
     final = dockerfile.rpartition("\nFROM ")[2]
     assert final.startswith("scratch"), "the image must contain only the binary"
-    assert re.search(r"\nUSER 10001:10001\n", final)
+    assert re.search(r"\nENV QUORATE_RUN_AS=10001\n", final)
     health = re.search(r'HEALTHCHECK .*\\?\n?.*CMD \["/quorate", (.*)\]', final)
     assert_command(re.findall(r'"([^"]*)"', health[1]))
     [command] = re.findall(r"\nCMD (.*)", final)

@@ -31,7 +31,8 @@ def test_amqp_consumer_receives_the_properties_of_a_request(api, channel):
     channel.queue_bind(api.name, api.name, arguments={"region": "eu"})
 
     headers = {"Content-Type": "text/plain", "Quorate-Correlation-Id": "7", "Quorate-Header-Region": "eu"}
-    assert api.publish(b"elsewhere", headers={"Quorate-Header-Region": "us"})["discarded"]
+    assert_problem(api.post(f"topics/{api.name}/messages", b"nowhere"), 409, "UNROUTABLE")
+    assert api.publish(b"elsewhere", "mandatory=false", headers={"Quorate-Header-Region": "us"})["discarded"]
     api.publish(b"\xff", "routing_key=a.b&priority=3&ttl_ms=60000", headers)
 
     method, properties, body = next(channel.consume(api.name))

@@ -14,14 +14,16 @@ mod consumers;
 mod operator;
 mod publisher;
 
-use super::{Phase, Shared};
+use super::{NODES, Phase, Shared};
 use crate::oracle::fates::Ledger;
+use crate::oracle::traces;
 use crate::rng::Rng;
-use quorate_client::Client;
+use quorate_client::{Client, v1};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
 const FRONT: &str = "mix-front";
 const BACK: &str = "mix-back";
@@ -38,6 +40,7 @@ const DEVICE_PASSWORD: &str = "simulated";
 pub(crate) const SESSION: &str = "mqtt-subscription-mixqos1";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const TRACE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Even if faults have delayed the setup until their end, the mixture has this many messages.
 const MESSAGES_MIN: usize = 30;
@@ -77,6 +80,7 @@ pub(crate) async fn run(shared: Rc<Shared>) {
     mixture.drain().await;
     mixture.finish_stream(&mut rng).await;
     consumers.shutdown().await;
+    mixture.check_traces(&mut rng).await;
 
     let mut oracle = mixture.shared.oracle.borrow_mut();
     oracle.check(mixture.ledger.borrow().check());
@@ -94,8 +98,41 @@ impl Mixture {
             && self.deliveries.get() < DELIVERIES_MAX
     }
 
+    /// Traces every confirmed message through two nodes.
+    async fn check_traces(&self, rng: &mut Rng) {
+        self.announce("traces its messages");
+        let clients = Vec::from_iter(
+            (1..=NODES).filter_map(|node| Some(self.shared.client(rng, Some(node))?.vhost(self.vhost))),
+        );
+        let messages = self.ledger.borrow().messages.clone();
+
+        let checks =
+            messages.iter().enumerate().filter(|(_, sent)| sent.is_confirmed).map(async |(number, _)| {
+                let answers = [trace(&clients, number, 0).await, trace(&clients, number, 1).await];
+                self.shared.oracle.borrow_mut().check(traces::check(&self.ledger.borrow(), number, &answers));
+            });
+        futures::future::join_all(checks).await;
+    }
+
     /// Explains a run that does not end.
     fn announce(&self, step: impl Into<String>) {
         self.shared.oracle.borrow_mut().mixture_step = Some(step.into());
+    }
+}
+
+/// Asks one node after another, until one answers.
+async fn trace(clients: &[Client], number: usize, mut turn: usize) -> v1::TraceResponse {
+    let request =
+        v1::TraceRequest { id: number.to_string().into(), linearizable: true, ..Default::default() };
+
+    loop {
+        if let Ok(Ok(answer)) =
+            timeout(TRACE_TIMEOUT, clients[(number + turn) % clients.len()].trace(request.clone(), drop))
+                .await
+        {
+            return answer;
+        }
+        turn += 1;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -93,6 +93,7 @@ impl Mixture {
             Properties {
                 headers: Some(headers.table()),
                 expiration: sent.has_ttl.then_some(expiration.as_bytes()),
+                message_id: Some(number.to_string().as_bytes()),
                 priority: rng.pick(&[0, 7]),
                 ..Properties::default()
             }
@@ -124,7 +125,8 @@ fn grpc_message(number: usize, sent: &Sent, rng: &mut Rng) -> Message {
     let mut message = Message::new(payload(number, sent.payload_bytes))
         .routing_key(ROUTING_KEY)
         .key(format!("k{}", rng.below(4)))
-        .header("x-delay", delay(rng));
+        .header("x-delay", delay(rng))
+        .header("correlation-id", number.to_string());
 
     if sent.has_ttl {
         message = message.ttl(TTL);

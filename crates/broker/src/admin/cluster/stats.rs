@@ -78,13 +78,13 @@ fn add_leader_stats(status: &NodeStatus, groups: &mut [v1::GroupStats], limit: u
                 dead_letters: shard.dead_letters_in_topics(),
                 ..Default::default()
             };
-            (of_topics, shard.oldest_topic_stats(topic_shares[index]), shard.queue_summaries())
+            (of_topics, shard.oldest_topic_stats(topic_shares[index]), shard.queue_summaries(now))
         });
         group.topics = topics.iter().map(topic_to_proto).collect();
         group.totals = Some(totals(of_topics, &summaries, now));
 
         summaries.retain(|summary| !is_mqtt_session(summary.name.as_str()));
-        keep_furthest_behind(&mut summaries, queue_shares[index]);
+        keep_furthest_behind(&mut summaries, queue_shares[index], now);
         let rows: Vec<QueueStats> = read_shard(status, group.group, |shard| {
             summaries.iter().filter_map(|summary| shard.queue_stats(&summary.name)).collect()
         });
@@ -119,19 +119,24 @@ fn totals(mut totals: v1::GroupTotals, summaries: &[QueueSummary], now: Millis) 
 }
 
 /// Keeps the `limit` queues with the lowest [`rank`], in that order.
-fn keep_furthest_behind(summaries: &mut Vec<QueueSummary>, limit: usize) {
+fn keep_furthest_behind(summaries: &mut Vec<QueueSummary>, limit: usize, now: Millis) {
     if summaries.len() > limit {
-        summaries.select_nth_unstable_by(limit, |a, b| rank(a).cmp(&rank(b)));
+        summaries.select_nth_unstable_by(limit, |a, b| rank(a, now).cmp(&rank(b, now)));
         summaries.truncate(limit);
     }
 
-    summaries.sort_unstable_by(|a, b| rank(a).cmp(&rank(b)));
+    summaries.sort_unstable_by(|a, b| rank(a, now).cmp(&rank(b, now)));
 }
 
 /// A sort key that is lowest for the queue that most needs an operator's attention.
-fn rank(summary: &QueueSummary) -> impl Ord {
+fn rank(summary: &QueueSummary, now: Millis) -> impl Ord {
     let amounts = (summary.dead_letters, summary.unsettled(), summary.routed);
-    (summary.behind_key(), Reverse(amounts), &summary.name)
+    (
+        !(summary.is_behind(now) || summary.has_recent_drop),
+        summary.behind_key(),
+        Reverse(amounts),
+        &summary.name,
+    )
 }
 
 fn group_to_proto(group: &GroupStats) -> v1::GroupStats {
@@ -201,6 +206,7 @@ mod tests {
             dead_letters: 0,
             has_consumers: true,
             is_paused: false,
+            has_recent_drop: false,
         };
         let due = |ms| Some(Millis::new(ms));
         vec![
@@ -225,7 +231,7 @@ mod tests {
         let expected = summaries();
         for limit in 1..=expected.len() {
             let mut kept: Vec<_> = summaries().into_iter().rev().collect();
-            keep_furthest_behind(&mut kept, limit);
+            keep_furthest_behind(&mut kept, limit, Millis::default());
             assert_eq!(kept, expected[..limit]);
         }
     }

@@ -120,6 +120,12 @@ fn to_proto(session: &MqttSessionView) -> v1::MqttSession {
         queue: session.client_id.queue_name().to_string(),
         user: session.user.as_ref().map(|user| user.name.clone()).unwrap_or_default(),
         missed: session.missed,
+        losses: session
+            .losses
+            .iter()
+            .filter(|loss| !loss.is_dead_letter)
+            .map(|loss| (loss.cause.code().to_owned(), loss.count))
+            .collect(),
         node: session.node.map(NodeId::get),
         waiting: session.waiting,
         unacked: session.unacked,

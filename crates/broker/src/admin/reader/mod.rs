@@ -4,6 +4,8 @@
 //! Deleted messages leave *gaps* in the offsets.
 
 pub(crate) mod inspect;
+mod story;
+pub(crate) mod trace;
 
 use crate::admin::Responses;
 use crate::data::delivery::{MessageReader, MessageRun};

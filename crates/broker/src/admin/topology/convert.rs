@@ -139,6 +139,11 @@ pub(crate) fn topic_details(
             .map(binding_to_proto)
             .collect(),
         topic_bindings: topic.topic_bindings.iter().map(topic_binding_to_proto).collect(),
+        unrouted_keys: topic
+            .unrouted_keys
+            .iter()
+            .map(|key| v1::UnroutedKey { routing_key: key.routing_key.clone(), at_ms: key.at.get() })
+            .collect(),
         ..v1::DescribeTopicResponse::default()
     }
 }
@@ -223,6 +228,7 @@ pub(crate) fn health_to_proto(health: &QueueHealth) -> v1::QueueHealth {
         queued_dead_letters: health.queued_dead_letters,
         failed: health.failed,
         next_release_ms: health.next_release.map(Millis::get),
+        parked_from_ms: health.parked_from.map(Millis::get),
         // Only the leader knows the states of links: see `StoppedLinks`.
         ..v1::QueueHealth::default()
     }
@@ -237,7 +243,25 @@ pub(crate) fn activity_to_proto(activity: &QueueActivity, purpose: QueuePurpose)
         failed: counts.failed(purpose),
     });
 
-    v1::QueueActivity { intervals: intervals.collect(), last_progress_ms: activity.last_progress.get() }
+    let losses = activity.losses.iter().map(|loss| {
+        let kind = match loss.cause {
+            _ if loss.is_dead_letter => v1::LossKind::DeadLettered,
+            cause if cause.is_drop() => v1::LossKind::Dropped,
+            _ => v1::LossKind::Unspecified,
+        };
+        v1::QueueLoss {
+            cause: loss.cause.code().to_owned(),
+            kind: kind.into(),
+            count: loss.count,
+            last_at_ms: loss.last_at.get(),
+        }
+    });
+
+    v1::QueueActivity {
+        intervals: intervals.collect(),
+        losses: losses.collect(),
+        last_progress_ms: activity.last_progress.get(),
+    }
 }
 
 pub(crate) fn queue_to_proto(group: GroupId, view: &QueueView, declaration: &Declaration) -> v1::Queue {

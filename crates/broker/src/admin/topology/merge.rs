@@ -115,7 +115,10 @@ pub(crate) fn queue(parts: Vec<(ShardLocation, v1::Queue)>) -> v1::Queue {
         merged.pause = merged.pause.into_iter().chain(part.pause).min_by_key(|pause| pause.at_ms);
         merged.credit += part.credit;
         merged.can_replay |= part.can_replay;
-        merged.health.get_or_insert_default().add_shard(part.health.unwrap_or_default());
+        match &mut merged.health {
+            Some(health) => health.add_shard(part.health.unwrap_or_default()),
+            None => merged.health = part.health,
+        }
         merged.activity.get_or_insert_default().add_shard(part.activity.unwrap_or_default());
         for binding in part.first_bindings {
             if !merged.first_bindings.contains(&binding) {

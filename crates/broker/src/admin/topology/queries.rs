@@ -2,6 +2,7 @@
 //! are merged. The lists of topics and queues are in [`super::listing`].
 
 use crate::admin::hidden_names::as_seen_by;
+use crate::admin::hidden_names::may_inspect_topic;
 use crate::admin::stopped_links::mark_queues;
 use crate::admin::topology::changes::query_spread;
 use crate::admin::topology::convert::{owner_to_proto, producer_to_proto, queue_details, topic_details};
@@ -47,13 +48,23 @@ pub(crate) async fn fetch_topic(
     let shard_responses = skip_not_found(responses, Reason::TopicNotFound)?;
     // The bindings are the same on all shards. Take them from the home shard, which is first.
     let (mut merged, mut parts) = (None, Vec::new());
+    let mut unrouted_keys = Vec::new();
     for (location, mut part) in shard_responses {
         parts.push((location, part.topic.take().unwrap_or_default()));
+        unrouted_keys.append(&mut part.unrouted_keys);
         merged.get_or_insert(part);
     }
 
-    let details =
-        v1::DescribeTopicResponse { topic: Some(merge::topic(parts)), ..merged.unwrap_or_default() };
+    unrouted_keys.sort_by_key(|key| std::cmp::Reverse(key.at_ms));
+    if !may_inspect_topic(&caller, &request.vhost, &request.topic) {
+        unrouted_keys.clear();
+    }
+
+    let details = v1::DescribeTopicResponse {
+        topic: Some(merge::topic(parts)),
+        unrouted_keys,
+        ..merged.unwrap_or_default()
+    };
     as_seen_by(details, &caller, &request.vhost)
 }
 

@@ -4,7 +4,7 @@ use super::{Admin, VirtualHost, calls, moves};
 use crate::admin::link_messages::{report_to_proto, row_to_proto, without_destination, without_ends};
 use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
 use crate::auth::Requirement::{AnyInVhost, ChangePolicies, OnAllNames};
-use crate::auth::{VisibleNames, hide_in_refusal, vhost_or_default};
+use crate::auth::{hide_in_refusal, vhost_or_default};
 use quorate_machine::{LinkChange, LinkKey, LinkKind, LinkPause, OpError};
 use quorate_types::Permission::Administer;
 use quorate_types::Refusal;
@@ -189,7 +189,7 @@ fn may_change_all(admin: &Admin, host: &VirtualHost) -> bool {
 
 /// A link names queues and exchanges, as a policy does.
 fn sees_all_links(admin: &Admin, host: &VirtualHost) -> bool {
-    matches!(host.visible, VisibleNames::All) || may_change_all(admin, host)
+    host.visible.has_all_grants() || may_change_all(admin, host)
 }
 
 fn is_own_move(admin: &Admin, row: &LinkView) -> bool {

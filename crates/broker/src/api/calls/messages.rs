@@ -3,9 +3,9 @@
 use super::stream::while_permitted;
 use super::{Admin, calls};
 use crate::admin::Responses;
-use crate::admin::reader::{self, inspect};
+use crate::admin::reader::{self, inspect, trace};
 use crate::admin::topology::changes::check_unowned;
-use crate::auth::Requirement::{self, AllRoutingKeys, MessagingIn, OnName, OnSomeName};
+use crate::auth::Requirement::{self, AllRoutingKeys, AnyInVhost, MessagingIn, OnName, OnSomeName};
 use crate::messaging::sessions;
 use quorate_types::Permission::{Consume, Publish};
 use quorate_types::Refusal;
@@ -40,9 +40,9 @@ calls! {
     }
 
     trace(v1::TraceRequest) -> v1::TraceResponse {
-        needs: to_read(&request.vhost, &request.topic),
+        needs: to_trace(request),
         audit: None,
-        handler: inspect::trace(admin.gateway(), request, admin.admission(), admin.caller()),
+        handler: trace::trace(&admin.cluster().local, request, admin.caller()),
     }
 
     read(v1::ReadRequest) -> Responses<v1::ReadResponse> {
@@ -55,6 +55,15 @@ calls! {
 /// Reading a topic shows the messages of all routing keys.
 fn to_read<'a>(vhost: &'a str, topic: &'a str) -> [Requirement<'a>; 2] {
     [OnName(Consume, vhost, topic), AllRoutingKeys(Consume, vhost, topic)]
+}
+
+/// A search for an ID returns only the messages that the caller may inspect.
+fn to_trace(request: &v1::TraceRequest) -> Vec<Requirement<'_>> {
+    if request.id.is_empty() {
+        to_read(&request.vhost, &request.topic).into()
+    } else {
+        vec![AnyInVhost(&request.vhost)]
+    }
 }
 
 async fn read_while_permitted(

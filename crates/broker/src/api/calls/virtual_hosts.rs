@@ -297,7 +297,8 @@ impl Admin {
     /// `None` if it has several shards.
     fn to_host(&self, view: VhostView) -> Result<Option<VirtualHost>, Refusal> {
         let [group] = view.groups[..] else { return Ok(None) };
-        let visible = VisibleNames::new(self.client.caller.grants()?, view.name.as_str());
+        let visible =
+            VisibleNames::new(&self.client.caller, self.client.caller.grants()?, view.name.as_str());
 
         Ok(Some(VirtualHost { name: view.name, group, visible }))
     }

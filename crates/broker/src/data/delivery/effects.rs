@@ -1,9 +1,10 @@
-//! Routes the effects of applied log entries from consensus to the `Delivery` of each group.
+//! Routes the effects of applied log entries from consensus to the `Delivery` of each group, and their events to the journal.
 
 use super::Delivery;
 use parking_lot::Mutex;
 use quorate_consensus::{EffectSink, GroupEvent};
-use quorate_machine::Effect;
+use quorate_journal::Journal;
+use quorate_machine::{Effect, EntryEvents};
 use quorate_types::GroupId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,13 +12,17 @@ use tokio::sync::watch;
 
 /// Receives the events of all groups on this node. It is created before the groups. The gateway adds and removes the
 /// delivery of each group.
-#[derive(Default)]
 pub(crate) struct EffectRouter {
+    pub(crate) journal: Arc<Journal>,
     deliveries: Mutex<BTreeMap<GroupId, Arc<Delivery>>>,
     placement: watch::Sender<u64>,
 }
 
 impl EffectRouter {
+    pub(crate) fn new(journal: Arc<Journal>) -> Self {
+        Self { journal, deliveries: Mutex::default(), placement: watch::Sender::default() }
+    }
+
     /// Returns a watch that is notified when the system group's state changes (not only the placement, but also nodes,
     /// virtual hosts, users, roles or quotas), and when its replica catches up or installs a snapshot.
     pub(crate) fn placement_changed(&self) -> watch::Receiver<u64> {
@@ -34,6 +39,10 @@ impl EffectRouter {
 }
 
 impl EffectSink for EffectRouter {
+    fn record(&self, group: GroupId, entry: &EntryEvents<'_>) {
+        self.journal.record(group, entry);
+    }
+
     fn emit(&self, group: GroupId, event: GroupEvent) {
         let has_system_changed = match &event {
             GroupEvent::Effects { effects, .. } => {

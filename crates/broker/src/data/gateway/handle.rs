@@ -18,6 +18,7 @@ use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Traces;
 use parking_lot::Mutex;
 use quorate_consensus::Group;
+use quorate_journal::Journal;
 use quorate_types::{CLOSE_PAUSE, ClusterId, GroupId, NodeId, Reason, Refusal, SessionId, Voter};
 use quorate_wire::peer::peers_client::PeersClient;
 use quorate_wire::{Traffic, peer};
@@ -333,6 +334,10 @@ impl Gateway {
     /// The cluster ID.
     pub(crate) fn cluster(&self) -> ClusterId {
         self.inner.parts.cluster
+    }
+
+    pub(crate) fn journal(&self) -> &Arc<Journal> {
+        &self.inner.parts.effects.journal
     }
 
     pub(crate) fn limits(&self) -> &RequestLimits {

@@ -18,6 +18,7 @@ pub(crate) use devices::BudgetReservation;
 
 use parking_lot::Mutex;
 use quorate_consensus::{Group, Registry};
+use quorate_journal::Journal;
 use quorate_storage::Storage;
 use quorate_types::{GroupId, Memory, MemoryUse, NodeId, Reason, Refusal, simulation};
 use shares::Share;
@@ -168,11 +169,12 @@ impl Pressure {
         me: NodeId,
         storage: Storage,
         registry: Registry,
+        journal: Arc<Journal>,
         stop: CancellationToken,
     ) {
         let mut measurements = 0;
         while !stop.is_cancelled() {
-            self.measure(me, &storage, &registry).await;
+            self.measure(me, &storage, &registry, &journal).await;
             let is_disk_low = self.own().disk;
             storage.log().set_scarce_free_bytes(is_disk_low.then(|| self.free_bytes()));
             if measurements % MEASUREMENTS_PER_LOG_BUDGET == 0 {
@@ -194,10 +196,18 @@ impl Pressure {
     }
 
     /// Measures this node's disk and memory, and updates the shortages of the groups that this node leads.
-    pub(crate) async fn measure(&self, me: NodeId, storage: &Storage, registry: &Registry) {
+    pub(crate) async fn measure(
+        &self,
+        me: NodeId,
+        storage: &Storage,
+        registry: &Registry,
+        journal: &Journal,
+    ) {
         // On a timeout the free space is unknown. The sync statistics show that the disk is slow.
         let free = timeout(MEASURE_INTERVAL, storage.free_bytes()).await.ok().and_then(Result::ok);
 
+        let free = free
+            .map(|free| free.saturating_add(journal.yield_space(free, self.watermarks.disk_free_bytes_min)));
         self.record_measurement(me, free, self.memory.read());
         for group in registry.groups() {
             if group.leadership().borrow().is_leader {

@@ -53,6 +53,7 @@ pub struct Consumer {
     /// Ends the task of [`Self::watch_access`].
     access_watch: Option<DropGuard>,
     _memory: Charge,
+    _name_in_journal: Arc<str>,
     _counted: ConsumerGuard,
     _open_stream: OpenStream,
 }
@@ -107,6 +108,11 @@ impl Consumer {
         window: Window,
     ) -> Self {
         Self {
+            _name_in_journal: shard.gateway.journal().name_consumer(
+                details.group,
+                details.id,
+                &details.client_label(),
+            ),
             listed: shard.client.admission.details().list_consumer(details),
             _counted: shard.gateway.metrics().consumer(),
             _open_stream: open_stream,

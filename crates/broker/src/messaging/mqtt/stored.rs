@@ -7,6 +7,7 @@
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use quorate_machine::{MessageOptions, MqttOptions, RetainedChange};
+use quorate_types::message::CORRELATION_DATA_HEADER;
 use quorate_types::message::{Properties as AmqpProperties, TableBuilder, Value, own_headers};
 use quorate_types::mqtt::{ClientId, Message, Properties, Qos, TopicPath};
 use quorate_types::{Millis, NAME_BYTES_MAX, Reason, Refusal, RoutingKey};
@@ -17,8 +18,6 @@ use std::time::Duration;
 
 /// The header with the response topic, as a routing key.
 const RESPONSE_HEADER: &str = "x-reply-to-topic";
-/// The header with correlation data that is too long for the property `correlation_id`, or is not text.
-const CORRELATION_HEADER: &str = "x-correlation-id";
 
 /// The size of all properties of a message. It bounds the memory for decoding them.
 const FIELD_BYTES_MAX: usize = 256 << 10;
@@ -188,10 +187,10 @@ fn to_amqp(message: &Message) -> Bytes {
     let correlation_id =
         correlation_data.filter(|data| data.len() <= NAME_BYTES_MAX && str::from_utf8(data).is_ok());
     if let Some(data) = correlation_data.filter(|_| correlation_id.is_none()) {
-        table.push(CORRELATION_HEADER, Value::String(data));
+        table.push(CORRELATION_DATA_HEADER, Value::String(data));
     }
 
-    let mut names = BTreeSet::from([RESPONSE_HEADER, CORRELATION_HEADER]);
+    let mut names = BTreeSet::from([RESPONSE_HEADER, CORRELATION_DATA_HEADER]);
     let mut bytes_left = HEADER_BYTES_MAX;
     for (name, value) in properties.user_properties.iter().filter(|(name, _)| name.len() <= NAME_BYTES_MAX) {
         if let Some(rest) = bytes_left.checked_sub(HEADER_OVERHEAD_BYTES + name.len() + value.len())
@@ -256,7 +255,7 @@ impl MqttField {
         if name == RESPONSE_HEADER.as_bytes() {
             let topic = str::from_utf8(value).ok().and_then(TopicPath::of_routing_key);
             self.response_topic = topic.map(|topic| topic.as_str().to_owned());
-        } else if name == CORRELATION_HEADER.as_bytes() {
+        } else if name == CORRELATION_DATA_HEADER.as_bytes() {
             self.correlation_data = Some(Bytes::copy_from_slice(value));
         } else if let (Some(name), Some(value)) = (printable(name), printable(value)) {
             self.user_properties.extend([name, value]);

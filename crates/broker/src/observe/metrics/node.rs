@@ -37,6 +37,9 @@ pub(super) fn write(page: &mut Page<'_>, stats: &NodeStats) -> fmt::Result {
     let help =
         "Limit on this node's bytes of pending operations; above it, publishes are refused with OVERLOADED";
     page.gauge("quorate_pending_bytes_max", help, stats.pending_bytes_max)?;
+    page.gauge("quorate_journal_bytes", "Size of the journal that traces read", stats.journal.bytes)?;
+    let help = "Log entries that the journal has left out, because the disk was slow, full or failing";
+    page.counter("quorate_journal_skipped_entries", help, stats.journal.skipped_entries)?;
     write_log_metrics(page, &stats.storage)
 }
 

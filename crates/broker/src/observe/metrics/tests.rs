@@ -80,6 +80,7 @@ fn full() -> NodeStats {
         memory_high: false,
         faults: vec![("NODE_SLOW", false)],
         free_bytes: 3,
+        journal: Default::default(),
         pending_bytes: 4,
         pending_bytes_max: 5,
         storage,

@@ -7,6 +7,7 @@ use crate::op::applied::{Answer, Appended, Effect, Reply};
 use crate::op::publishes::{PublishView, Publishes};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
+use crate::shard::Source;
 use crate::shard::mqtt::{Author, name_of};
 use crate::shard::{Block, BlockPart, RetainedMessage, Shard};
 use quorate_types::mqtt::{Qos, TopicPath};
@@ -151,7 +152,9 @@ impl Shard {
 
         let block = Cow::Owned(Block::new(fragment, 1, publish.fragment_bytes, ctx));
         let part = BlockPart { first: appended.first_offset, block, skipped: 0, count: 1 };
-        let reference = self.find_topic(publish.topic).and_then(|topic| part.reference(&topic.name, ctx.now));
+        let Some(topic) = self.find_topic(publish.topic) else { return };
+        let reference = part.reference(&topic.name, ctx.now);
+        let source = Source::Topic(topic.message_at(appended.first_offset));
 
         let ttl_ms = publish.runs.into_iter().next().map_or(0, |run| run.options.ttl_ms);
         let expires_at = (ttl_ms > 0).then(|| ctx.now.after(Duration::from_millis(ttl_ms)));
@@ -160,6 +163,7 @@ impl Shard {
             self.add_retained(
                 RetainedMessage { name, expires_at, bytes: publish.fragment_bytes, author },
                 reference,
+                source,
                 ctx,
             );
         }

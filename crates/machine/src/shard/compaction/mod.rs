@@ -127,7 +127,7 @@ impl Topic {
         };
         let parts = self.build_parts((first, &block), (runs, unsettled), byte_position, ctx);
         let Some(parts) = parts.filter(|parts| !parts.is_empty()) else { return 0 };
-        let Some(permit) = self.end_retention(first, &Vec::from_iter(parts.values()), ctx) else { return 0 };
+        let Some(permit) = self.end_retention(first, &parts, ctx) else { return 0 };
 
         let mut superseded_since = self.superseded.since(first);
         if block.unsettled > 0 {

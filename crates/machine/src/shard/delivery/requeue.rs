@@ -3,6 +3,7 @@
 
 use crate::context::Context;
 use crate::expected::Expected;
+use crate::message::event::EventKind;
 use crate::message::provenance::{DeathCause, DeathReason};
 use crate::shard::Removed;
 use quorate_topology::QueueConfig;
@@ -105,6 +106,7 @@ impl Shard {
             queue.counters.redelivered += sent_count;
             let uncounted = u32::from(simulation::bug_enabled("an attempt is not counted"));
             let mut run = failed.to_ready(lease.attempt.saturating_sub(uncounted));
+            queue.report(&run, EventKind::Requeued(Removed::Leased(position, failed).attempt()), ctx);
             if !is_counted {
                 run.label.revocations = run.label.revocations.saturating_add(1);
             }

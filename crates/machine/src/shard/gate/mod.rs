@@ -13,11 +13,25 @@ mod tests;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::cause::Cause;
-use crate::message::finished::{FinishedRun, Outcome};
+use crate::message::event::{Attempt, EventKind, MessageRef};
 use crate::message::provenance::DeathReason;
-use crate::shard::{Admission, Block, DeadRun, Lease, MoveState, Queue, ReadyRun, Shard, Topic};
-use quorate_types::{QueueId, simulation};
+use crate::shard::{Admission, Block, DeadRun, Lease, Loss, MoveState, Queue, ReadyRun, Shard, Topic};
+use quorate_types::{Millis, QueueId, simulation};
 use rules::Holder;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A topic remembers this many different keys. One mistake rarely has more.
+const UNROUTED_KEYS_MAX: usize = 5;
+
+/// A routing key for which a topic has dropped a message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnroutedKey {
+    /// The key.
+    pub routing_key: String,
+    /// The log time of its last message.
+    pub at: Millis,
+}
 
 /// Proves that the gate has allowed a removal.
 #[derive(Clone, Copy)]
@@ -43,6 +57,23 @@ impl Removed<'_> {
         }
     }
 
+    pub(crate) fn attempt(&self) -> Attempt {
+        let consumer = if let Self::Leased(_, lease) = self { Some(lease.consumer) } else { None };
+
+        Attempt { number: self.messages().attempts, consumer }
+    }
+
+    /// The cause with which the messages end if they fail for this reason, and do not become dead letters.
+    pub(crate) fn cause_of(&self, reason: DeathReason) -> Cause {
+        match reason {
+            DeathReason::Expired => Cause::Expired,
+            DeathReason::Rejected => Cause::Rejected,
+            DeathReason::MaxAttempts => Cause::DeliveryLimit,
+            DeathReason::BacklogFull if matches!(self, Self::Arriving(..)) => Cause::Refused,
+            DeathReason::BacklogFull => Cause::OverLimit,
+        }
+    }
+
     fn death_reason(&self, cause: Cause) -> Option<DeathReason> {
         match (self, cause) {
             (Self::Dead(dead), _) => Some(dead.reason),
@@ -58,7 +89,7 @@ impl Removed<'_> {
 impl Shard {
     /// Ends a queue's copies of some messages.
     pub(crate) fn remove(&mut self, id: QueueId, removed: Removed<'_>, cause: Cause, ctx: &mut Context) {
-        let ReadyRun { topic: topic_id, offset, count, attempts, .. } = removed.messages();
+        let run @ ReadyRun { topic: topic_id, offset, count, .. } = removed.messages();
         let Some(queue) = self.queues.get_mut(&id).expected() else { return };
 
         // Only a forged row can name a topic that does not exist. Its messages have no payloads to protect.
@@ -72,23 +103,18 @@ impl Shard {
 
         queue.count_missed(cause, &removed, ctx);
 
-        let consumer = match removed {
-            Removed::Arriving(..) => return,
-            Removed::Leased(_, lease) => Some(lease.consumer),
-            Removed::Unleased(..) | Removed::Dead(_) => None,
-        };
-        let outcome = queue.count_removal(cause, removed.death_reason(cause), count, ctx);
-        ctx.record_finished(FinishedRun {
-            queue: id,
-            topic: topic_id,
-            offset,
-            count,
-            cause,
-            outcome,
-            attempts,
-            consumer,
-            at: ctx.now,
-        });
+        if !matches!(cause, Cause::Acked | Cause::Moved) {
+            queue.record_loss(Loss { cause, is_dead_letter: false, count, last_at: ctx.now }, ctx);
+        }
+
+        if matches!(removed, Removed::Arriving(..)) {
+            return queue.report(&run, EventKind::Declined(cause), ctx);
+        }
+        *queue.counter_of(cause, &removed) += count;
+
+        if cause == Cause::Acked || !simulation::bug_enabled("a removal is not reported") {
+            queue.report(&run, EventKind::Removed(cause, removed.attempt()), ctx);
+        }
     }
 }
 
@@ -98,62 +124,71 @@ impl Queue {
         pass(Cause::QueueDeleted, Holder::WholeQueue(self), 0, ctx).is_some()
     }
 
-    fn count_removal(
-        &mut self,
-        cause: Cause,
-        reason: Option<DeathReason>,
-        count: u64,
-        ctx: &Context,
-    ) -> Outcome {
+    fn counter_of(&mut self, cause: Cause, removed: &Removed<'_>) -> &mut u64 {
         let counters = &mut self.counters;
 
-        let (counter, outcome) = match (cause, reason) {
-            (Cause::Acked, _) => (&mut counters.acked, Outcome::Acked),
-            (Cause::Moved, Some(reason)) => (
-                &mut counters.dead_lettered,
-                Outcome::DeadLettered { reason, topic: ctx.receipt.topic, offset: ctx.receipt.offset },
-            ),
-            (Cause::Expired | Cause::Retention, _) => (&mut counters.expired, Outcome::Expired),
-            (
-                Cause::Moved
-                | Cause::Purged
-                | Cause::Sought
-                | Cause::Cancelled
-                | Cause::Discarded
-                | Cause::QueueDeleted,
-                _,
-            ) => (&mut counters.purged, Outcome::Purged),
-            _ => (&mut counters.dropped, Outcome::Dropped { reason }),
-        };
-
-        *counter += count;
-        outcome
+        match cause {
+            Cause::Acked => &mut counters.acked,
+            Cause::Moved if matches!(removed, Removed::Dead(_)) => &mut counters.dead_lettered,
+            Cause::Expired | Cause::Retention => &mut counters.expired,
+            _ if cause.is_drop() => &mut counters.dropped,
+            _ => &mut counters.purged,
+        }
     }
 }
 
 impl Topic {
     /// Counts new messages that neither this topic nor any destination stores.
-    pub(super) fn drop_unrouted(&mut self, count: u64, ctx: &mut Context) {
-        if pass(Cause::Unrouted, Holder::Topic(self), count, ctx).is_some() {
-            self.unrouted += count;
+    pub(super) fn drop_unrouted(&mut self, offset: u64, count: u64, routing_key: &str, ctx: &mut Context) {
+        if pass(Cause::Unrouted, Holder::Topic(self), count, ctx).is_none() {
+            return;
         }
+        self.unrouted += count;
+        self.report(self.message_at(offset), count, EventKind::Unrouted(routing_key.to_owned()), ctx);
+
+        self.unrouted_keys.retain(|known| known.routing_key != routing_key);
+        self.unrouted_keys.truncate(UNROUTED_KEYS_MAX - 1);
+        self.unrouted_keys.insert(0, UnroutedKey { routing_key: routing_key.to_owned(), at: ctx.now });
     }
 
     /// Counts new messages whose IDs this topic knows.
-    pub(crate) fn drop_duplicates(&self, count: u64, ctx: &mut Context) {
+    pub(crate) fn drop_duplicates(&self, first: MessageRef, count: u64, event: EventKind, ctx: &mut Context) {
         pass(Cause::Duplicate, Holder::Topic(self), count, ctx);
+        self.report(first, count, event, ctx);
     }
 
-    /// Asks to remove the block at offset `first`, except for the messages that were copied into `parts`.
-    pub(super) fn end_retention(&self, first: u64, parts: &[&Block], ctx: &mut Context) -> Option<Permit> {
+    /// Asks to remove the block at offset `first`, except for the messages that were copied into new blocks, which are listed by offset.
+    pub(super) fn end_retention(
+        &self,
+        first: u64,
+        copies: &BTreeMap<u64, Block>,
+        ctx: &mut Context,
+    ) -> Option<Permit> {
         let block = self.blocks.get(first)?;
+        let parts = &Vec::from_iter(copies.values());
         let copied: u32 = parts.iter().map(|part| part.count).sum();
 
         // Without retention, the topic has only stored the copies of its queues, which have their own causes.
         let has_own_copies = self.has_retention() || self.is_compacted() || block.unsettled == 0;
         let count = if has_own_copies { block.count.saturating_sub(copied) } else { 0 };
 
-        pass(Cause::Retention, Holder::Block { topic: self, first, block: &block, parts }, count.into(), ctx)
+        let permit = pass(
+            Cause::Retention,
+            Holder::Block { topic: self, first, block: &block, parts },
+            count.into(),
+            ctx,
+        )?;
+
+        if count > 0 {
+            let starts = copies.iter().map(|(start, part)| start + u64::from(part.count));
+            let ends = copies.keys().copied().chain([first + u64::from(block.count)]);
+
+            for (start, end) in [first].into_iter().chain(starts).zip(ends) {
+                let kind = EventKind::Removed(Cause::Retention, Attempt::default());
+                self.report(self.message_at(start), end.saturating_sub(start), kind, ctx);
+            }
+        }
+        Some(permit)
     }
 }
 

@@ -188,9 +188,9 @@ fn block_stays_while_a_queue_or_the_retention_needs_it() {
     let Bug { mut shard, mut ctx } = Bug::new(Settings::new());
     let topic = shard.topics.get_mut(&TOPIC).unwrap();
     let copy = topic.blocks.get(0).unwrap().into_owned();
-    assert!(topic.end_retention(0, &[], &mut ctx).is_none());
-    assert!(topic.end_retention(0, &[&copy], &mut ctx).is_some());
+    assert!(topic.end_retention(0, &[].into(), &mut ctx).is_none());
+    assert!(topic.end_retention(0, &[(0, copy.clone())].into(), &mut ctx).is_some());
 
     topic.config.retention_bytes = Some(100);
-    assert!(topic.end_retention(0, &[&copy], &mut ctx).is_none());
+    assert!(topic.end_retention(0, &[(0, copy.clone())].into(), &mut ctx).is_none());
 }

@@ -33,6 +33,8 @@ pub struct MqttSessionView {
     pub unacked: u64,
     /// Number of messages that were lost because the session was full, or far behind.
     pub missed: u64,
+    /// The messages that have ended without an ack, for any cause.
+    pub losses: Vec<crate::Loss>,
     /// The topic name of the will, until it is published.
     pub will_topic: Option<TopicPath>,
 }
@@ -253,6 +255,7 @@ impl Shard {
             waiting: queue.counters.ready + queue.counters.delayed,
             unacked: queue.counters.leased,
             missed: session.missed,
+            losses: queue.activity.losses.clone(),
             will_topic: will.map(|stored| stored.will.topic.clone()),
         })
     }

@@ -11,6 +11,7 @@ use crate::names::RETAINED_TOPIC;
 use crate::op::publishes::{RunView, Runs};
 use crate::op_error::{Limit, refuse_if};
 use crate::rows::RowKey;
+use crate::shard::Source;
 use crate::shard::queue::search::clip;
 use crate::shard::timers::TimerTask;
 use crate::shard::{Admission, Block, Queue, ReadyRun, RoutingPlan, STEPS_PER_ROUTE, Shard, Topic};
@@ -91,7 +92,13 @@ impl Shard {
     }
 
     /// Retains the only message of a reference block. Its name must have no retained message.
-    pub(crate) fn add_retained(&mut self, message: RetainedMessage, reference: Block, ctx: &mut Context) {
+    pub(crate) fn add_retained(
+        &mut self,
+        message: RetainedMessage,
+        reference: Block,
+        source: Source,
+        ctx: &mut Context,
+    ) {
         let Some(id) = self.retained_topic(ctx) else { return };
         let Some(offset) = self.topics.get(&id).expected().map(|topic| topic.next_offset) else { return };
 
@@ -99,7 +106,7 @@ impl Shard {
         let options = MessageOptions { key: KeyHash::of(&offset.to_le_bytes()), ..MessageOptions::default() };
         let runs = [RunView { routing_key: "", count: 1, options }];
         let routing = RoutingPlan::without_bindings(id, 1);
-        self.append_and_forward(Runs::Listed(&runs), reference, &routing, Admission::Checked, ctx);
+        self.append_and_forward(source, Runs::Listed(&runs), reference, &routing, Admission::Checked, ctx);
 
         self.mqtt.retained.insert(offset, message);
         ctx.touch(RowKey::Retained(offset));

@@ -78,7 +78,7 @@ impl RetainedIndex {
         self.get(self.offset_of(name)?)
     }
 
-    pub(super) fn get(&self, offset: u64) -> Option<&RetainedMessage> {
+    pub(crate) fn get(&self, offset: u64) -> Option<&RetainedMessage> {
         self.by_offset.get(&offset)
     }
 

@@ -23,7 +23,7 @@ pub struct QueueSummary {
     pub leased: u64,
     /// Number of dead letters that are stored in the queue.
     pub dead: u64,
-    /// See [`crate::QueueView::oldest_due`].
+    /// See [`crate::QueueView::oldest_due`]. `None` for a parked queue.
     pub oldest_due: Option<Millis>,
     /// Number of ready and delayed messages that are not dead letters.
     pub waiting: u64,
@@ -33,6 +33,8 @@ pub struct QueueSummary {
     pub has_consumers: bool,
     /// Whether deliveries are paused.
     pub is_paused: bool,
+    /// See [`crate::QueueActivity::has_recent_drop`].
+    pub has_recent_drop: bool,
 }
 
 impl QueueSummary {
@@ -48,6 +50,7 @@ impl QueueSummary {
         self.dead_letters += other.dead_letters;
         self.has_consumers |= other.has_consumers;
         self.is_paused |= other.is_paused;
+        self.has_recent_drop |= other.has_recent_drop;
     }
 
     /// Number of ready, leased and delayed messages.
@@ -68,18 +71,18 @@ impl QueueSummary {
 
 impl Shard {
     /// Summaries of all queues, in order of creation.
-    pub fn queue_summaries(&self) -> Vec<QueueSummary> {
+    pub fn queue_summaries(&self, now: Millis) -> Vec<QueueSummary> {
         let mut summaries = Vec::with_capacity(self.queue_names.len());
-        summaries.extend(self.live_queues().map(|queue| self.summarize(queue)));
+        summaries.extend(self.live_queues().map(|queue| self.summarize(queue, now)));
         summaries
     }
 
     /// The summary of one queue.
-    pub fn queue_summary(&self, name: &str) -> Option<QueueSummary> {
-        self.find_queue(name).map(|queue| self.summarize(queue))
+    pub fn queue_summary(&self, name: &str, now: Millis) -> Option<QueueSummary> {
+        self.find_queue(name).map(|queue| self.summarize(queue, now))
     }
 
-    fn summarize(&self, queue: &Queue) -> QueueSummary {
+    fn summarize(&self, queue: &Queue, now: Millis) -> QueueSummary {
         let counters = &queue.counters;
         let health = self.health_of(queue);
 
@@ -90,7 +93,8 @@ impl Shard {
             unleased: counters.ready + counters.delayed,
             leased: counters.leased,
             dead: counters.dead,
-            oldest_due: self.oldest_due(queue, health.purpose),
+            oldest_due: self.oldest_due(queue, health.purpose).filter(|_| !health.is_parked(now)),
+            has_recent_drop: queue.activity.has_recent_drop(now),
             waiting: counters.ready + counters.delayed - health.queued_dead_letters,
             dead_letters: health.dead_letters(),
             has_consumers: !queue.consumers.is_empty(),

@@ -1,11 +1,9 @@
-//! Message tracing: the current state of one message in each queue, and its outcome if the node still remembers
-//! it.
+//! Finds the copies of one message that queues still hold. The journal knows the others.
 
 use super::peek::PeekedRun;
-use crate::message::finished::FinishedRun;
-use crate::shard::{Block, Queue, Shard};
-use quorate_types::message::Headers;
-use quorate_types::{QueueName, Selector, TopicId};
+use crate::message::event::MessageRef;
+use crate::shard::{Queue, Shard};
+use quorate_types::QueueName;
 
 /// The most runs (ranges of messages in one state) that one trace visits across all queues, to bound its cost.
 const RUNS_MAX: u32 = 100_000;
@@ -15,76 +13,64 @@ const RUNS_MAX: u32 = 100_000;
 pub struct TraceRoute {
     /// The queue's name.
     pub queue: QueueName,
-    /// The current selectors that match the message. Empty if the message is no longer retained.
-    pub selectors: Vec<Selector>,
+
     /// Whether the queue's backfill (the routing of the topic's older messages) has yet to reach the message.
     pub awaits_backfill: bool,
     /// The copies of the message that the queue still holds, either unsettled or as a dead letter. There are
-    /// several only if the message was routed more than once. If this and `outcomes` are empty and the search is
-    /// complete, the message has not been routed here or its outcome is no longer remembered.
+    /// several only if the message was routed more than once.
     pub occurrences: Vec<PeekedRun>,
-    /// The message's outcomes, oldest first. There are several if it was routed more than once.
-    pub outcomes: Vec<FinishedRun>,
+
     /// Whether the whole queue was searched. If not, the message may be unsettled in the remaining part.
     pub is_complete: bool,
 }
 
 impl Shard {
-    /// Traces a message through the queues that are bound to its topic, have it unsettled, or have an outcome
-    /// for it, ordered by name. Visits up to 100,000 runs, and also lists the queues that it could not search
-    /// completely. `outcomes` are the remembered outcomes of the message.
-    pub fn trace(
-        &self,
-        topic: TopicId,
-        offset: u64,
-        routing_key: &str,
-        headers: &Headers<'_>,
-        outcomes: &[FinishedRun],
-    ) -> Vec<TraceRoute> {
-        let Some(topic_state) = self.topics.get(&topic) else { return Vec::new() };
-        let block = topic_state.block_at(offset).map(|(_, block)| block);
-        let block = block.as_deref();
-        let replaced_routing_key =
-            block.and_then(Block::death).and_then(|death| death.next_address.routing_key.as_ref());
-        let routing_key = replaced_routing_key.map_or(routing_key, |routing_key| routing_key.as_str());
-        let has_unsettled = block.is_some_and(|block| block.unsettled > 0);
-        let mut visits_left = RUNS_MAX;
-        let names = self.queue_names.iter().filter_map(|(n, id)| Some((n, self.queues.get(id)?)));
-        let route = |(name, queue): (&QueueName, &Queue)| {
-            let (occurrences, is_complete) = if has_unsettled {
-                self.find_occurrences(queue, (topic, offset), &mut visits_left)
-            } else {
-                (Vec::new(), true)
-            };
-            let matching = outcomes.iter().filter(|outcomes| outcomes.queue == queue.id);
-            let outcomes: Vec<FinishedRun> = matching.copied().collect();
-            let backfill = topic_state.backfills.get(&queue.id);
-            let is_bound = topic_state.bindings.contains_key(&queue.id) || backfill.is_some();
-            if !is_bound && occurrences.is_empty() && outcomes.is_empty() && is_complete {
-                return None;
-            }
+    /// Identifies the shard's timeline. Log indexes and offsets of another timeline name other messages.
+    pub fn timeline(&self) -> u64 {
+        self.first_offset
+    }
 
-            let selects = |s: &Selector| block.is_some() && s.matches(routing_key, headers);
-            let selections = topic_state.selections(queue.id);
-            let selectors =
-                selections.filter(|(selector, offsets)| offsets.contains(&offset) && selects(selector));
-            Some(TraceRoute {
-                queue: name.clone(),
-                selectors: selectors.map(|(selector, _)| selector.clone()).collect(),
-                awaits_backfill: backfill.is_some_and(|backfill| backfill.cursor <= offset),
+    /// Whether a topic keeps this message for its readers, regardless of any queue.
+    pub fn is_retained(&self, message: MessageRef) -> bool {
+        if self.mqtt.retained.topic == Some(message.topic) {
+            return self.mqtt.retained.get(message.offset).is_some();
+        }
+
+        self.topics.get(&message.topic).is_some_and(|topic| {
+            (topic.has_retention() || topic.is_compacted()) && topic.block_at(message.offset).is_some()
+        })
+    }
+
+    /// The queues that hold a message or may still receive it, in order of creation. Visits up to 100,000 runs, and also lists the
+    /// queues that it could not search completely.
+    pub fn trace(&self, message: MessageRef) -> Vec<TraceRoute> {
+        let Some(topic) = self.topics.get(&message.topic) else { return Vec::new() };
+        let Some((_, block)) = topic.block_at(message.offset) else { return Vec::new() };
+        if block.unsettled == 0 && topic.backfills.is_empty() {
+            return Vec::new();
+        }
+
+        let mut visits_left = RUNS_MAX;
+        let routes = self.live_queues().filter_map(|queue| {
+            let (occurrences, is_complete) = self.find_occurrences(queue, message, &mut visits_left);
+            let awaits_backfill =
+                topic.backfills.get(&queue.id).is_some_and(|backfill| backfill.cursor <= message.offset);
+
+            (awaits_backfill || !occurrences.is_empty() || !is_complete).then(|| TraceRoute {
+                queue: queue.name.clone(),
+                awaits_backfill,
                 occurrences,
-                outcomes,
                 is_complete,
             })
-        };
-        names.filter_map(route).collect()
+        });
+        routes.collect()
     }
 
     /// Returns all occurrences of a message in a queue, and whether the whole queue was searched.
     fn find_occurrences(
         &self,
         queue: &Queue,
-        (topic, offset): (TopicId, u64),
+        MessageRef { topic, offset }: MessageRef,
         visits_left: &mut u32,
     ) -> (Vec<PeekedRun>, bool) {
         let mut occurrences = Vec::new();

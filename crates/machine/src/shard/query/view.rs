@@ -7,6 +7,7 @@ use crate::op::applied::LeaseRun;
 use crate::shard::topic::BlockPart;
 use crate::shard::{
     Consumer, DeadLettersView, Mark, MarkedOffset, Pause, Queue, QueueActivity, QueueHealth, Shard, Topic,
+    UnroutedKey,
 };
 use quorate_topology::{QueueConfig, QueueType, TopicConfig};
 use quorate_types::{ConsumerId, MarkName, Millis, NodeId, QueueId, QueueName, Selector, TopicId, TopicName};
@@ -62,6 +63,8 @@ pub struct TopicView {
     /// Number of messages that matched no binding, were not forwarded, and were not retained for retention or as the
     /// newest of their key.
     pub unrouted: u64,
+    /// The last few routing keys of those messages, newest first.
+    pub unrouted_keys: Vec<UnroutedKey>,
     /// Number of failed messages that the topic retains although it has no binding.
     pub dead_letters: u64,
     /// Number of keys whose newest message is retained.
@@ -404,6 +407,7 @@ impl Shard {
             unacked: readers.map(|reader| reader.counters.leased).sum(),
             bytes: topic.bytes(),
             unrouted: topic.unrouted,
+            unrouted_keys: topic.unrouted_keys.clone(),
             dead_letters: self.dead_letters_in_topic(topic),
             keys: topic.key_index.count(),
             newest_bytes: topic.newest_bytes(),

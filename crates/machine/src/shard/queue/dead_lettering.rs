@@ -8,11 +8,13 @@ use crate::config::deletion::Deletion;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::cause::Cause;
-use crate::message::finished::{FinishedRun, Outcome};
+use crate::message::event::EventKind;
 use crate::message::provenance::{Address, DeathCause, DeathReason};
 use crate::rows::RowKey;
 use crate::rows::queue::numbers_per_page;
-use crate::shard::{DeadRun, Destination, Guarantee, MoveState, Queue, ReadyRun, Removed, Shard, Stall};
+use crate::shard::{
+    DeadRun, Destination, Guarantee, Loss, MoveState, Queue, ReadyRun, Removed, Shard, Stall,
+};
 use quorate_topology::{DeadLetterLimits, QueueType, WhenFull};
 use quorate_types::{Millis, QueueId, QueueName, TopicId};
 
@@ -159,14 +161,7 @@ impl Shard {
             return self.retain_dead_letters(id, removed, death, state, ctx);
         }
 
-        let cause = match death.reason {
-            DeathReason::Expired => Cause::Expired,
-            DeathReason::Rejected => Cause::Rejected,
-            DeathReason::MaxAttempts => Cause::DeliveryLimit,
-            DeathReason::BacklogFull if matches!(removed, Removed::Arriving(..)) => Cause::Refused,
-            DeathReason::BacklogFull => Cause::OverLimit,
-        };
-        self.remove(id, removed, cause, ctx);
+        self.remove(id, removed, removed.cause_of(death.reason), ctx);
     }
 
     /// Makes messages the newest dead letters of a queue, regardless of the limits.
@@ -184,7 +179,12 @@ impl Shard {
 
         if matches!(removed, Removed::Arriving(..)) {
             queue.counters.routed += run.count;
+            queue.report(&run, EventKind::Enqueued, ctx);
         }
+
+        let cause = removed.cause_of(death.reason);
+        queue.record_loss(Loss { cause, is_dead_letter: true, count: run.count, last_at: ctx.now }, ctx);
+        queue.report(&run, EventKind::Died(cause, removed.attempt()), ctx);
         let number = queue.dead_letters.next_number;
         queue.dead_letters.next_number += run.count;
 
@@ -368,26 +368,15 @@ impl Shard {
         run: ReadyRun,
         ctx: &mut Context,
     ) {
-        let Some(dead_run) = self.take_dead_letters(id, number, run.count, ctx) else { return };
+        if self.take_dead_letters(id, number, run.count, ctx).is_none() {
+            return;
+        }
         let Some(queue) = self.queues.get_mut(&id).expected() else { return };
 
         let position = queue.positions_at_end(run.count);
         queue.put_ready(position, run, ctx);
 
-        ctx.record_finished(FinishedRun {
-            queue: id,
-            topic: run.topic,
-            offset: run.offset,
-            count: run.count,
-            cause: Cause::Moved,
-            outcome: Outcome::Redriven {
-                reason: dead_run.reason,
-                dead_lettered_at: dead_run.dead_lettered_at,
-            },
-            attempts: dead_run.run.attempts,
-            consumer: None,
-            at: ctx.now,
-        });
+        queue.report(&run, EventKind::Redriven, ctx);
     }
 
     pub(crate) fn stored_bytes(&self, run: &ReadyRun) -> u64 {

@@ -23,9 +23,17 @@ pub struct QueueHealth {
     pub failed: u64,
     /// When the next message leaves a delay queue.
     pub next_release: Option<Millis>,
+    /// From this time on the queue is *parked*: it has never had a consumer, has stopped growing, and keeps its messages.
+    /// A parked queue is not behind.
+    pub parked_from: Option<Millis>,
 }
 
 impl QueueHealth {
+    /// See [`Self::parked_from`].
+    pub fn is_parked(&self, now: Millis) -> bool {
+        self.parked_from.is_some_and(|from| from <= now)
+    }
+
     /// Number of dead letters that wait for an operator.
     pub fn dead_letters(&self) -> u64 {
         self.kept_dead_letters + self.queued_dead_letters
@@ -50,7 +58,7 @@ impl Shard {
                     queued_dead_letters > 0 && queued_dead_letters == counters.ready + counters.delayed;
                 let purpose = if has_no_others { QueuePurpose::DeadLetters } else { purpose };
 
-                QueueHealth { purpose, queued_dead_letters, ..health }
+                QueueHealth { purpose, queued_dead_letters, parked_from: queue.parked_from(), ..health }
             }
             QueuePurpose::Delay => {
                 QueueHealth { next_release: queue.next_expiry().map(|expiry| expiry.at), ..health }

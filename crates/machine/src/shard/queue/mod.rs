@@ -29,6 +29,7 @@ use super::mqtt::Milestones;
 use super::topic::users::TopicUsers;
 use crate::context::Context;
 use crate::message::counters::MessageCounters;
+use crate::message::event::EventKind;
 use crate::message::options::{Label, ShortKey};
 use crate::op::ConsumerToken;
 use crate::paged::PagedMap;
@@ -344,6 +345,7 @@ impl Queue {
         let position = self.next_position;
         self.next_position += run.count;
         self.counters.routed += run.count;
+        self.report(&run, EventKind::Enqueued, ctx);
         if let Some(unscreened) = self.mqtt.as_mut().and_then(|session| session.unscreened.as_mut()) {
             unscreened.messages = unscreened.messages.saturating_add(run.count);
             unscreened.bytes = unscreened.bytes.saturating_add(run.label.bytes_of(run.count));

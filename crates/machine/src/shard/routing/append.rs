@@ -2,7 +2,7 @@
 
 use super::Route;
 use super::arrivals::{Arrival, Arrivals};
-use super::range_set::{MessageRange, difference, union};
+use super::range_set::{MessageRange, NumberedRuns, difference, union};
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::cause::Cause;
@@ -14,7 +14,7 @@ use crate::shard::{Admission, MessageIdRecord, Target};
 use crate::shard::{Block, Queue, ReadyRun, Shard, Topic};
 use quorate_topology::QueueType;
 use quorate_types::QueueId;
-use quorate_types::{TopicId, simulation};
+use quorate_types::{TopicId, routing_keys, simulation};
 use std::borrow::Cow;
 use std::time::Duration;
 
@@ -83,7 +83,14 @@ impl Shard {
 
         let discarded = topic.unstored_ranges(keyed_runs, count, matched);
         if !discarded.is_empty() {
-            topic.drop_unrouted(difference(&discarded, forwarded).iter().map(|range| range.count).sum(), ctx);
+            let numbered = NumberedRuns::new(runs);
+
+            for (start, run) in
+                difference(&discarded, forwarded).into_iter().flat_map(|range| numbered.in_range(range))
+            {
+                let routing_key = routing_keys(run.routing_key).next().unwrap_or_default();
+                topic.drop_unrouted(first_offset + start, run.count.into(), routing_key, ctx);
+            }
         }
 
         let awaits_backfill = routes.len() < matched.len()

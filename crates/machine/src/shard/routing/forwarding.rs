@@ -15,7 +15,8 @@ use crate::op_error::{Entity, OpError};
 use crate::shard::Block;
 use crate::shard::topic::BlockPart;
 use crate::shard::{Admission, MessageIdRecord, Target};
-use crate::shard::{NumberedRuns, Route, RoutingPlan, Shard, Topic, TopicRouting};
+use crate::shard::{NumberedRuns, Route, RoutingPlan, Shard, Source, Topic, TopicRouting};
+use crate::{Cause, EventKind, MessageRef};
 use quorate_topology::TopicConfig;
 use quorate_types::{QueueId, TopicId, TopicName, simulation};
 use std::borrow::Cow;
@@ -55,6 +56,7 @@ impl Shard {
     /// `runs` describes the block's messages, and `routing` must have been computed for them.
     pub(crate) fn append_and_forward(
         &mut self,
+        source: Source,
         runs: Runs<'_>,
         block: Block,
         routing: &RoutingPlan,
@@ -64,14 +66,16 @@ impl Shard {
         let Some((first, others)) = routing.topics.split_first() else { return Appended::default() };
         let Some(state) = self.topics.get(&first.topic).expected() else { return Appended::default() };
         let arrivals = Arrivals::new(runs, routing, ctx.now);
+        source.report_arrival(state, block.count.into(), ctx);
 
-        if others.is_empty() && routing.duplicates.is_empty() {
+        if others.is_empty() && routing.duplicates.is_empty() && routing.retried().is_none() {
             let (appended, routes) =
                 self.append_block(first.topic, runs, block, &first.routes, &first.forwarded, ctx);
             return Appended { refused: self.enqueue_routes(&routes, arrivals, admission, ctx), ..appended };
         }
 
-        let (name, begin) = (state.name.clone(), state.next_offset);
+        let name = state.name.clone();
+        let begin = state.message_at(state.next_offset);
         self.record_copies(&routing.topics, ctx);
         let forwarded_ids = self.forwarded_ids(others, runs, ctx);
         let (appended, mut routes) =
@@ -98,10 +102,17 @@ impl Shard {
         let refused = self.enqueue_routes(&routes, arrivals, admission, ctx);
 
         // A message counts as discarded only if no topic has stored it or its original.
-        stored.extend(&routing.duplicates);
-        for (id, count) in &routing.duplicate_counts {
+        stored.extend(routing.retried());
+        self.report_earlier_receivers(routing, begin, ctx);
+        for (id, range) in &routing.duplicates {
+            stored.push(*range);
             if let Some(topic) = self.topics.get(id).expected() {
-                topic.drop_duplicates(*count, ctx);
+                topic.drop_duplicates(
+                    begin.after(range.start),
+                    range.count,
+                    EventKind::Declined(Cause::Duplicate),
+                    ctx,
+                );
             }
         }
         let discarded = discarded_ranges(&difference(&[all_messages], &union(stored)));
@@ -150,7 +161,7 @@ impl Shard {
     fn append_forwarded(
         &mut self,
         TopicRouting { topic, received, routes, forwarded, .. }: &TopicRouting,
-        (from, first): (&TopicName, u64),
+        (from, first): (&TopicName, MessageRef),
         runs: &NumberedRuns<'_>,
         block: &Block,
         retained: &mut Vec<MessageRange>,
@@ -161,9 +172,15 @@ impl Shard {
         routes.sort_unstable_by_key(|route| route.messages.start);
 
         for &range in received {
-            let part =
-                BlockPart { first, block: Cow::Borrowed(block), skipped: range.start, count: range.count };
+            let part = BlockPart {
+                first: first.offset,
+                block: Cow::Borrowed(block),
+                skipped: range.start,
+                count: range.count,
+            };
             let Some(reference) = part.reference(from, ctx.now) else { continue };
+            let Some(receiver) = self.topics.get(topic).expected() else { continue };
+            Source::Topic(first.after(range.start)).report_arrival(receiver, range.count, ctx);
 
             // The range becomes a block of its own, whose messages are numbered from 0.
             let runs: Vec<RunView<'_>> = runs.in_range(range).map(|(_, run)| run).collect();

@@ -46,8 +46,7 @@ pub(crate) struct Messages<'a> {
     /// Set if topics skip duplicates, with the log time.
     deduplication: Option<(&'a mut NewIds, Millis)>,
     /// The messages that a topic has skipped.
-    pub(super) duplicates: Vec<MessageRange>,
-    pub(super) duplicate_counts: Vec<(TopicId, u64)>,
+    pub(super) duplicates: Vec<(TopicId, MessageRange)>,
     /// Whether a topic has already held the messages, so that no topic delays them again.
     pub(super) is_after_delay: bool,
     /// The delay of each message. Empty until a topic needs them.
@@ -73,7 +72,7 @@ impl<'a> Messages<'a> {
             numbered: None,
             deduplication: None,
             duplicates: Vec::new(),
-            duplicate_counts: Vec::new(),
+
             is_after_delay: false,
             delays: Vec::new(),
         }
@@ -118,8 +117,7 @@ impl<'a> Messages<'a> {
             }
         }
 
-        self.duplicates.extend(&duplicates);
-        self.duplicate_counts.extend(duplicates.iter().map(|range| (topic.id, range.count)));
+        self.duplicates.extend(duplicates.iter().map(|range| (topic.id, *range)));
         Some(difference(&arrived, &union(duplicates)))
     }
 

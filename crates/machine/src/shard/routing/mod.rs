@@ -87,9 +87,7 @@ pub(crate) struct RoutingPlan {
     /// The delay of each message. Empty unless a topic has delays.
     delays: Vec<Duration>,
     /// The messages that a topic has skipped, because it knows their IDs.
-    duplicates: Vec<MessageRange>,
-    /// How many of those each topic has skipped.
-    duplicate_counts: Vec<(TopicId, u64)>,
+    duplicates: Vec<(TopicId, MessageRange)>,
     receivers: Receivers,
     /// Whether queues take the messages even if they know their IDs.
     ignores_ids: bool,
@@ -151,7 +149,7 @@ impl RoutingPlan {
     pub(crate) fn routed(&self) -> Vec<MessageRange> {
         let routed = self.topics.iter().flat_map(|reached| &reached.routes).map(|route| route.messages);
 
-        union(routed.chain(self.duplicates.iter().copied()).collect())
+        union(routed.chain(self.duplicates.iter().map(|(_, range)| *range)).chain(self.retried()).collect())
     }
 
     /// The queues that receive a message, once for each route.
@@ -212,7 +210,7 @@ impl Shard {
             ignores_ids: messages.ignores_ids(),
             delays: messages.delays,
             duplicates: messages.duplicates,
-            duplicate_counts: messages.duplicate_counts,
+
             receivers: Receivers::default(),
         };
 

@@ -3,6 +3,7 @@
 //! A topic must not remember the ID of such a message, or the retry would never reach the queues that were full. Instead, each
 //! *receiver* remembers it: a queue or a retaining topic that has taken the message. The retry leaves those out.
 
+use crate::{Cause, EventKind, MessageRef, Place};
 use quorate_types::{Millis, QueueId};
 
 use super::range_set::MessageRange;
@@ -16,8 +17,8 @@ use crate::shard::{MessageIdRecord, MessageIds, Shard, Target};
 pub(super) struct Receivers {
     /// The destinations that lack the message, each with the ID that it would remember.
     new: Vec<(Target, KeyHash)>,
-    /// Whether others already have it.
-    is_retry: bool,
+    /// The destinations that have taken an earlier attempt.
+    earlier: Vec<Target>,
 }
 
 impl Shard {
@@ -58,7 +59,7 @@ impl Shard {
         mut refusing: Vec<QueueId>,
         ctx: &mut Context,
     ) {
-        if refusing.is_empty() && !routing.receivers.is_retry {
+        if refusing.is_empty() && routing.retried().is_none() {
             return;
         }
         refusing.sort_unstable();
@@ -70,6 +71,21 @@ impl Shard {
                 self.remember_message_id(target, MessageIdRecord::new(id, 0, ctx), ctx);
             }
         }
+    }
+
+    /// Reports the destinations that skip a retried message.
+    pub(super) fn report_earlier_receivers(
+        &self,
+        routing: &RoutingPlan,
+        message: MessageRef,
+        ctx: &mut Context,
+    ) {
+        let places = routing.receivers.earlier.iter().filter_map(|target| match *target {
+            Target::Queue(id) => Some(Place::Queue(id, self.queues.get(&id)?.name.clone())),
+            Target::Topic(id) => Some(Place::Topic(id, self.topics.get(&id)?.name.clone())),
+        });
+
+        places.for_each(|place| ctx.report(place, message, 1, EventKind::Declined(Cause::Duplicate)));
     }
 
     /// A queue with its own window skips the retry by itself. The topic of the publish cannot, because it assigns the offset.
@@ -103,7 +119,11 @@ impl RoutingPlan {
         }
 
         self.leave_out(earlier);
-        self.duplicates.push(MessageRange::all(1));
-        self.receivers.is_retry = true;
+        self.receivers.earlier = earlier.to_vec();
+    }
+
+    /// The only message of the publish, if some destinations have already taken it.
+    pub(super) fn retried(&self) -> Option<MessageRange> {
+        (!self.receivers.earlier.is_empty()).then(|| MessageRange::all(1))
     }
 }

@@ -27,7 +27,7 @@ use crate::context::Context;
 use crate::names::RETAINED_TOPIC;
 use crate::paged::{Keyed, PagedMap};
 use crate::rows::RowKey;
-use crate::shard::gate::Permit;
+use crate::shard::gate::{Permit, UnroutedKey};
 use block::{BY_SETTLED, BYTES, MESSAGES, NEWEST_BYTES};
 use message_ids::MessageIds;
 use quorate_topology::TopicConfig;
@@ -128,6 +128,8 @@ pub(crate) struct Topic {
     pub(crate) retained_from: u64,
     pub(crate) id: TopicId,
     pub(crate) name: TopicName,
+    /// The last routing keys of unrouted messages, newest first.
+    pub(crate) unrouted_keys: Vec<UnroutedKey>,
 }
 
 impl Topic {
@@ -141,6 +143,7 @@ impl Topic {
             skipped_offsets: Vec::new(),
             appended_bytes: 0,
             unrouted: 0,
+            unrouted_keys: Vec::new(),
             is_deleted: false,
             index: BindingIndex::default(),
             bindings: BTreeMap::new(),
@@ -302,7 +305,7 @@ impl Topic {
         while let Some((first, due)) = self.next_prunable(backfill_from)
             && due <= ctx.now
             && ctx.spend()
-            && let Some(permit) = self.end_retention(first, &[], ctx)
+            && let Some(permit) = self.end_retention(first, &BTreeMap::new(), ctx)
         {
             self.remove_messages(first, permit, ctx);
         }

@@ -9,7 +9,7 @@ use super::{
 };
 use bytes::{Bytes, BytesMut};
 use quorate_machine::{
-    Answer, Applied, Batch, CommitSettle, ConsumerView, Effect, Envelope, FinishedRun, Machine,
+    Answer, Applied, Batch, CommitSettle, ConsumerView, Effect, Envelope, Machine, MessageEvent,
     MessageOptions, Op, Origin, Publish, QueueView, Reply, SessionOp, SettleResult, Settlement, Shard,
     ShardOp, Start, SystemOp, TopicView, Verdict,
 };
@@ -38,7 +38,7 @@ pub struct Driver {
     /// Log indexes of the entries whose block the state machine has released.
     pub dropped: BTreeSet<u64>,
     /// Every message that has left a queue permanently, with its outcome.
-    pub finished: Vec<FinishedRun>,
+    pub events: Vec<MessageEvent>,
     /// The body of the first message of a publish, and the body of all its other messages.
     pub bodies: [&'static [u8]; 2],
 }
@@ -57,7 +57,7 @@ impl Driver {
             last_sequences: BTreeMap::new(),
             written: BTreeSet::new(),
             dropped: BTreeSet::new(),
-            finished: Vec::new(),
+            events: Vec::new(),
             bodies: [BODY; 2],
         }
     }
@@ -99,7 +99,7 @@ impl Driver {
                 assert!(self.dropped.insert(*index), "block {index} was dropped twice");
             }
         }
-        self.finished.extend_from_slice(&applied.finished);
+        self.events.extend_from_slice(&applied.events);
         self.log.push((id, batch));
         applied
     }

@@ -67,7 +67,12 @@ fn replay_pauses_and_delivers_everything_in_order_as_a_consumer_settles() {
         assert!(driver.queue("s").counters.ready < u64::from(RUNS_MAX) + MESSAGES_PER_SCAN);
     }
 
-    let acked: Vec<u64> = driver.finished.iter().map(|run| run.offset).collect();
+    let acked: Vec<u64> = driver
+        .events
+        .iter()
+        .filter(|event| event.kind.attempt().number > 0)
+        .map(|event| event.first.offset)
+        .collect();
     assert_eq!(acked, (0..2 * MESSAGES).step_by(2).collect::<Vec<_>>());
     assert!(driver.queue("s").backfills.is_empty());
 }

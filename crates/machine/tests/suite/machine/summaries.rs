@@ -26,12 +26,17 @@ fn schedule(driver: &mut Driver, session: SessionId, delay_ms: u64) {
 }
 
 fn summary(driver: &Driver, name: &str) -> QueueSummary {
-    driver.state().queue_summary(name).unwrap()
+    driver.state().queue_summary(name, driver.machine.now()).unwrap()
 }
 
 /// Age of the oldest ready or leased message, in whole seconds.
 fn age_secs(driver: &Driver, name: &str) -> Option<u64> {
-    summary(driver, name).oldest_due.map(|due| (driver.time - due.get()) / 1_000)
+    driver
+        .state()
+        .queue_stats(&summary(driver, name).name)
+        .unwrap()
+        .oldest_due
+        .map(|due| (driver.time - due.get()) / 1_000)
 }
 
 #[test]
@@ -43,10 +48,11 @@ fn scheduled_message_ages_from_its_due_time() {
     assert_eq!(age_secs(&driver, "s"), None);
     driver.advance(HOUR_MS);
     assert_eq!(age_secs(&driver, "s"), Some(5));
-    assert!(!summary(&driver, "s").is_behind(Millis::new(driver.time)));
-    assert!(summary(&driver, "s").is_behind(Millis::new(driver.time + 56_000)));
+    assert!(driver.queue("s").health.is_parked(driver.machine.now()));
 
     let (consumer, _) = driver.attach(session, 1, "s", 10);
+    assert!(!summary(&driver, "s").is_behind(Millis::new(driver.time)));
+    assert!(summary(&driver, "s").is_behind(Millis::new(driver.time + 56_000)));
     assert_eq!(driver.state().leases_of(consumer).len(), 1, "messages with the same delay form one run");
     assert_eq!(age_secs(&driver, "s"), Some(5));
     driver.settle(consumer, 0, 0, 1, Verdict::Ack);
@@ -88,7 +94,7 @@ fn messages_with_different_delays_form_one_run_that_ages_from_its_first_message(
         assert_eq!(age_secs(&driver, "s"), Some(age), "later messages must not hide a stuck queue");
     }
     let reloaded = driver.reloaded();
-    assert_eq!(reloaded.shard().unwrap().queue_summary("s"), Some(summary(&driver, "s")));
+    assert_eq!(reloaded.shard().unwrap().queue_summary("s", reloaded.now()), Some(summary(&driver, "s")));
 
     let (consumer, _) = driver.attach(session, 1, "s", 10);
     assert_eq!(driver.state().leases_of(consumer).len(), 1);
@@ -179,6 +185,7 @@ fn delayed_message_has_not_failed_and_is_not_discarded() {
 
     end_delay(&mut driver);
     driver.run_ok(session, discard_queued(queue_name("s"), vec![DeadLetterRange::ALL]));
+    driver.attach(session, 1, "s", 0);
     assert_eq!(backlog(&driver, "s"), (true, 2, 0));
     assert_eq!(driver.queue("delay").health.failed, 0);
 }

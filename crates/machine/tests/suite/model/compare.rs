@@ -5,7 +5,9 @@ use crate::model::case::QUEUES;
 use crate::model::pair::Pair;
 use crate::model::queue::{Message, MessageState, ModelQueue};
 use crate::model::requeue::ExpectedProvenance;
-use quorate_machine::{Effect, LeaseRun, MarkView, Outcome, PeekStates, PeekedRun, PeekedState};
+use quorate_machine::{
+    Cause, Effect, EventKind, LeaseRun, MarkView, MessageRef, PeekStates, PeekedRun, PeekedState, Place,
+};
 use quorate_topology::QueueKind;
 use quorate_types::{ConsumerId, Millis, NodeId, TopicId, TopicName};
 use std::cmp::Reverse;
@@ -79,14 +81,22 @@ impl Pair {
     /// Checks that each message that left a queue was reported once, with the right outcome.
     fn compare_finished(&self) {
         for (name, queue) in &self.model.queues {
-            let own = self.driver.finished.iter().filter(|ended| ended.queue == queue.id);
+            let own = self
+                .driver
+                .events
+                .iter()
+                .filter(|event| matches!(event.place, Place::Queue(id, _) if id == queue.id));
             let each = own.flat_map(|e| {
-                (0..e.count).filter_map(move |i| Some((e.topic, e.offset + i, final_state(e.outcome)?)))
+                (0..e.count)
+                    .filter_map(move |i| Some((e.first.topic, e.first.offset + i, final_state(&e.kind)?)))
             });
             let mut reported: Vec<_> = each.collect();
             let finished = |m: &&Message| !m.state.is_present() && m.state != MessageState::Vacant;
             let settled = queue.messages.iter().filter(finished);
-            let mut expected: Vec<_> = settled.map(|m| (m.topic, m.offset, m.state)).collect();
+            // A redrive from another queue has the same cause as a move, but counts as a purge. The counters tell them apart.
+            let outcome =
+                |state| if state == MessageState::DeadLettered { MessageState::Purged } else { state };
+            let mut expected: Vec<_> = settled.map(|m| (m.topic, m.offset, outcome(m.state))).collect();
             let order = |(topic, offset, place): &(TopicId, u64, MessageState)| {
                 (*topic, *offset, format!("{place:?}"))
             };
@@ -101,9 +111,8 @@ impl Pair {
         let state = self.driver.state();
         let (mut traced, mut unsettled) = (0, 0);
         for (topic, stored) in self.model.all_topics() {
-            let routes = (0u64..)
-                .zip(stored)
-                .flat_map(|(offset, m)| state.trace(topic, offset, &m.routing_key, &Default::default(), &[]));
+            let routes =
+                (0u64..).zip(stored).flat_map(|(offset, _)| state.trace(MessageRef { topic, offset }));
             traced += routes.map(|route| route.occurrences.len()).sum::<usize>();
         }
         for queue in self.model.queues.values() {
@@ -270,14 +279,14 @@ impl Pair {
     }
 }
 
-fn final_state(outcome: Outcome) -> Option<MessageState> {
-    Some(match outcome {
-        Outcome::Acked => MessageState::Acked,
-        Outcome::Expired => MessageState::Expired,
-        Outcome::DeadLettered { .. } => MessageState::DeadLettered,
-        Outcome::Dropped { .. } => MessageState::Dropped,
-        Outcome::Purged => MessageState::Purged,
-        Outcome::Redriven { .. } => return None,
+fn final_state(kind: &EventKind) -> Option<MessageState> {
+    let EventKind::Removed(cause, _) = kind else { return None };
+
+    Some(match cause {
+        Cause::Acked => MessageState::Acked,
+        Cause::Expired => MessageState::Expired,
+        _ if cause.is_drop() => MessageState::Dropped,
+        _ => MessageState::Purged,
     })
 }
 

@@ -81,8 +81,9 @@ impl Query {
         let Some(reaches_queue) = &self.reaches_queue else { return false };
 
         connection
-            .last_publish()
-            .is_some_and(|address| address.vhost == vhost.as_str() && reaches_queue(&address))
+            .recent_addresses()
+            .iter()
+            .any(|address| address.vhost == vhost.as_str() && reaches_queue(address))
     }
 
     fn has_text(&self, connection: &ConnectionDetails, consumers: &[Arc<ConsumerDetails>]) -> bool {
@@ -93,7 +94,8 @@ impl Query {
         let host = connection.opened_host();
         let address = connection.origin.remote.to_string();
         let relayed_for = host.and_then(|host| host.relayed_for).map(|client| client.to_string());
-        let published = connection.last_publish().unwrap_or_default();
+        let mut published = connection.recent_addresses();
+        published.extend(connection.last_unrouted());
 
         let texts = [
             connection.user().unwrap_or_default(),
@@ -101,11 +103,11 @@ impl Query {
             &address,
             relayed_for.as_deref().unwrap_or_default(),
             host.map_or("", |host| &host.virtual_host),
-            &published.topic,
-            &published.routing_key,
         ];
         let queues = consumers.iter().map(|consumer| consumer.queue.as_str());
-        texts.into_iter().chain(queues).any(|text| text.contains(&self.contains))
+        let destinations =
+            published.iter().flat_map(|address| [address.topic.as_str(), &address.routing_key]);
+        texts.into_iter().chain(queues).chain(destinations).any(|text| text.contains(&self.contains))
     }
 }
 
@@ -268,8 +270,10 @@ fn connection_to_proto(
         channels_total: connection.channel_count(),
         published: Some(connection.published()),
         last_publish: connection
-            .last_publish()
+            .recent_addresses()
+            .pop()
             .filter(|_| query.queue.is_none() || query.reaches_queue.is_some()),
+        last_unrouted: connection.last_unrouted().filter(|_| query.queue.is_none()),
         is_blocked: host.is_some_and(|host| host.is_blocked.load(Ordering::Relaxed)),
         connected_at_ms: clock.ms_at(connection.opened_at),
         consumers: consumers.collect(),

@@ -200,7 +200,8 @@ impl Catalog {
             let to_topics =
                 view.topic_bindings.into_iter().map(|binding| Route::ToTopic(binding.to, binding.selector));
 
-            let holder = delay_queue(view.name.as_str()).and_then(|name| shard.queue_summary(name.as_str()));
+            let holder = delay_queue(view.name.as_str())
+                .and_then(|name| shard.queue_summary(name.as_str(), Default::default()));
             let entry = TopicEntry {
                 config: view.config,
                 delayed: holder.map_or(0, |holder| holder.unleased + holder.dead),

@@ -41,7 +41,7 @@ pub(crate) fn fetch_topics<'a>(
     caller: Caller,
 ) -> BoxFuture<'a, Result<v1::ListTopicsResponse, Refusal>> {
     Box::pin(async move {
-        let visible = VisibleNames::new(caller.grants()?, &request.vhost);
+        let visible = VisibleNames::new(&caller, caller.grants()?, &request.vhost);
         let sources = sources(gateway, &request.vhost, request.shard).await?;
         let kind =
             if request.dead_letter_topics_only { Kind::DeadLetterTopicNames } else { Kind::TopicNames };
@@ -69,7 +69,7 @@ pub(crate) fn fetch_queues<'a>(
 ) -> BoxFuture<'a, Result<v1::ListQueuesResponse, Refusal>> {
     Box::pin(async move {
         let query = query(Kind::Summaries, &request.name_contains, distinct_names(&request.names)?);
-        let visible = VisibleNames::new(caller.grants()?, &request.vhost);
+        let visible = VisibleNames::new(&caller, caller.grants()?, &request.vhost);
         let sources = sources(gateway, &request.vhost, request.shard).await?;
         let is_listed =
             |name: &str| (!request.names.is_empty() || !is_mqtt_session(name)) && visible.contains(name);

@@ -13,6 +13,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
 use quorate_machine::{System, VhostView};
 use quorate_topology::{is_stream_reader, stream_name};
+use quorate_types::mqtt::ClientId;
 use quorate_types::{GroupId, Refusal};
 use quorate_wire::peer::list_query::Kind;
 use quorate_wire::peer::{ListQuery, ListResponse};
@@ -102,7 +103,7 @@ async fn scan<'a>(
     for view in views {
         let applying =
             grants.iter().filter(|grant| grant.vhost.as_ref().is_none_or(|name| *name == view.name));
-        let visible = VisibleNames::new(applying.cloned().collect(), view.name.as_str());
+        let visible = VisibleNames::new(caller, applying.cloned().collect(), view.name.as_str());
 
         scans.push(Box::pin(async move {
             let objects = find(gateway, &view, &visible, text).await;
@@ -129,12 +130,20 @@ async fn find(
 
     for group in &view.groups {
         for queue in ask(gateway, *group, query(Kind::Summaries, text, Vec::new())).await?.summaries {
-            if !is_mqtt_session(&queue.name)
-                && visible.contains(&queue.name)
-                && !is_stream_reader(&queue.name)
-            {
+            if !visible.contains(&queue.name) || is_stream_reader(&queue.name) {
+                continue;
+            }
+
+            if !is_mqtt_session(&queue.name) {
                 let messages = objects.entry((ObjectKind::Queue, queue.name)).or_default();
                 *messages.get_or_insert(0) += queue.unleased + queue.leased;
+            } else if let Some(client) =
+                ClientId::of_queue(&queue.name).filter(|id| !text.is_empty() && id.as_str().contains(text))
+            {
+                objects.insert(
+                    (ObjectKind::MqttSession, client.to_string()),
+                    Some(queue.unleased + queue.leased),
+                );
             }
         }
 

@@ -108,6 +108,7 @@ mod tests {
             dead_letters: 0,
             has_consumers: false,
             is_paused: false,
+            has_recent_drop: false,
         }
     }
 

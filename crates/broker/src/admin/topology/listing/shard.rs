@@ -29,11 +29,12 @@ fn build_response(replica: &Group, query: &ListQuery) -> Result<ListResponse, Re
     let mut response = ListResponse::default();
     match query.kind() {
         Kind::Summaries => {
+            let now = replica.estimated_time();
             let summaries = read(replica, |shard| {
                 if query.names.is_empty() {
-                    shard.queue_summaries()
+                    shard.queue_summaries(now)
                 } else {
-                    names().filter_map(|name| shard.queue_summary(name)).collect()
+                    names().filter_map(|name| shard.queue_summary(name, now)).collect()
                 }
             });
             response.summaries =
@@ -116,6 +117,7 @@ pub(super) fn summary_from_proto(summary: &peer::QueueSummary) -> Result<QueueSu
         routed: 0,
         delivered: 0,
         waiting: 0,
+        has_recent_drop: false,
         unleased: summary.unleased,
         leased: summary.leased,
         dead: summary.dead,

@@ -107,8 +107,8 @@ impl Script {
             ["peek", name, ref options @ ..] => {
                 return show::peek(self.driver.state(), &queue_name(name), options);
             }
-            ["trace", name, offset, routing_key] => {
-                return show::trace(&self.driver, &topic(name), number(offset), routing_key);
+            ["trace", name, offset] => {
+                return show::trace(&self.driver, &topic(name), number(offset));
             }
             ["blocks", name] => return show::blocks(self.driver.state(), &topic(name)),
             ["reload"] => {

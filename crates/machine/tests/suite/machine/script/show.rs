@@ -3,11 +3,11 @@
 use super::{annotations, number_option};
 use crate::common::Driver;
 use quorate_machine::{
-    Answer, Appended, Applied, BlockSlice, ConsumerMode, Death, Deletion, Effect, FinishedRun, History,
-    LeaseRun, Machine, MessageCounters, OpError, Outcome, PeekStates, PeekedRun, PeekedState, Reply, Scan,
-    Shard, System, TraceRoute,
+    Answer, Appended, Applied, BlockSlice, ConsumerMode, Death, Deletion, Effect, EventKind, LeaseRun,
+    Machine, MessageCounters, MessageRef, OpError, PeekStates, PeekedRun, PeekedState, Place, Reply, Scan,
+    Shard, System,
 };
-use quorate_types::{FailureText, Millis, NodeId, QueueName, TopicName};
+use quorate_types::{FailureText, NodeId, QueueName, TopicName};
 use std::fmt::Display;
 
 /// Ids of the nodes whose consumers `show` lists.
@@ -292,54 +292,40 @@ fn failure_suffix(failure: Option<&FailureText>) -> String {
     failure.map(|failure| format!(" ({failure})")).unwrap_or_default()
 }
 
-/// The output of `trace`: the state or outcome of a message in each queue.
-pub(super) fn trace(driver: &Driver, name: &TopicName, offset: u64, routing_key: &str) -> Vec<String> {
-    let shard = driver.state();
-    let mut history = History::new(Millis::default());
-    history.record(&driver.finished);
-    let topic = shard.topic(name).unwrap().id;
-    let line = |route: &TraceRoute| {
-        let unsettled = if !route.occurrences.is_empty() {
-            join(route.occurrences.iter().map(peeked), " and ")
-        } else if route.awaits_backfill {
-            "awaits backfill".to_owned()
-        } else if route.outcomes.is_empty() {
-            "settled, or never routed".to_owned()
-        } else {
-            String::new()
-        };
-        let outcomes = join(route.outcomes.iter().map(|e| outcome(shard, e)), ", ");
-        let outcomes =
-            if unsettled.is_empty() || outcomes.is_empty() { outcomes } else { format!("{outcomes}, ") };
-        let ahead =
-            if route.awaits_backfill && !route.occurrences.is_empty() { ", and awaits backfill" } else { "" };
-        let filters = join(&route.selectors, " ");
-        let part = if route.is_complete { "" } else { " (incomplete)" };
-        format!("{} [{filters}]: {outcomes}{unsettled}{ahead}{part}", route.queue)
-    };
-    shard
-        .trace(topic, offset, routing_key, &Default::default(), &history.outcomes_of(topic, offset))
-        .iter()
-        .map(line)
-        .collect()
-}
+/// The output of `trace`: the events of a message in one topic, and then its state in each queue.
+pub(super) fn trace(driver: &Driver, name: &TopicName, offset: u64) -> Vec<String> {
+    let message = MessageRef { topic: driver.state().topic(name).unwrap().id, offset };
+    let events =
+        driver.events.iter().filter(|event| (event.first..event.first.after(event.count)).contains(&message));
 
-fn outcome(shard: &Shard, finished: &FinishedRun) -> String {
-    let how = match finished.outcome {
-        Outcome::Acked => "acked".to_owned(),
-        Outcome::Expired => "expired".to_owned(),
-        Outcome::Purged => "purged".to_owned(),
-        Outcome::Redriven { reason, .. } => format!("redriven: {}", reason.code()),
-        Outcome::Dropped { reason } => {
-            format!("dropped: {}", reason.map_or(finished.cause.code(), |reason| reason.code()))
-        }
-        Outcome::DeadLettered { reason, topic, offset } => {
-            let topic = shard.topic_name(topic).map_or("a deleted topic".to_owned(), ToString::to_string);
-            format!("dead-lettered to {topic} {offset}: {}", reason.code())
-        }
-    };
-    let by = finished.consumer.map_or(String::new(), |consumer| format!(" of {consumer}"));
-    format!("{how} at {} attempts {}{by}", finished.at.get(), finished.attempts)
+    let past = events.map(|event| {
+        let place = match &event.place {
+            Place::Topic(_, name) => name.as_str(),
+            Place::Queue(_, name) => name.as_str(),
+        };
+        let kind = match &event.kind {
+            EventKind::Published { .. } => "published".to_owned(),
+            EventKind::Forwarded(to) => format!("received at {}", to.offset + offset - event.first.offset),
+            EventKind::Requeued(_) => "requeued".to_owned(),
+            EventKind::Died(cause, _) => format!("died: {}", cause.code()),
+            EventKind::Removed(cause, _) => cause.code().to_owned(),
+            other => format!("{other:?}").to_lowercase(),
+        };
+
+        let attempt = event.kind.attempt();
+        let by = attempt.consumer.map(|consumer| format!(" in attempt {} of {consumer}", attempt.number));
+        format!("{place}: {kind}{}", by.unwrap_or_default())
+    });
+
+    let present = driver.state().trace(message).into_iter().map(|route| {
+        let backfill = route.awaits_backfill.then(|| "awaits backfill".to_owned());
+        format!(
+            "{} now: {}",
+            route.queue,
+            join(route.occurrences.iter().map(peeked).chain(backfill), " and ")
+        )
+    });
+    past.chain(present).collect()
 }
 
 /// Formats `routed` and all other counters that are not 0.

@@ -8,7 +8,7 @@ const GUEST: &str = "guest";
 
 /// Sets [`AuthConfig::default_user`] from the environment of this process, and logs the risks of that user.
 pub(crate) fn apply(auth: &mut AuthConfig) {
-    auth.default_user = from_variables(|name| std::env::var(name).ok());
+    auth.default_user = from_environment();
     let Some(user) = &auth.default_user else { return };
 
     if !auth.enabled {
@@ -22,6 +22,10 @@ pub(crate) fn apply(auth: &mut AuthConfig) {
             "RABBITMQ_DEFAULT_PASS is \"guest\", so anybody who reaches this node can administer it: use this password only for tests"
         );
     }
+}
+
+pub(crate) fn from_environment() -> Option<DefaultUser> {
+    from_variables(|name| std::env::var(name).ok())
 }
 
 /// Unlike in RabbitMQ, the password has no default. An empty variable counts as missing, because Compose sets one for `${UNSET}`.

@@ -1,0 +1,173 @@
+//! `quorate trace` and `quorate topic trace`: tell what has happened to a message.
+
+use super::inspect::print_amqp_lines;
+use super::time::format_millis;
+use crate::connect::clients::ClientArgs;
+use crate::output::Output;
+use crate::output::failure::Failure;
+use crate::output::message_text::{message_document, message_line};
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use quorate_client::syntax::{parse_duration, parse_time};
+use quorate_client::trace::{NOT_FOUND_ADVICE, format_event, format_gaps, format_place, shown_events};
+use quorate_client::{Client, Millis, v1};
+use quorate_node::SystemClock;
+use quorate_types::Clock;
+use serde_json::{Value, json};
+use std::sync::OnceLock;
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate trace order-17
+  quorate trace order-17 --vhost shop --since 2h";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct TraceArgs {
+    /// Message ID, correlation ID or MQTT correlation data.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    id: String,
+    /// Only messages since this time, or of at most this age.
+    #[arg(long, value_name = "TIME", value_parser = parse_time_or_age)]
+    since: Option<Millis>,
+    /// Only messages before this time, or older than this age.
+    #[arg(long, value_name = "TIME", value_parser = parse_time_or_age)]
+    until: Option<Millis>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct OffsetArgs {
+    /// Topic of the message.
+    topic: String,
+    /// Offset of the message, as printed by `publish`.
+    ///
+    /// Requires --shard if the topic is spread over several shards.
+    offset: u64,
+}
+
+pub(crate) async fn by_id(args: TraceArgs, output: Output) -> Result<(), Failure> {
+    let request = v1::TraceRequest {
+        id: args.id.clone().into(),
+        since_ms: args.since.map_or(0, Millis::get),
+        until_ms: args.until.map(Millis::get),
+        ..Default::default()
+    };
+    let found = search(&args.client.connect().await?, request, output).await?;
+
+    if output.is_json() {
+        return output.document(&document(&found));
+    }
+    if found.stories.is_empty() && !found.has_more {
+        let period = if args.since.or(args.until).is_some() { " in that period" } else { "" };
+        output.line(format!(
+            "The journal of virtual host {} has no message with the ID {:?} that you may see{period}.",
+            args.client.vhost(),
+            args.id
+        ))?;
+        output.line(NOT_FOUND_ADVICE)?;
+    }
+    print(&found, output)
+}
+
+pub(super) async fn by_offset(
+    client: &Client,
+    OffsetArgs { topic, offset }: OffsetArgs,
+    output: Output,
+) -> Result<(), Failure> {
+    let found =
+        search(client, v1::TraceRequest { topic: topic.clone(), offset, ..Default::default() }, output)
+            .await?;
+    let stored = client.message_at(&topic, offset).await?;
+
+    if output.is_json() {
+        let mut document = document(&found);
+        document["message"] = stored.map(|stored| message_document(&topic, &stored)).into();
+        return output.document(&document);
+    }
+    if let Some(stored) = stored {
+        output.line(message_line(&topic, offset, &stored.message))?;
+        print_amqp_lines(&stored.message, output)?;
+    }
+    print(&found, output)
+}
+
+async fn search(
+    client: &Client,
+    request: v1::TraceRequest,
+    output: Output,
+) -> Result<v1::TraceResponse, Failure> {
+    let bar = OnceLock::new();
+    let show_progress = |percent: u32| {
+        bar.get_or_init(|| output.bar(100, "searching the journal")).set_position(percent.into())
+    };
+    let found = client.trace(v1::TraceRequest { linearizable: true, ..request }, show_progress).await;
+
+    if let Some(bar) = bar.get() {
+        bar.finish_and_clear();
+    }
+    Ok(found?)
+}
+
+fn print(found: &v1::TraceResponse, output: Output) -> Result<(), Failure> {
+    if found.has_more {
+        output.line("Only the newest messages with this ID were searched. Use --until for older ones.")?;
+    }
+
+    for story in &found.stories {
+        let width =
+            story.events.iter().map(|event| format_place(event).chars().count()).max().unwrap_or_default();
+
+        for event in shown_events(story) {
+            let time = if event.at_ms == 0 { "now".to_owned() } else { format_millis(event.at_ms) };
+            output.line(format!(
+                "{time:<24}  {:<width$}  {}",
+                format_place(event),
+                format_event(event, format_millis)
+            ))?;
+        }
+        if story.omitted_events > 0 {
+            output.line(format!("{} more events are not shown.", story.omitted_events))?;
+        }
+        if found.stories.len() > 1 {
+            output.line("")?;
+        }
+    }
+    output.line(format_gaps(&found.gaps, format_millis))
+}
+
+fn document(found: &v1::TraceResponse) -> Value {
+    let stories = found.stories.iter().map(|story| {
+        let events = Vec::from_iter(story.events.iter().map(event_document));
+        json!({ "shard": story.shard, "events": events, "omitted_events": story.omitted_events })
+    });
+    let gaps = found.gaps.iter().map(|gap| json!({ "from_ms": gap.from_ms, "until_ms": gap.until_ms }));
+
+    json!({ "stories": Vec::from_iter(stories), "has_more": found.has_more, "gaps": Vec::from_iter(gaps) })
+}
+
+fn event_document(event: &v1::TraceEvent) -> Value {
+    let [queue, cause, consumer, client] = [&event.queue, &event.cause, &event.consumer, &event.client]
+        .map(|text| Some(text).filter(|text| !text.is_empty()));
+
+    json!({
+        "kind": event.kind().as_str_name().trim_start_matches("TRACE_EVENT_KIND_").to_lowercase(),
+        "at_ms": Some(event.at_ms).filter(|at| *at > 0),
+        "topic": event.topic,
+        "offset": event.offset,
+        "queue": queue,
+        "cause": cause,
+        "attempts": event.attempts,
+        "consumer": consumer,
+        "client": client,
+        "text": format_event(event, format_millis),
+    })
+}
+
+fn parse_time_or_age(text: &str) -> Result<Millis, String> {
+    parse_time(text).or_else(|error| {
+        let age = parse_duration(text).map_err(|_| format!("{error}, or give an age such as 2h"))?;
+        Ok(Millis::new(SystemClock.now().get().saturating_sub(Millis::default().after(age).get())))
+    })
+}

@@ -1,0 +1,257 @@
+//! Tests of the journal on simulated disks.
+
+use crate::codec::Frame;
+use crate::frame_builder::FrameBuilder;
+use crate::journal::ConsumerNames;
+use crate::{Journal, Position, Search, Target};
+use quorate_machine::{Attempt, Cause, EntryEvents, EventKind, MessageEvent, MessageRef, Place, block};
+use quorate_storage::SimDisk;
+use quorate_types::{ClusterId, ConsumerId, GroupId, Millis, QueueId, QueueName, TopicId, TopicName};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use tokio::task::JoinSet;
+
+const GROUP: GroupId = GroupId::new(1);
+
+struct Node {
+    journal: Arc<Journal>,
+    _writer: JoinSet<()>,
+}
+
+/// The entry with the index N has the time N. It publishes a message at the offset N, and acks the previous one.
+fn with_entry(index: u64, id: &str, visit: impl FnOnce(EntryEvents<'_>)) {
+    let topic = TopicId::new(1);
+    let event =
+        |offset, place, kind| MessageEvent { first: MessageRef { topic, offset }, count: 1, place, kind };
+    let attempt = Attempt { number: 1, consumer: Some(ConsumerId::default()) };
+
+    let events = [
+        event(
+            index,
+            Place::Topic(topic, TopicName::parse("orders").unwrap()),
+            EventKind::Published { fragment: 0, is_duplicate: false },
+        ),
+        event(
+            index - 1,
+            Place::Queue(QueueId::new(1), QueueName::parse("billing").unwrap()),
+            EventKind::Removed(Cause::Acked, attempt),
+        ),
+    ];
+    // The field `message_id` has the number 5.
+    let message = [&[5 << 3 | 2, u8::try_from(id.len()).unwrap()], id.as_bytes()].concat();
+
+    visit(EntryEvents {
+        timeline: 0,
+        index,
+        at: Millis::new(index),
+        events: &events,
+        block: &block::fragment(&[message]),
+    });
+}
+
+impl Node {
+    async fn start(disk: &SimDisk, bytes_max: u64) -> Self {
+        let journal = Journal::new(disk.mount(), ClusterId::new(7), Some(bytes_max));
+        let mut writer = JoinSet::new();
+        writer.spawn(Arc::clone(&journal).run(std::future::pending()));
+
+        journal.is_loaded.wait().await;
+        Self { journal, _writer: writer }
+    }
+
+    fn record(&self, group: GroupId, indexes: RangeInclusive<u64>) {
+        indexes.for_each(|index| {
+            with_entry(index, &format!("order-{index}"), |entry| self.journal.record(group, &entry))
+        });
+    }
+
+    async fn write(&self, indexes: RangeInclusive<u64>) {
+        self.record(GROUP, indexes);
+        self.journal.flush().await;
+    }
+}
+
+async fn find(nodes: &[&Node], id: &str, last_index: u64) -> Search {
+    let mut search = Search::new(GROUP, 0, Target::id(id.as_bytes()), Millis::default());
+    search.end = Position { index: last_index, at: Millis::new(last_index) };
+
+    'search: while !search.is_finished() {
+        for node in nodes {
+            search = Search::decode(&search.encode()).unwrap();
+            if node.journal.advance(&mut search).await {
+                continue 'search;
+            }
+        }
+        search.skip_gap();
+    }
+    search
+}
+
+fn step_indexes(search: &Search) -> Vec<u64> {
+    search.stories.iter().flat_map(|story| &story.steps).map(|step| step.position.index).collect()
+}
+
+fn gaps(search: &Search) -> Vec<[u64; 2]> {
+    search.gaps.iter().map(|gap| [gap.from.get(), gap.until.get()]).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn story_and_names_survive_a_restart_with_a_replay() {
+    let disk = SimDisk::new(1);
+    let node = Node::start(&disk, 1 << 20).await;
+    node.journal.name_consumer(GROUP, ConsumerId::default(), "billing-7");
+    node.record(GROUP, 1..=10);
+    node.journal.close().await;
+    drop(node);
+    disk.crash();
+
+    let node = Node::start(&disk, 1 << 20).await;
+    node.write(5..=15).await;
+    let mut search = find(&[&node], "order-7", 15).await;
+    search.want_consumer_names([]);
+    node.journal.find_consumer_names(&mut search).await;
+
+    assert_eq!(step_indexes(&search), [7, 8]);
+    assert!(search.gaps.is_empty());
+    assert_eq!(search.consumer_names[&ConsumerId::default()], "billing-7");
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_replica_fills_a_gap() {
+    let one = Node::start(&SimDisk::new(1), 1 << 20).await;
+    let other = Node::start(&SimDisk::new(2), 1 << 20).await;
+    one.write(1..=5).await;
+    one.write(20..=30).await;
+    other.write(3..=12).await;
+
+    assert_eq!(gaps(&find(&[&one], "order-5", 40).await), [[5, 20], [30, 40]]);
+
+    let search = find(&[&one, &other], "order-5", 30).await;
+    assert_eq!(step_indexes(&search), [5, 6]);
+    assert_eq!(gaps(&search), [[12, 20]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_missing_event_is_in_a_gap_after_crashes_and_damage() {
+    for seed in 0..40 {
+        let disk = SimDisk::new(seed);
+        for start in [1, 8 + seed % 5, 20] {
+            let node = Node::start(&disk, 1 << 20).await;
+            node.write(start..=start + 4).await;
+            node.journal.close().await;
+            node.write(start + 5..=start + 10).await;
+            disk.crash();
+        }
+        disk.flip_bit(&disk.files()[0].0, usize::try_from(seed).unwrap() * 3, 1).unwrap();
+
+        let node = Node::start(&disk, 1 << 20).await;
+        for index in 1..30 {
+            let search = find(&[&node], &format!("order-{index}"), 30).await;
+            let is_in_gap = gaps(&search).iter().any(|[from, until]| *from <= index && index < *until);
+
+            assert!(step_indexes(&search) == [index, index + 1] || is_in_gap, "seed {seed}: {search:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn busy_group_erases_only_its_own_history() {
+    let disk = SimDisk::new(1);
+    let node = Node::start(&disk, 256 << 10).await;
+    node.write(1..=10).await;
+
+    node.record(GroupId::new(2), 1..=30_000);
+    node.journal.flush().await;
+
+    assert!((100_000..=256 << 10).contains(&disk.used_bytes()));
+    assert_eq!(step_indexes(&find(&[&node], "order-1", 10).await), [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn blocked_writer_costs_bounded_memory_and_leaves_a_gap() {
+    let disk = SimDisk::new(1);
+    let node = Node::start(&disk, 1 << 30).await;
+    let long_name = "x".repeat(64 << 10);
+    let _name = node.journal.name_consumer(GROUP, ConsumerId::default(), &long_name);
+
+    disk.stall(true);
+    node.record(GROUP, 1..=1_000);
+    disk.stall(false);
+    node.journal.flush().await;
+
+    let recorded = 1_000 - node.journal.stats().skipped_entries;
+    assert!(recorded < 300);
+    assert_eq!(gaps(&find(&[&node], "order-900", 1_000).await), [[recorded, 1_000]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_disk_leaves_a_gap_and_low_space_deletes_the_journal() {
+    let disk = SimDisk::new(1);
+    let node = Node::start(&disk, 1 << 20).await;
+    node.write(1..=5).await;
+    disk.set_capacity(disk.used_bytes());
+    node.write(6..=9).await;
+    disk.set_capacity(1 << 20);
+    node.write(10..=12).await;
+    assert_eq!(gaps(&find(&[&node], "order-7", 12).await), [[5, 10]]);
+
+    let used = node.journal.stats().bytes;
+    assert_eq!(node.journal.yield_space(0, used), used);
+    node.write(13..=14).await;
+    assert_eq!(disk.used_bytes(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_timeline_or_departure_deletes_the_files() {
+    let disk = SimDisk::new(1);
+    let node = Node::start(&disk, 1 << 20).await;
+    node.write(1..=9).await;
+
+    with_entry(5, "new", |entry| node.journal.record(GROUP, &EntryEvents { timeline: 1, ..entry }));
+    node.journal.flush().await;
+    assert!(!find(&[&node], "order-7", 9).await.has_found());
+    assert_eq!(disk.files().len(), 1);
+
+    node.journal.remove_group(GROUP);
+    node.journal.flush().await;
+    assert_eq!(disk.files(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn common_id_finds_its_newest_messages() {
+    for count in [30, 300, 5_000] {
+        let node = Node::start(&SimDisk::new(1), 1 << 20).await;
+        (1..=count).for_each(|index| with_entry(index, "same", |entry| node.journal.record(GROUP, &entry)));
+
+        let search = find(&[&node], "same", count).await;
+        let offsets = search.stories.iter().map(|story| story.copies[0].offset);
+
+        assert!(offsets.eq(count - 19..=count) && search.has_more && search.gaps.is_empty(), "{search:?}");
+    }
+}
+
+/// The checksum would stop nearly all damage, so the records are also read without it.
+#[test]
+fn fuzz_journal() {
+    let mut builder = FrameBuilder::new(Position::default());
+    (1..=3).for_each(|index| with_entry(index, "id", |entry| builder.add(&entry, &ConsumerNames::default())));
+    let file = builder.seal().bytes.to_vec();
+
+    quorate_fuzz::run!(|source, seen| {
+        let intact = Frame::decode_all(&file).next().unwrap();
+        let mut search = Search::new(GROUP, 0, Target::id(b"id"), Millis::default());
+        seen.count_valid();
+
+        let mut records = intact.records.to_vec();
+        source.damage(&mut records);
+        search.read_frame(&Frame { records: &records, ..intact });
+
+        let mut damaged = file.clone();
+        source.damage(&mut damaged);
+        assert!(Frame::decode_all(&damaged).all(|frame| frame.records == intact.records));
+
+        let mut encoded = search.encode().to_vec();
+        source.damage(&mut encoded);
+        seen.count_damaged(Search::decode(&encoded).map(|mut decoded| decoded.read_frame(&intact)).is_some());
+    });
+}

@@ -1,0 +1,93 @@
+// A user who has only an ID finds out where its message went, through a load balancer that alternates between the nodes.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import http from "node:http";
+import { after, test } from "node:test";
+import { eventually } from "./support/eventually.mjs";
+import { Shop } from "./support/shop.mjs";
+import { startSuite } from "./support/suite.mjs";
+
+const { cluster, traffic, newTab } = await startSuite();
+const proxy = await startProxy();
+
+/** Sends each request to the next node, and replaces its Host header as nginx does. The result takes the place of a node in a tab. */
+async function startProxy() {
+  let turn = 0;
+  const server = http.createServer((request, response) => {
+    const url = new URL(request.url, cluster.nodes[turn++ % cluster.nodes.length].url);
+    // Over plain HTTP, a browser sends these headers only to loopback addresses.
+    const headers = Object.fromEntries(Object.entries(request.headers).filter(([name]) => !name.startsWith("sec-fetch")));
+    const forwarded = http.request(url, { method: request.method, headers: { ...headers, host: url.host }, agent: false });
+    forwarded.on("response", (answer) => answer.pipe(response.writeHead(answer.statusCode, answer.headers)));
+    forwarded.on("error", () => response.destroy());
+    response.on("close", () => forwarded.destroy());
+    request.pipe(forwarded);
+  });
+
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  after(() => server.close().closeAllConnections());
+  return { cluster, url: `http://127.0.0.1:${server.address().port}` };
+}
+
+const reject = (requeue) => async (channel, queue) => channel.reject(await channel.get(queue), requeue);
+
+/** Each case has its own queue, and one message. */
+const MISSING = [
+  { key: "misspelt", answer: /no binding matched the key .?misspelt/ },
+  { settings: { "x-message-ttl": 0 }, answer: /dropped: expired/ },
+  { settings: { "x-max-length": 0 }, answer: /dropped: over the length limit/ },
+  { afterwards: reject(false), answer: /dropped: rejected in attempt 1 by .*forgotten-worker/ },
+  { settings: { "x-queue-type": "quorum", "x-delivery-limit": 0 }, afterwards: reject(true), answer: /delivery limit reached/ },
+  { settings: { "x-dead-letter-exchange": "missing" }, afterwards: reject(false), answer: /no destination took it/ },
+  { afterwards: (channel, queue) => channel.purgeQueue(queue), answer: /purged/ },
+  { afterwards: (channel, queue) => channel.deleteQueue(queue), answer: /deleted with its queue/ },
+  { afterwards: (channel, queue) => channel.consume(queue, () => {}), answer: /held unacked in attempt 1 by .*forgotten-worker/ },
+  { afterwards: (channel, queue) => channel.consume(queue, () => {}, { noAck: true }), answer: /acked in attempt 1 by .*forgotten-worker/ },
+];
+
+test("one search explains each of ten missing messages, also in another virtual host", async (t) => {
+  const shop = Object.assign(new Shop(), { cluster, cli: await cluster.vhost("shop") });
+  t.after(() => shop.close());
+  const channel = await shop.channel("forgotten-worker");
+  const tab = await newTab(t, traffic, { node: proxy });
+
+  for (const [number, { key, settings, afterwards, answer }] of MISSING.entries()) {
+    const [queue, id] = [`queue-${number}`, `order-${number}`];
+    await channel.assertQueue(queue, { arguments: settings });
+    channel.publish("", key ?? queue, Buffer.from("a lamp"), number % 2 ? { messageId: id } : { correlationId: id });
+    await channel.waitForConfirms();
+    await afterwards?.(channel, queue);
+
+    await eventually(async () => {
+      await tab.open("/nodes");
+      await tab.fill({ "Find a name or message ID": id });
+      await Promise.all([tab.page.waitForNavigation(), tab.page.keyboard.press("Enter")]);
+      assert.match(await tab.text(".history"), answer);
+    });
+  }
+  await tab.audit();
+});
+
+const ENDINGS = {
+  "signing out": (tab) => tab.press("Sign out"),
+  "a new password": (_, user) => cluster.cli.run(`user password ${user} --new-password-file`, cluster.write("new", "another long password")),
+  "deleting the user": (_, user) => cluster.cli.run(`user delete ${user}`),
+};
+
+for (const [number, [ending, end]] of Object.entries(ENDINGS).entries()) {
+  test(`every node accepts a sign-in, until ${ending}`, async (t) => {
+    const user = `user-${number}`;
+    await cluster.addUser(user, "admin");
+    const tab = await newTab(t, traffic, { node: proxy, user });
+    await tab.open("/", { heading: /safe/ });
+    await tab.nextUpdate();
+
+    const cookie = (await tab.page.context().cookies()).map(({ name, value }) => `${name}=${value}`).join("; ");
+    const statuses = () => Promise.all(cluster.nodes.map(async ({ url }) => (await fetch(url, { headers: { cookie }, redirect: "manual" })).status));
+    assert.deepEqual(await statuses(), [200, 200, 200]);
+
+    await end(tab, user);
+    await eventually(async () => assert.deepEqual(await statuses(), [303, 303, 303]));
+  });
+}
