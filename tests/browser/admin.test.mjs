@@ -204,7 +204,7 @@ test("search covers all virtual hosts and their streams, but only the names that
   await tab.open("/");
   await tab.waitFor("#virtual-hosts", /traffic/);
   assert.doesNotMatch(await tab.text("h1"), /no messages yet/);
-  await tab.fill({ "Find a queue or exchange": "audit" });
+  await tab.fill({ "Find a name or message ID": "audit" });
   await Promise.all([tab.page.waitForNavigation(), tab.page.keyboard.press("Enter")]);
   await tab.press("audit");
   assert.match(tab.page.url(), /\/topic\?name=amq.stream.audit&vhost=east/);

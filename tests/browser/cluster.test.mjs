@@ -167,6 +167,6 @@ test("pages report that their own node is gone, and that the majority is lost", 
 
   [first, second].forEach((node) => node.start());
   await survivor.waitFor("h1", /^Everything is safe/);
-  // Sessions end with their node.
-  await orphan.waitFor("h1", /^Sign in$/);
+  // A sign-in outlasts a restart.
+  await orphan.waitFor("h1", /^Everything is safe/);
 });

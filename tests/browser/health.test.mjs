@@ -21,7 +21,7 @@ const toQueue = (name) => ({ "x-dead-letter-exchange": "", "x-dead-letter-routin
 await shop.consume("billing", () => {});
 await shop.failEmails(3);
 
-// The consumer of payments never starts. Its first message has passed through a delay queue.
+// The consumer of payments never starts, so that queue is parked. Its first message has passed through a delay queue.
 await declare("payments");
 await declare("payments.delay", { "x-message-ttl": 1, ...toQueue("payments") });
 shop.publish("", "payments.delay", "delayed");
@@ -60,7 +60,6 @@ const UNHEALTHY = {
   imports: [/no consumer/, /^no consumer, behind$/],
   "invoices.delay": [/reach no queue/, /^expired messages reach no queue$/],
   "mailer.dlq": [/holds 3 dead letters/, /^holds dead letters$/],
-  payments: [/no consumer/, /^no consumer, behind$/],
   sms: [/are rejected, expire or overflow/, /^more fail than are acked$/],
 };
 const row = (name) => `[id="queue-${name}"]`;
@@ -103,7 +102,7 @@ test("delayed message has not failed, and its queue says where it goes and when"
 
   await tab.open("/queue?name=payments");
   await tab.page.locator("#messages tbody a").first().click();
-  await tab.waitFor("h1", /waiting for a consumer in payments/);
+  await tab.waitFor("h1", /In payments, it is waiting for a consumer/);
 });
 
 test("dashboard, top, describe and the metrics report the unhealthy queues, and no others", async (t) => {
@@ -120,8 +119,8 @@ test("dashboard, top, describe and the metrics report the unhealthy queues, and 
 
   await tab.page.goto(new URL("/?vhost=/", tab.node.url).href);
   await tab.waitFor("h1", /Queues are behind in shop/);
-  await tab.open("/", { heading: /5 queues are behind/ });
-  assert.match(await tab.text("#problems"), /invoices\.delay is failing.*sms is failing/s);
+  await tab.open("/", { heading: /4 queues are behind/ });
+  assert.match(await tab.text("#problems"), /billing is behind.*more queues need attention/s);
   assert.match(await tab.text("main"), /Dead letters\s+3/);
 
   await tab.open("/queue?name=billing");
@@ -129,7 +128,7 @@ test("dashboard, top, describe and the metrics report the unhealthy queues, and 
 
   const [{ queues }] = await cli.run("top --once --rows 100 --interval 1s");
   for (const { queue, state } of queues.filter(({ vhost }) => vhost === "shop")) {
-    const healthy = queue === "imports.dlq" ? /^no consumer$/ : /^(keeps up|delays messages|reads a stream)$/;
+    const healthy = { "imports.dlq": /^no consumer$/, payments: /^parked$/ }[queue] ?? /^(keeps up|delays messages|reads a stream)$/;
     assert.match(state, UNHEALTHY[queue]?.[1] ?? healthy, queue);
     assert.equal((await cli.queue(queue)).state, state, queue);
   }

@@ -66,7 +66,7 @@ test("paused queue is marked wherever it is listed", async (t) => {
 
   for (const page of ["/", "/queues", "/topic?name=jobs", "/message?name=jobs&offset=0", "/connections"]) {
     await tab.open(page);
-    await tab.waitFor("main", /worker\s+(standard queue )?\(paused\)/);
+    await tab.waitFor("main", /worker(\s+|\s+standard queue |: held .*)\(paused\)/);
   }
   for (const command of ["queue list", "topic describe jobs"]) {
     await slow.with({ QUORATE_OUTPUT: undefined }).paste(`quorate ${command} | grep -q 'worker.*paused'`);

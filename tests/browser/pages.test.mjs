@@ -53,6 +53,7 @@ const PAGES = {
   "/link?name=relay": /is paused/,
   "/virtual-hosts": /attention/,
   "/search?find=order": /^1 name contains/,
+  "/trace?find=unknown": /^No message was found/,
 };
 
 /** Each action, with the query of its dialog, and the fields that complete its form. */

@@ -237,7 +237,7 @@ pub struct VisibleNames {
 }
 
 impl VisibleNames {
-    /// `grants` are those of `caller`. The ones for other virtual hosts may be missing.
+    /// `grants` must include the caller's grants for this virtual host.
     pub(crate) fn new(caller: &Caller, mut grants: Vec<Grant>, vhost: &str) -> Self {
         let vhost = vhost_or_default(vhost);
         grants.retain(|grant| {

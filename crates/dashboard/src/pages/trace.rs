@@ -152,7 +152,7 @@ fn result(
         }
         None => Verdict::new(
             "Where is it?",
-            format!("Nothing was found for \"{}\".", shorten(id)),
+            format!("No message was found for \"{}\".", shorten(id)),
             format!("The journal has no message with exactly this ID that you may see. {NOT_FOUND_ADVICE}"),
         ),
     };

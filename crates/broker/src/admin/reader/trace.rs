@@ -27,7 +27,7 @@ const READINGS_MAX: usize = 3;
 struct Tracer<'a> {
     local: &'a NodeStatus,
     replica: Group,
-    /// The other replicas, without those that have failed to answer.
+    /// The other replicas. One that fails to answer is removed.
     peers: Vec<NodeRecord>,
     search: Search,
 }

@@ -93,7 +93,7 @@ impl Pair {
             let mut reported: Vec<_> = each.collect();
             let finished = |m: &&Message| !m.state.is_present() && m.state != MessageState::Vacant;
             let settled = queue.messages.iter().filter(finished);
-            // A redrive from another queue has the same cause as a move, but counts as a purge. The counters tell them apart.
+            // A redrive from another queue has the same cause as a move, but counts as a purge. The counters distinguish them.
             let outcome =
                 |state| if state == MessageState::DeadLettered { MessageState::Purged } else { state };
             let mut expected: Vec<_> = settled.map(|m| (m.topic, m.offset, outcome(m.state))).collect();
