@@ -7,11 +7,13 @@ use super::Requirement::{
     self, AllRoutingKeys, ChangePolicies, Global, Membership, OnAllNames, OnName, OnPattern, OnRoutingKey,
     OneOfOnName,
 };
-use quorate_machine::{DeadLetterAction, DeadLetterSource, Entity, MqttOp, Publishes, ShardOp};
-use quorate_topology::{Reach, Settings};
+use quorate_machine::{
+    DeadLetterAction, DeadLetterSource, Entity, MqttOp, Publishes, ShardOp, delayed_topic,
+};
+use quorate_topology::{Reach, Settings, stream_name};
 use quorate_types::Permission::{self, Administer, Configure, Consume, Publish};
-use quorate_types::mqtt::{ClientId, TOPIC, TopicFilter, TopicPath};
-use quorate_types::{Filter, FilterKind, Selector, routing_keys};
+use quorate_types::mqtt::{ClientId, TOPIC, TopicFilter, TopicPath, is_reserved_queue};
+use quorate_types::{DEFAULT_EXCHANGE, Filter, FilterKind, Selector, routing_keys};
 
 /// The vocabulary of grants that the users of a protocol expect. It matters only for bindings and purges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,6 +101,12 @@ impl<E> Rules<'_, E> {
             | ShardOp::Settle { .. } => Ok(()),
 
             ShardOp::RenewQueue { queue, .. } => self.inspect(queue.as_str()),
+            // A reader cannot consume these queues, so it may not empty them.
+            ShardOp::Purge { queue, .. }
+                if delayed_topic(queue.as_str()).is_some() || is_reserved_queue(queue.as_str()) =>
+            {
+                self.on(Configure, queue.as_str())
+            }
             ShardOp::Purge { queue, .. } => self.on(self.configure_or(Consume), queue.as_str()),
             // The messages return to the queues in which they have failed, and only the shard knows those.
             ShardOp::ResolveDeadLetters {
@@ -142,7 +150,7 @@ impl<E> Rules<'_, E> {
 
     /// Checks one message with its [routing key list](quorate_types::ROUTING_KEY_SEPARATOR).
     pub fn publish(&self, topic: &str, routing_key_list: &str) -> Result<(), E> {
-        self.on(Publish, topic)?;
+        self.write(topic)?;
         routing_keys(routing_key_list)
             .try_for_each(|key| self.need(OnRoutingKey(Publish, self.vhost, topic, key)))
     }
@@ -221,10 +229,16 @@ impl<E> Rules<'_, E> {
         })
     }
 
+    /// `write` for a stream only allows binding it. A publish to it needs the same as one to any queue.
+    fn write(&self, topic: &str) -> Result<(), E> {
+        self.on(Publish, topic)?;
+        stream_name(topic).map_or(Ok(()), |name| self.publish(DEFAULT_EXCHANGE, name))
+    }
+
     /// A forwarded message can have any routing key.
     fn forward(&self, from: &Entity, to: &str) -> Result<(), E> {
         self.on(Consume, from.name())?;
-        self.on(Publish, to)?;
+        self.write(to)?;
 
         if let Entity::Topic(topic) = from {
             self.need(AllRoutingKeys(Consume, self.vhost, topic.as_str()))?;
@@ -239,7 +253,7 @@ impl<E> Rules<'_, E> {
 
         for publish in publishes.iter().filter(|publish| publish.fragment_bytes > 0) {
             if previous.replace(publish.topic) != Some(publish.topic) {
-                self.on(Publish, publish.topic)?;
+                self.write(publish.topic)?;
                 has_all_keys = self.need(AllRoutingKeys(Publish, self.vhost, publish.topic)).is_ok();
             }
             if !has_all_keys {

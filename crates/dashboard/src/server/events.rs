@@ -97,7 +97,16 @@ async fn render(
     let (client, viewer) = user.identify(READ_TIMEOUT).await?;
     let (visit, can_sign_out) =
         (Visit::new(&client, viewer, sample, (route.path, query)), user.session.is_some());
-    let key = format!("{:?}", (&visit.viewer.user, &visit.viewer.roles, can_sign_out, visit.url.to_string()));
+    let key = format!(
+        "{:?}",
+        (
+            &visit.viewer.user,
+            &visit.viewer.roles,
+            Vec::from_iter(visit.viewer.grants.iter().map(|(grant, _)| grant)),
+            can_sign_out,
+            visit.url.to_string()
+        )
+    );
     let shared = user.dashboard.shared_pages.entry(visit.sample.started, key);
     let update = shared
         .get_or_init(|| async {

@@ -13,7 +13,7 @@ pub(crate) struct Viewer {
     /// Empty if authentication is off.
     pub(crate) user: String,
     pub(crate) roles: Vec<String>,
-    grants: Vec<(v1::Grant, NameMatcher)>,
+    pub(crate) grants: Vec<(v1::Grant, NameMatcher)>,
     /// A drained node or a standby serves no clients, so the user may neither publish, consume nor configure there.
     pub(crate) is_node_out_of_service: bool,
 }

@@ -68,6 +68,16 @@ impl ShardClient {
         };
         self.authorize("connect", |rules| rules.operation(&MqttOp::Connect(request.clone()).into()))?;
 
+        // Without a permission for sessions, a client may only discard its own, or one that it may replace.
+        if let Some(session) = self.read(|shard| shard.mqtt_session(&connect.client_id))? {
+            let has_state = session.subscriptions > 0 || session.expiry != Some(Duration::ZERO);
+            let is_own = session.user.as_ref().map(|user| user.name.as_str()) == self.client.caller.user();
+
+            if has_state && !(connect.clean_start && (is_own || request.replaces.is_some())) {
+                self.authorize("connect", |rules| rules.session())?;
+            }
+        }
+
         if let Some(will) = &request.will {
             // The other devices of the user can have used up the quota.
             let is_resumed =
