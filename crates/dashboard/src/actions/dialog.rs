@@ -141,7 +141,8 @@ impl Field {
         Self {
             name: name.to_owned(),
             label,
-            value: value.to_owned(),
+            // Browsers send CR LF, and a page would show the CR as text.
+            value: value.replace("\r\n", "\n"),
             hint: String::new(),
             input: Input::Line,
         }

@@ -169,5 +169,6 @@ fn field_without_secret(visit: &Visit, name: &str, label: &'static str) -> Field
     let value = visit.params.get(name);
     let may_be_secret = value.contains("://") && value.contains(['@', '?']);
 
-    Field::with_value(name, label, if may_be_secret { "" } else { value })
+    // An empty field would be valid, and mean this virtual host.
+    Field::with_value(name, label, if may_be_secret { "(type this again)" } else { value })
 }

@@ -6,7 +6,7 @@ use crate::diagnosis::describe_retention;
 use crate::view::{Count, shorten};
 use crate::visit::{Failure, Visit};
 use futures::future::join_all;
-use quorate_client::{PeekOptions, v1};
+use quorate_client::{PeekOptions, SeekTo, v1};
 use std::collections::BTreeSet;
 
 /// The dialog checks the retention of this many topics. It does not promise that messages of further topics can be restored.
@@ -57,6 +57,7 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
     dialog = match undo(&bound_topics(visit, &details).await, age_ms) {
         Undo::Impossible(why) => dialog.fact("Undo", format!("This cannot be undone: {why}.")),
         Undo::Possible(how) => {
+            let how = how + &beyond_replay(visit).await;
             // Each purge gets its own mark, so that the first purge can still be undone after a second one.
             let mark = format!("before-purge-{}", visit.now().stamp());
             let checkbox =
@@ -122,6 +123,15 @@ pub(super) async fn purge(visit: &Visit) -> Result<Done, Failure> {
             visit.link_to("/actions/seek", name).with("to", format!("mark:{mark}")).to_string();
     }
     Ok(done)
+}
+
+/// Warns of messages that no bound topic has, for example because they were sent to the name of the queue.
+async fn beyond_replay(visit: &Visit) -> String {
+    match visit.client.preview_seek(visit.name(), SeekTo::Earliest).await {
+        Ok(0) => String::new(),
+        Ok(count) => format!(". Only some can be restored: up to {} are deleted for good", count.grouped()),
+        Err(_) => ". Only some can be restored, if any".to_owned(),
+    }
 }
 
 /// Counts the ready and delayed messages before `ends`, which holds pairs of a shard and a position.
