@@ -170,13 +170,20 @@ impl Provisioning {
         mut entries: Entries,
         applied: &AppliedDefinitions,
     ) -> Result<Vec<Fingerprint>, Refusal> {
-        let report = match self.import_and_recheck(entries.changes_since(applied)).await {
+        let request = v1::ImportDefinitionsRequest {
+            file: entries.changes_since(applied, &[]).into(),
+            dry_run: true,
+            ..Default::default()
+        };
+        let plan = definitions::import(&self.service, &Caller::Unrestricted, &request).await?.objects;
+
+        let report = match self.import_and_recheck(entries.changes_since(applied, &plan)).await {
             Err(refusal) if self.is_restart && refusal.reason == Reason::WouldDeleteMessages => {
                 tracing::error!(%refusal, "kept the existing definitions, except for access: apply the file with `quorate definitions import --yes`");
 
                 // A revoked permission must not wait for that.
                 entries.keep_only_access_changes(applied);
-                self.import_and_recheck(entries.changes_since(applied)).await?
+                self.import_and_recheck(entries.changes_since(applied, &plan)).await?
             }
             outcome => outcome?,
         };

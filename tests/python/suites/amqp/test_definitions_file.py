@@ -31,6 +31,15 @@ def cluster(start_cluster):
         yield cluster
 
 
+def test_queue_that_is_created_again_gets_its_bindings(cluster):
+    file = {"queues": [QUEUE], "bindings": [BINDING | {"source": "amq.fanout"}]}
+    restart(cluster.nodes[0], file)
+    cluster.run("queue delete mail --yes")
+
+    restart(cluster.nodes[0], file | {"queues": [QUEUE | {"arguments": {"x-queue-type": "quorum"}}]})
+    assert [binding["destination"] for binding in export(cluster)["bindings"]] == ["mail"]
+
+
 def test_each_changed_entry_is_applied_once(cluster):
     first, second, _ = cluster.nodes
     changed = policies(one=1, two=20)

@@ -75,11 +75,17 @@ impl Entries {
         });
     }
 
-    /// A file with only the entries that were not applied.
-    pub(crate) fn changes_since(&self, applied: &AppliedDefinitions) -> String {
+    /// A file with only the entries that were not applied, and the entries that belong to an object which `plan` creates again.
+    pub(crate) fn changes_since(&self, applied: &AppliedDefinitions, plan: &[v1::ImportedObject]) -> String {
+        let created = plan.iter().filter(|object| object.action == "create");
+        let created = BTreeSet::from_iter(
+            created.map(|object| [object.kind.as_str(), &object.virtual_host, &object.name]),
+        );
         let mut file = self.outline.clone();
 
-        for entry in self.entries.iter().filter(|entry| !applied.contains(entry.fingerprint)) {
+        for entry in self.entries.iter().filter(|entry| {
+            !applied.contains(entry.fingerprint) || entry.owners().iter().any(|owner| created.contains(owner))
+        }) {
             if let Some(Json::Array(list)) = file.pointer_mut(&entry.list) {
                 list.push(entry.value.clone());
             }
@@ -104,6 +110,18 @@ impl Entries {
 }
 
 impl Entry {
+    /// The kind, the virtual host and the name of each object whose deletion also deletes this entry.
+    fn owners(&self) -> [[&str; 3]; 4] {
+        let text = |key| self.value[key].as_str().unwrap_or_default();
+
+        [
+            ["virtual host", "", text("vhost")],
+            ["user", "", text("user")],
+            ["exchange", text("vhost"), text("source")],
+            [text("destination_type"), text("vhost"), text("destination")],
+        ]
+    }
+
     fn may_be_skipped_as(&self, object: &v1::ImportedObject) -> bool {
         let fields = Fields(&self.value);
 
