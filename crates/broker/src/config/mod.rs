@@ -344,7 +344,7 @@ impl Config {
     }
 
     /// Whether this is a single node whose peer port no other host can reach.
-    fn is_isolated(&self) -> bool {
+    pub(crate) fn is_isolated(&self) -> bool {
         self.is_single_node() && tls::is_loopback(&self.listen.peer)
     }
 

@@ -58,8 +58,12 @@ impl Replicas {
     /// # Errors
     /// When consensus cannot start the group. The node must stop.
     pub(super) async fn start_system(&self, identity: &Identity) -> Result<(), StartError> {
-        let founders = identity.first.iter().map(|record| (record.voter(), record.peer_address.clone()));
-        let first_voters: Option<FirstVoters> = identity.is_founder().then(|| founders.collect());
+        // A list without this node initializes nothing. It names the sources of a repair, if the damage hides the membership.
+        let others = identity.nodes.iter().filter(|record| record.node != self.gateway.me().node);
+        let known = if identity.is_founder() { Vec::from_iter(&identity.first) } else { others.collect() };
+        let first_voters: Option<FirstVoters> =
+            Some(known.iter().map(|record| (record.voter(), record.peer_address.clone())).collect());
+
         let diverged = self.storage.diverged_groups().await;
         for group in diverged.map_err(|source| StartError::Storage { group: GroupId::SYSTEM, source })? {
             self.registry.report_divergence(group);

@@ -50,9 +50,13 @@ use quorate_machine::{NodeRecord, System};
 use quorate_storage::Storage;
 use quorate_types::ClusterId;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+
+/// A single node with an empty disk may belong to a cluster that has grown. Its other nodes get this time to call.
+const LONE_FOUNDER_WAIT: Duration = Duration::from_secs(3);
 
 /// The implementation of [`Broker::start`].
 pub(super) async fn start(
@@ -181,6 +185,10 @@ impl Startup {
         let pool = Arc::new(PeerPool::new(Arc::clone(&self.environment.connect)));
         let stop = self.stop.clone();
         let (disk, entropy) = (&*self.environment.disk, &*self.environment.entropy);
+        if self.identity.cluster.is_none() && self.peer_list.len() <= 1 && !self.config.is_isolated() {
+            stop.run_until_cancelled(tokio::time::sleep(LONE_FOUNDER_WAIT)).await;
+        }
+
         let peers = Candidates {
             peer_list: &self.peer_list,
             callers: &self.peers.callers,
@@ -226,12 +234,19 @@ impl Startup {
         });
     }
 
-    /// The configured peers that the cluster has not removed. Removed nodes may have formed a cluster of their own, as the nodes
+    /// The known peers that the cluster has not removed. Removed nodes may have formed a cluster of their own, as the nodes
     /// of a lost region do when they return with empty disks.
     fn remaining_peers(&self) -> PeerList {
         let removed = self.read_system(System::removed_nodes).unwrap_or_default();
 
-        let mut peers = self.peer_list.clone();
+        // The settings of a cluster that has grown can list only its first node.
+        let known = self
+            .read_system(System::serving_nodes)
+            .filter(|nodes| !nodes.is_empty())
+            .unwrap_or_else(|| self.identity.nodes.clone());
+        let mut peers =
+            PeerList::from_iter(known.into_iter().map(|record| (record.node, record.peer_address)));
+        peers.extend(self.peer_list.clone());
         peers.retain(|node, _| !removed.contains(node) && !self.identity.removed_nodes.contains(node));
         peers
     }

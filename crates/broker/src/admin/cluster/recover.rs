@@ -1,7 +1,7 @@
 //! `Cluster.RecoverGroup`: recovers one shard that has lost its majority, while the rest of the cluster keeps running.
 
 use super::ClusterService;
-use super::reports::{Reports, collect_reports};
+use super::reports::{Reports, collect_reports_with_standbys};
 use quorate_machine::{RecoverySource, System, SystemOp};
 use quorate_types::{GroupId, NodeId, Refusal};
 use quorate_wire::v1;
@@ -20,9 +20,20 @@ impl ClusterService {
         }
 
         let system = gateway.caught_up_replica(GroupId::SYSTEM, gateway.deadline()).await?;
-        let reports = collect_reports(&self.local).await;
+        let mut reports = collect_reports_with_standbys(&self.local).await;
+        let of_standbys = reports.nodes().filter(|node| self.local.state.is_standby(**node));
+        let standby_index =
+            of_standbys.filter_map(|node| Some(reports.replica(*node, group)?.applied_index)).max();
+        reports.by_node.retain(|node, _| !self.local.state.is_standby(*node));
+
         let plan = system.read(|machine| machine.system().map(|system| plan(system, group, &reports)));
         let (source, mut response) = plan.ok_or_else(|| not_found(group))??;
+        if response.last_index > 0 && standby_index > Some(response.last_index) {
+            return Err(Refusal::invalid(format!(
+                "a standby has newer data of group {group}, which a recovery would delete: save it with \
+                 `quorate backup --from-replica` on the standby, and stop the standby during the recovery"
+            )));
+        }
         if request.dry_run {
             return Ok(response);
         }
