@@ -166,8 +166,12 @@ impl AppliedPolicies {
         for (key, value) in self.definition.iter() {
             let setting =
                 policy_setting(key).filter(|setting| !setting.is_fixed && setting.check(value).is_ok());
-            // As in RabbitMQ, a policy can also raise the retention of a stream.
-            if setting.is_some_and(|setting| object == ObjectType::Stream || replaces(setting, value, own)) {
+            // As in RabbitMQ, a policy can also raise the retention of a stream, and decides the overflow of a quorum queue.
+            if setting.is_some_and(|setting| {
+                object == ObjectType::Stream
+                    || (object == ObjectType::Quorum && setting == OVERFLOW)
+                    || replaces(setting, value, own)
+            }) {
                 combined.insert(key, value.clone());
             }
         }

@@ -66,6 +66,8 @@ impl<'a> Copier<'a> {
         if destination.keeps_address {
             peer.send(LinkAddress { exchange: &message.exchange, routing_key: &message.routing_key });
         }
+        let accepted_key = peer.is_quorate().then(|| accepted_key(routing_key)).flatten();
+        let routing_key = accepted_key.as_deref().unwrap_or(routing_key);
         let method = BasicPublish { exchange, routing_key, mandatory: true, ..Default::default() };
         peer.client.publish(
             CHANNEL,
@@ -141,6 +143,17 @@ fn has_unwanted_cc(properties: &[u8], is_for_queue: bool) -> bool {
 
     let value = Properties::decode(properties).ok().and_then(|properties| properties.headers?.get(CC_HEADER));
     value.is_some_and(|value| is_for_queue || !matches!(value, Value::Array(_)))
+}
+
+/// Replaces a routing key that RabbitMQ allows and Quorate refuses, because its message would block all later ones.
+fn accepted_key(key: &[u8]) -> Option<Vec<u8>> {
+    let is_refused = !str::from_utf8(key).is_ok_and(|text| !text.contains(char::is_control));
+
+    is_refused.then(|| {
+        String::from_utf8_lossy(key)
+            .replace(|one: char| one.is_control() || one == char::REPLACEMENT_CHARACTER, "?")
+            .into_bytes()
+    })
 }
 
 fn has_made_a_hop(message: &Message) -> bool {

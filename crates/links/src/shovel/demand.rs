@@ -15,12 +15,20 @@ pub(super) struct Demand {
     pub(super) room: usize,
     /// Whether the queue expires when it is unused. The source then probably does so too.
     expires: bool,
+    /// Whether the queue would keep any number of messages for any time.
+    keeps_all: bool,
 }
 
 impl Demand {
     pub(super) fn of(shovel: &Shovel, term: &LinkTerm) -> Self {
         let Some(queue) = shovel.destination.queue().filter(|_| shovel.source.on_demand) else {
-            return Self { has_workers: true, capacity: usize::MAX, room: usize::MAX, expires: false };
+            return Self {
+                has_workers: true,
+                capacity: usize::MAX,
+                room: usize::MAX,
+                expires: false,
+                keeps_all: true,
+            };
         };
         let prefetch = shovel.source.prefetch.unwrap_or(PREFETCH_DEFAULT);
         let now = term.now();
@@ -34,9 +42,17 @@ impl Demand {
                 capacity: capacity.try_into().ok()?,
                 room: capacity.saturating_sub(state.ready).try_into().ok()?,
                 expires: state.config.lifetime.expires_after.is_some(),
+                keeps_all: state.config.ttl.or(state.config.lifetime.expires_after).is_none()
+                    && state.config.backlog.messages_max.or(state.config.backlog.bytes_max).is_none(),
             })
         });
         demand.flatten().unwrap_or_default()
+    }
+
+    /// Number of held messages to store now. Without workers they would return to the source, and RabbitMQ counts each return towards
+    /// its delivery limit.
+    pub(super) fn room_for_held(self, is_return_free: bool) -> usize {
+        if self.has_workers || is_return_free || !self.keeps_all { self.room } else { usize::MAX }
     }
 
     /// A source that expires keeps its consumer for as long as the workers would have kept it alive.

@@ -80,13 +80,15 @@ impl Runner<'_> {
             if !source.held.is_empty() {
                 let demand = self.demand();
 
+                let room = demand.room_for_held(source.peer.is_quorate());
+
                 // The workers at the source must get the messages that nobody takes here.
-                if !demand.has_workers && (demand.room == 0 || self.failures > 0) {
+                if !demand.has_workers && (room == 0 || self.failures > 0) {
                     source.peer.close().await;
                     self.failures = 0;
                     return Err(Failure::Source(Problem::NoDemand));
                 }
-                if demand.room > 0 {
+                if room > 0 {
                     return Ok(None);
                 }
             }
@@ -200,7 +202,9 @@ impl Runner<'_> {
         let mut bytes = 0;
         let mut count = 0;
 
-        for held in source.held.iter().take(self.batch_limit.messages().min(self.demand().room.max(1))) {
+        for held in source.held.iter().take(
+            self.batch_limit.messages().min(self.demand().room_for_held(source.peer.is_quorate()).max(1)),
+        ) {
             let is_new = !self.progress.stored.contains(held.position);
             bytes += held.bytes();
             if (is_new && remaining == 0) || (count > 0 && bytes > BATCH_BYTES_MAX) {

@@ -57,7 +57,8 @@ impl Shard {
             Err(_) if simulation::bug_enabled("a commit with a stale lease still publishes") => Vec::new(),
             pending => pending?,
         };
-        let admitted = self.admit_publishes(commit, fragment, ctx)?;
+        let is_move = pending.iter().any(|one| self.is_mover(one.consumer));
+        let admitted = self.admit_publishes(commit, is_move, fragment, ctx)?;
         self.check_commit_backlogs(&pending, &commit.publishes, &admitted, ctx.now)?;
         self.report_acks(&pending, ctx);
         let (late, early): (Vec<_>, Vec<_>) = pending.into_iter().partition(|one| self.settles_last(one));
@@ -73,6 +74,11 @@ impl Shard {
                     None => self.insert_topic(&name, &Declaration::NONE, ctx),
                 },
             };
+            // The consumers of moved messages get the whole time of `expires` to arrive.
+            for reached in routing.iter().filter(|_| commit.must_store).flat_map(|routing| &routing.topics) {
+                reached.routes.iter().for_each(|route| self.renew(route.queue, ctx));
+            }
+
             // This also finds a message id that occurs twice in this commit.
             let original = self.drop_if_duplicate(publish.topic, checked, fragment, ctx).ok().flatten();
             appended.push(
@@ -215,6 +221,7 @@ impl Shard {
     fn admit_publishes(
         &self,
         commit: &Commit,
+        is_move: bool,
         mut fragment: u32,
         ctx: &mut Context,
     ) -> Result<Vec<AdmittedPublish>, OpError> {
@@ -255,6 +262,7 @@ impl Shard {
                 &publish,
                 fragment,
                 (!commit.must_store && !is_duplicate).then_some(&mut forwarded_ids),
+                is_move,
                 ctx,
             )?;
             fragment = fragment.saturating_add(publish.fragment_bytes);

@@ -36,7 +36,7 @@ impl Shard {
     pub(crate) fn attach(&mut self, new: NewConsumer<'_>, name: &QueueName, ctx: &mut Context) -> Reply {
         let NewConsumer { id, node, credit, priority, identity, mode, held, suspended_after } = new;
         let max = ctx.limits.credit_max;
-        let has_valid_credit = mode == ConsumerMode::Passive || (1..=max).contains(&credit);
+        let has_valid_credit = mode.is_passive() || (1..=max).contains(&credit);
         refuse_if!(!has_valid_credit, Invalid::Credit { credit, max });
 
         let queue = self.queue_id(name)?;
@@ -57,7 +57,7 @@ impl Shard {
         // A passive consumer holds its messages next to the active one. If it kept them in another mode, two would be active.
         let was_passive = former.and_then(|id| self.consumers.get(&id)).is_some_and(Consumer::is_passive);
         let becomes_rival =
-            was_passive && mode != ConsumerMode::Passive && state.config.kind.has_single_active_consumer();
+            was_passive && !mode.is_passive() && state.config.kind.has_single_active_consumer();
         let held = if becomes_rival { &[] } else { held };
 
         let former_order = former.and_then(|former| Some(self.consumers.get(&former)?.attach_order));
@@ -67,7 +67,7 @@ impl Shard {
             return Ok(Answer::Done);
         };
         state.attach_count += u64::from(matches!(mode, ConsumerMode::Normal | ConsumerMode::Exclusive));
-        if mode != ConsumerMode::Passive {
+        if !mode.is_passive() {
             state.activity.last_progress = ctx.now;
         }
         let attach_order = former_order.unwrap_or(state.attach_count);
@@ -109,7 +109,7 @@ impl Shard {
         mode: ConsumerMode,
         former: Option<ConsumerId>,
     ) -> Result<(), OpError> {
-        if mode == ConsumerMode::Passive {
+        if mode.is_passive() {
             return Ok(());
         }
 
@@ -206,7 +206,8 @@ impl Shard {
         };
 
         queue.remove_consumer(consumer, ctx.now);
-        consumer.mode = ConsumerMode::Passive;
+        consumer.mode =
+            if consumer.mode.only_forwards() { ConsumerMode::PassiveLink } else { ConsumerMode::Passive };
         queue.add_consumer(consumer);
 
         self.lifetimes.update(queue);

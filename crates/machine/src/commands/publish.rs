@@ -57,7 +57,7 @@ impl Shard {
         }
         self.check_message_id_limit(publish.topic, checked, 0, ctx)?;
 
-        let routing = self.routing_of(publish, fragment, Some(&mut NewIds::new()), ctx)?;
+        let routing = self.routing_of(publish, fragment, Some(&mut NewIds::new()), false, ctx)?;
         if publish.mandatory && (publish.create_topic || routing.is_some()) {
             self.check_routable(publish, routing.as_ref())?;
         }
@@ -78,7 +78,7 @@ impl Shard {
     }
 
     /// Computes where the messages of a publish go. Returns `None` if its topic does not exist. Without `new_ids`, no message
-    /// counts as a duplicate on its way.
+    /// counts as a duplicate on its way. A message that an operator moves is not delayed again, so its route is known at once.
     ///
     /// # Errors
     /// `LIMIT_REACHED` if routing needs more steps than the operation has left.
@@ -87,6 +87,7 @@ impl Shard {
         publish: &PublishView<'_>,
         fragment: u32,
         new_ids: Option<&mut NewIds>,
+        is_moved: bool,
         ctx: &mut Context,
     ) -> Result<Option<RoutingPlan>, OpError> {
         let Some(id) = self.topic_names.get(publish.topic) else { return Ok(None) };
@@ -94,13 +95,15 @@ impl Shard {
 
         let block = std::mem::take(&mut ctx.block);
         let content = Content::Fragments(block.get(fragment as usize..).unwrap_or_default());
-        let messages = Messages::new(publish.runs, content).deduplicated(new_ids, ctx.now);
+        let messages =
+            Messages::new(publish.runs, content).deduplicated(new_ids, ctx.now).after_delay(is_moved);
         let mut routing = ctx.with_steps_left(|steps_left| self.route_within(id, messages, steps_left));
         ctx.block = block;
         ctx.has_read_block |= routing.as_ref().is_none_or(RoutingPlan::has_read_messages);
 
         if let Some((routing, message_id)) = routing.as_mut().zip(message_id) {
-            self.leave_out_receivers(routing, message_id, ctx.now);
+            let ttl_ms = publish.runs.into_iter().next().map_or(0, |run| run.options.id_ttl_ms);
+            self.leave_out_receivers(routing, message_id, ttl_ms, ctx.now);
         }
         routing.map(Some).ok_or_else(|| {
             simulation::reached("publish refused for its work");

@@ -506,6 +506,7 @@ fn nested_values() -> Vec<Example> {
         ConsumerMode::Passive,
         ConsumerMode::Mover,
         ConsumerMode::Link,
+        ConsumerMode::PassiveLink,
     ];
     all.extend(modes.map(|mode| Example::variant("consumer_mode", mode)));
     all.extend(crate::LinkKind::ALL.map(|kind| Example::variant("link_kind", kind)));

@@ -87,7 +87,7 @@ variants! {
     "dead_letter_source" DeadLetterSource { Retained Queued }
     "dead_letter_action" DeadLetterAction { Redrive Discard }
     "holding" Holding { One Isolated Several }
-    "consumer_mode" ConsumerMode { Normal Exclusive Passive Mover Link }
+    "consumer_mode" ConsumerMode { Normal Exclusive Passive Mover Link PassiveLink }
     "link_kind" LinkKind { Shovel FederationUpstream FederationUpstreamSet Move }
     "link_pause" LinkPause { None Requested DestinationGone Imported }
     "link_change" LinkChange { Put Delete SetPaused Restart Finish Forget }

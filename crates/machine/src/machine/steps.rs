@@ -8,7 +8,7 @@ use super::Machine;
 use crate::context::STEPS_PER_LEASE;
 use crate::op::publishes::PublishView;
 use crate::op::settlement::Settlement;
-use crate::op::{CommitSettle, ConsumerIdentity, ConsumerMode, MqttOp, Op, ShardOp};
+use crate::op::{CommitSettle, ConsumerIdentity, MqttOp, Op, ShardOp};
 use crate::shard::{Content, Messages, Queue, STEPS_PER_BINDING, STEPS_PER_CONTENT, STEPS_PER_ROUTE, Shard};
 use quorate_types::mqtt::Subscription;
 use quorate_types::mqtt::TopicFilter;
@@ -98,7 +98,7 @@ impl Machine {
             ShardOp::Bind { selectors, .. } => 1 + selectors.len() as u64 * STEPS_PER_BINDING,
             // The leases are granted at the end of the entry.
             ShardOp::Attach { queue, credit, identity, mode, held, .. } => {
-                let credit = if *mode == ConsumerMode::Passive { 0 } else { *credit };
+                let credit = if mode.is_passive() { 0 } else { *credit };
                 let queue = shard.find_queue(queue.as_str());
                 let steps = queue.map_or(0, |queue| shard.steps_of_attach(queue, credit, *identity));
                 1 + steps + held.len() as u64 * STEPS_PER_LEASE

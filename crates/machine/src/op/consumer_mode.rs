@@ -21,11 +21,18 @@ pub enum ConsumerMode {
     Mover,
     /// Like `Mover`, for a link. Its commits evict messages from a full queue, as any publish does.
     Link,
+    /// A `Mover` or a `Link` that was made passive.
+    PassiveLink,
 }
 
 impl ConsumerMode {
     /// Whether the consumer only passes messages on. Its deliveries use up no attempt, and it deletes no message by leaving.
     pub fn only_forwards(self) -> bool {
-        matches!(self, Self::Mover | Self::Link)
+        matches!(self, Self::Mover | Self::Link | Self::PassiveLink)
+    }
+
+    /// Whether the consumer is granted no messages.
+    pub fn is_passive(self) -> bool {
+        matches!(self, Self::Passive | Self::PassiveLink)
     }
 }

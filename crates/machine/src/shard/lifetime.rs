@@ -98,11 +98,20 @@ impl Queue {
     }
 
     /// How long the queue may stay unused from now on. `None` if there is no limit, or if it has a consumer.
-    pub(super) fn expires_after(&self) -> Option<Duration> {
+    pub(crate) fn expires_after(&self) -> Option<Duration> {
         let lifetime = self.config.lifetime;
         let for_return = (self.awaits_consumer && lifetime.delete_when_unused).then_some(RETURN_TIMEOUT);
 
-        lifetime.expires_after.into_iter().chain(for_return).min().filter(|_| self.consumers.is_empty())
+        // As in RabbitMQ, an unacked message keeps a quorum queue in use.
+        let is_held =
+            self.config.queue_type == quorate_topology::QueueType::Quorum && self.counters.leased > 0;
+
+        lifetime
+            .expires_after
+            .into_iter()
+            .chain(for_return)
+            .min()
+            .filter(|_| self.consumers.is_empty() && !is_held)
     }
 
     /// Records that the broker has lost a consumer. That does not end a durable queue of an application.

@@ -281,6 +281,9 @@ impl Shard {
                 queue.track_overshoot();
                 queue.record_activity(ctx.now);
                 queue.shrink_if_idle();
+                if !queue.deleting && queue.expires_after().is_some() != queue.expires_at.is_some() {
+                    self.renew(id, ctx);
+                }
             }
             self.schedule_queue(id);
         }

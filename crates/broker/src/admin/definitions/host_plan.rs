@@ -110,6 +110,13 @@ impl Planner<'_> {
         let mut policy = entry.text("name").and_then(|name| parse_policy(kind, name, value));
 
         if let Ok(policy) = &mut policy {
+            // RabbitMQ applies a policy with mirroring to no quorum queue and no stream. This key has only that effect.
+            if policy.definition.iter().any(|(key, _)| key == "ha-mode") {
+                policy
+                    .definition
+                    .insert("queue-mode", quorate_topology::SettingValue::Text("default".into()));
+            }
+
             policy.definition = policy.definition.filtered(|key| {
                 let Some(problem) = kind.problem_with_key(key) else { return true };
                 self.report

@@ -126,7 +126,8 @@ impl Host {
             delivery_limits::lift(&source.api, &self.name, &limited).await?;
         }
 
-        self.update_links(source, &steps, &links).await?;
+        let links_max = self.links_max(source, snapshot).await;
+        self.update_links(source, &steps, &links, links_max).await?;
 
         let queues = steps.iter().map(QueueProgress::new).collect();
         Ok(HostProgress::new(&self.name, snapshot, queues, is_abandoned))
@@ -186,13 +187,24 @@ impl Host {
         Ok(())
     }
 
+    /// The links take at most half of the connections that RabbitMQ still allows.
+    async fn links_max(&self, source: &Source, snapshot: &HostSnapshot) -> usize {
+        let limits = source.api.list("vhost-limits").await.unwrap_or_default();
+        let own = limits.iter().find(|limit| limit["vhost"] == self.name.as_str());
+        let allowed = own.and_then(|limit| limit["value"]["max-connections"].as_u64()).unwrap_or(u64::MAX);
+
+        let free = allowed.saturating_sub(snapshot.applications.values().sum());
+        usize::try_from(free / 2).unwrap_or(LINKS_MAX).clamp(1, LINKS_MAX)
+    }
+
     async fn update_links(
         &mut self,
         source: &Source,
         steps: &[Step<'_>],
         links: &BTreeMap<String, v1::Link>,
+        links_max: usize,
     ) -> Result<(), Failure> {
-        let linked = choose_linked(steps, LINKS_MAX);
+        let linked = choose_linked(steps, links_max);
         let linked: BTreeMap<String, &Step<'_>> =
             linked.into_iter().map(|step| (link_name(&step.queue.name), step)).collect();
 

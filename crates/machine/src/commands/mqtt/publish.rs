@@ -70,7 +70,7 @@ impl Shard {
         let checked = validate(&publish, ctx)?;
         let topic = self.topic_id(publish.topic)?;
 
-        let routing = self.routing_of(&publish, fragment, None, ctx)?;
+        let routing = self.routing_of(&publish, fragment, None, false, ctx)?;
         let appended = self.store(topic, routing, &publish, checked, fragment, ctx);
         simulation::reached("will published");
 

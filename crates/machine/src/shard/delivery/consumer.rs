@@ -65,7 +65,7 @@ impl Consumer {
     }
 
     pub(crate) fn is_passive(&self) -> bool {
-        self.mode == ConsumerMode::Passive
+        self.mode.is_passive()
     }
 
     /// Whether the consumer cannot attach again to keep its leases.

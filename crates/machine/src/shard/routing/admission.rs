@@ -44,7 +44,10 @@ impl Admission {
     pub(crate) fn may_be_refused_by(self, queue: &Queue) -> bool {
         match self {
             Self::Partial => true,
-            Self::Move(Guarantee::AtMostOnce) => queue.config.backlog.rejects_publishes(),
+            // As in RabbitMQ, a full quorum queue refuses only publishers. It would lose its own retries otherwise.
+            Self::Move(Guarantee::AtMostOnce) => {
+                queue.config.backlog.rejects_publishes() && queue.config.queue_type != QueueType::Quorum
+            }
             Self::Move(Guarantee::KeptIfUnrouted | Guarantee::AtLeastOnce) => {
                 queue.mqtt.is_some() && queue.is_full()
             }

@@ -19,11 +19,20 @@ pub(super) struct Receivers {
     new: Vec<(Target, KeyHash)>,
     /// The destinations that have taken an earlier attempt.
     earlier: Vec<Target>,
+    /// See [`crate::MessageOptions::id_ttl_ms`].
+    ttl_ms: u32,
 }
 
 impl Shard {
     /// Removes the receivers of earlier attempts from the routing of a single message.
-    pub(crate) fn leave_out_receivers(&self, routing: &mut RoutingPlan, message_id: KeyHash, now: Millis) {
+    pub(crate) fn leave_out_receivers(
+        &self,
+        routing: &mut RoutingPlan,
+        message_id: KeyHash,
+        ttl_ms: u32,
+        now: Millis,
+    ) {
+        routing.receivers.ttl_ms = ttl_ms;
         let mut earlier = Vec::new();
 
         for (index, reached) in routing.topics.iter().enumerate() {
@@ -68,7 +77,11 @@ impl Shard {
             let has_refused =
                 matches!(target, Target::Queue(queue) if refusing.binary_search(&queue).is_ok());
             if !has_refused {
-                self.remember_message_id(target, MessageIdRecord::new(id, 0, ctx), ctx);
+                self.remember_message_id(
+                    target,
+                    MessageIdRecord { ttl_ms: routing.receivers.ttl_ms, ..MessageIdRecord::new(id, 0, ctx) },
+                    ctx,
+                );
             }
         }
     }

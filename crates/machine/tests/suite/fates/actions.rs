@@ -407,6 +407,7 @@ impl Host {
 
         let mut requests =
             link.as_ref().map_or_else(Requests::default, |(consumer, ack)| settling(consumer, ack));
+        let is_moved = link.as_ref().is_some_and(|(consumer, _)| consumer.mode == ConsumerMode::Mover);
         let op = match link {
             None => ShardOp::Publish(publishes.clone()),
             Some((consumer, ack)) => {
@@ -438,7 +439,7 @@ impl Host {
                     .refused
                     .iter()
                     .any(|range| (range.first..range.first + range.count).contains(&index));
-                requests.published.push(Published { number, topic: name, is_refused });
+                requests.published.push(Published { number, topic: name, is_refused, is_moved });
             }
         }
         self.check(&requests);

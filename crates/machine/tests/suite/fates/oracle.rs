@@ -32,6 +32,8 @@ pub(super) struct Published {
     pub(super) topic: &'static str,
     /// Whether the reply says that a queue has refused the message.
     pub(super) is_refused: bool,
+    /// An operator has moved the message, so it is not delayed again.
+    pub(super) is_moved: bool,
 }
 
 /// The memory of the test.
@@ -160,14 +162,14 @@ impl Change<'_> {
         }
         self.before.topics.iter().for_each(|topic| self.check_retention(topic));
 
-        for &Published { number, topic, is_refused } in &self.requests.published {
+        for &Published { number, topic, is_refused, is_moved } in &self.requests.published {
             let message = &self.ledger.messages[number];
             let may_be_duplicate = self.ledger.has_repeated_id(number);
             let sending = Sending {
                 message,
                 topic,
                 routing_key: message.routing_key,
-                is_after_delay: false,
+                is_after_delay: is_moved,
                 may_be_duplicate,
             };
             let arrival = Arrival { number, may_be_refused: is_refused, may_miss_sessions: true, cycle: &[] };

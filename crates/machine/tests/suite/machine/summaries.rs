@@ -185,8 +185,7 @@ fn delayed_message_has_not_failed_and_is_not_discarded() {
 
     end_delay(&mut driver);
     driver.run_ok(session, discard_queued(queue_name("s"), vec![DeadLetterRange::ALL]));
-    driver.attach(session, 1, "s", 0);
-    assert_eq!(backlog(&driver, "s"), (true, 2, 0));
+    assert_eq!(backlog(&driver, "s"), (false, 2, 0), "the queue is parked");
     assert_eq!(driver.queue("delay").health.failed, 0);
 }
 

@@ -9,8 +9,10 @@ import pika
 import pytest
 
 from suites.amqp.clients import drain, next_message, publish_numbers, wait_for_lengths
+from support.user import User
 from support.waiting import eventually
 
+QUORUM = {"x-queue-type": "quorum"}
 REFUSING = {"x-overflow": "reject-publish"}
 AT_LEAST_ONCE = REFUSING | {"x-queue-type": "quorum", "x-dead-letter-strategy": "at-least-once"}
 
@@ -114,3 +116,61 @@ def test_transaction_publishes_thousands_to_many_queues_with_byte_limits(amqp):
     transaction.tx_commit()
 
     wait_for_lengths(amqp, dict.fromkeys(queues, 8_100))
+
+
+def test_retries_return_to_a_full_quorum_queue(amqp):
+    amqp.queue_declare("work", durable=True, arguments=QUORUM | REFUSING | {"x-max-length": 2})
+    amqp.queue_declare("wait", arguments={"x-message-ttl": 1, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "work"})
+
+    publish_numbers(amqp, "", "wait", 9)
+    wait_for_lengths(amqp, {"work": 9})
+
+
+def test_quorum_queue_does_not_expire_during_a_job(cluster, vhost, amqp):
+    for queue in ["busy", "idle"]:
+        amqp.queue_declare(queue, durable=True, arguments=QUORUM | {"x-expires": 3_000})
+        publish_numbers(amqp, "", queue, 2)
+        amqp.basic_get(queue, auto_ack=queue == "idle")
+
+    wait_for_causes(cluster, vhost, acked=1, queue_deleted=1)
+    wait_for_lengths(amqp, {"busy": 1})
+
+
+def test_policy_decides_the_overflow_of_a_quorum_queue(cluster, vhost, amqp):
+    cluster.run(f"policy set safe jobs overflow=reject-publish --vhost={vhost}")
+    amqp.queue_declare("jobs", durable=True, arguments=QUORUM | {"x-max-length": 1, "x-overflow": "drop-head"})
+
+    with pytest.raises(pika.exceptions.NackError):
+        publish_numbers(amqp, "", "jobs", 3)
+
+
+def test_imported_policy_with_mirroring_spares_quorum_queues(admin, vhost, amqp):
+    policy = {"name": "mirror", "pattern": "", "definition": {"ha-mode": "all", "max-length": 1}}
+    admin.call("POST", f"definitions/{vhost}", {"policies": [policy]})
+
+    for kind in ["classic", "quorum"]:
+        amqp.queue_declare(kind, durable=True, arguments={"x-queue-type": kind})
+        publish_numbers(amqp, "", kind, 3)
+    wait_for_lengths(amqp, {"classic": 1, "quorum": 3})
+
+
+def test_move_to_a_delayed_exchange_needs_a_route(admin, vhost, amqp):
+    amqp.exchange_declare("later", "x-delayed-message", arguments={"x-delayed-type": "direct"})
+    amqp.queue_declare("failed")
+    amqp.basic_publish("", "failed", b"job", pika.BasicProperties(headers={"x-delay": 10}))
+
+    assert "UNROUTABLE" in admin.try_command(f"move failed --topic later --yes --vhost={vhost}").stderr
+    wait_for_lengths(amqp, {"failed": 1})
+
+
+def test_consumer_neither_purges_a_delayed_exchange_nor_publishes_to_its_stream(cluster, admin, vhost, amqp, open_channel, cleanup):
+    amqp.exchange_declare("later", "x-delayed-message", arguments={"x-delayed-type": "direct"})
+    amqp.queue_declare("audit", durable=True, arguments={"x-queue-type": "stream"})
+    admin.put("users/only-consumes", {"password": cluster.password, "tags": ""})
+    cleanup.callback(admin.call, "DELETE", "users/only-consumes")
+    admin.put(f"permissions/{vhost}/only-consumes", {"configure": "", "write": "^audit$", "read": "^(later|audit)$"})
+    consumer = User(cluster, "only-consumes")
+
+    assert "PERMISSION_DENIED" in consumer.try_command(f"publish amq.stream.audit forged --vhost={vhost}").stderr
+    with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="ACCESS_REFUSED"):
+        open_channel(consumer, vhost).queue_purge("amq.delayed.later")

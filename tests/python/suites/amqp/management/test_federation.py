@@ -222,3 +222,22 @@ def test_link_moves_its_backlog_after_its_policy_is_gone(cluster, admin, hosts, 
     cluster.run(f"link resume other -p {hosts.near}")
     wait_for_lengths(down, {"inbox": 21})
     wait_for_links(admin, hosts.near)
+
+
+def test_worker_that_leaves_uses_up_no_attempts_at_the_upstream(admin, hosts, down, up):
+    up.queue_declare("shared", durable=True, arguments={"x-queue-type": "quorum", "x-delivery-limit": 0})
+    down.queue_declare("shared", durable=True)
+    publish_numbers(up, "", "shared", 50)
+    federate(admin, hosts.near, hosts.far, "queues", **{"prefetch-count": 5})
+
+    def check_link_is_full():
+        assert length(down, "shared") >= 5 and up.queue_declare("shared", passive=True).method.consumer_count == 0
+
+    def check_total():
+        assert length(up, "shared") + length(down, "shared") == 50
+
+    with down.connection.channel() as worker:
+        worker.basic_qos(prefetch_count=1)
+        next(worker.consume("shared"))
+        eventually(check_link_is_full)
+    eventually(check_total)

@@ -216,7 +216,9 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
             ConsumerMode::Exclusive => format!("exclusive consumer {id} of {name}: holds {held} of {credit}"),
             ConsumerMode::Mover => format!("mover {id} of {name}: holds {held} of {credit}"),
             ConsumerMode::Link => format!("link {id} of {name}: holds {held} of {credit}"),
-            ConsumerMode::Passive => format!("passive consumer {id} of {name}: holds {held}"),
+            ConsumerMode::Passive | ConsumerMode::PassiveLink => {
+                format!("passive consumer {id} of {name}: holds {held}")
+            }
         });
         lines.extend(shard.leases_of(id).iter().map(|lease| format!("  {}", run(lease))));
     }
