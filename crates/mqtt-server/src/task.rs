@@ -187,6 +187,9 @@ impl ConnectionTask {
         });
 
         protocol.check_silence(now - self.started_at);
+        if read.is_ready() {
+            self.socket.record_progress();
+        }
         read.is_ready()
     }
 

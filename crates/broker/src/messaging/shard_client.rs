@@ -168,7 +168,10 @@ impl ShardClient {
 
     /// The most messages that a client should combine into one publish, so that routing them is not too much work.
     pub fn batch_messages_max(&self) -> u32 {
-        self.gateway.pressure().batch_messages_max(self.location.group)
+        self.gateway
+            .pressure()
+            .batch_messages_max(self.location.group)
+            .min(self.gateway.quotas().batch_messages_max(&self.quota_keys))
     }
 
     /// [`Shard::bindings_added`] of the local replica. It takes no lock.

@@ -220,6 +220,16 @@ impl ConnectionDetails {
         self.consumers.lock().values().cloned().collect()
     }
 
+    /// Records the end of the input. If another node relays the connection, the client may not have left.
+    pub(super) fn end_input(&self) {
+        if self.opened_host().is_some_and(|host| host.relayed_for.is_some()) {
+            self.consumers
+                .lock()
+                .values()
+                .for_each(|consumer| consumer.is_lost.store(true, Ordering::Relaxed));
+        }
+    }
+
     /// Lists a consumer under this connection until the returned guard is dropped.
     pub(crate) fn list_consumer(self: &Arc<Self>, consumer: ConsumerDetails) -> ListedConsumer {
         let consumer = Arc::new(consumer);
@@ -288,6 +298,8 @@ pub(crate) struct ConsumerDetails {
     /// Empty if the client has not named itself.
     pub(crate) client_name: Arc<str>,
     pub(crate) last_ack: Arc<LastAck>,
+    /// Set if the broker, and not the client, ends the connection.
+    pub(crate) is_lost: Arc<AtomicBool>,
 }
 
 impl ConsumerDetails {

@@ -116,6 +116,11 @@ impl Socket {
         if self.is_broken { 0 } else { DELIVERY_BYTES_MAX.saturating_sub(self.output_bytes) }
     }
 
+    /// Restarts the time of [`Self::check_stalled`]. The buffers of the kernel can hide a slow reader for minutes.
+    pub fn record_progress(&mut self) {
+        self.output_moved_at = Instant::now();
+    }
+
     /// Checks that the client reads its output.
     ///
     /// # Errors
@@ -172,6 +177,9 @@ impl Socket {
 
             let input = if result.is_ok() { buffer.filled() } else { &[] };
             self.has_input_ended = input.is_empty();
+            if self.has_input_ended {
+                self.admission.details().end_input();
+            }
             receive(input);
             Poll::Ready(())
         })

@@ -14,7 +14,7 @@ pub use event::{AckReply, Delivery, Event};
 pub use message::{Message, Properties, Qos, Will};
 pub use request::{Ack, Connect, Disconnect, Publish, RetainHandling, Subscription, SubscriptionOptions};
 pub use topic_filter::TopicFilter;
-pub use topic_path::{MqttNameError, TopicPath};
+pub use topic_path::{MqttNameError, TopicPath, is_disallowed};
 
 /// The topic through which MQTT clients exchange messages with each other and with other protocols.
 pub const TOPIC: &str = "amq.topic";

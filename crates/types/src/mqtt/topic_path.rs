@@ -55,12 +55,19 @@ impl TopicPath {
     }
 }
 
+/// Whether a receiver may close its connection for this character (MQTT 5 pub(super) fn check_text1.5.4), as libmosquitto does.
+pub fn is_disallowed(character: char) -> bool {
+    character.is_control()
+        || matches!(character, '\u{FDD0}'..='\u{FDEF}')
+        || u32::from(character) & 0xFFFE == 0xFFFE
+}
+
 pub(super) fn check_text(text: &str, bytes_max: usize) -> Result<(), MqttNameError> {
     if text.is_empty() {
         Err(MqttNameError::Empty)
     } else if text.len() > bytes_max {
         Err(MqttNameError::TooLong { bytes_max })
-    } else if text.chars().any(char::is_control) {
+    } else if text.contains(is_disallowed) {
         Err(MqttNameError::ControlCharacter)
     } else {
         Ok(())

@@ -6,6 +6,7 @@ use quorate_machine::LeaseRun;
 use quorate_types::{Limits, Refusal};
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::task::{Context, Poll, Waker};
 
 /// The state that the registry shares with one consumer. Only one task may wait on it at a time.
@@ -16,6 +17,8 @@ pub(crate) struct ConsumerChannel {
     state: Mutex<State>,
     /// The time of the last ack. The connection records its own acks, and the registry records those in a commit.
     pub(crate) last_ack: Arc<LastAck>,
+    /// Set if the broker, and not the client, ends the connection.
+    pub(crate) is_lost: Arc<AtomicBool>,
 }
 
 #[derive(Debug, Default)]

@@ -8,6 +8,7 @@ use quorate_machine::LeaseRun;
 use quorate_types::{ConsumerId, Reason, Refusal, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::time::Instant;
 
 /// A connected consumer, or a disconnected one that the replicated state may still list.
@@ -141,9 +142,15 @@ impl ConsumerRegistry {
         self.entries.get(&number).is_some_and(|entry| entry.is_removed)
     }
 
+    /// Whether the broker has ended the connection of a consumer.
+    pub(super) fn is_lost(&self, number: u64) -> bool {
+        self.entries.get(&number).is_some_and(|entry| entry.channel.is_lost.load(Relaxed))
+    }
+
     /// Closes all consumers.
     pub(super) fn close_all(&mut self, refusal: &Refusal) {
         for entry in self.entries.values_mut() {
+            entry.channel.is_lost.store(true, Relaxed);
             entry.channel.close(refusal);
         }
     }

@@ -159,7 +159,7 @@ impl Delivery {
     }
 
     fn detach(&self, consumer: ConsumerId, written: u64) -> Submitted {
-        let is_lost = self.replica.loses_clients();
+        let is_lost = self.replica.loses_clients() || self.registry.lock().is_lost(consumer.number);
         let op = Op::Shard(ShardOp::Detach { consumer, written, is_lost });
         self.forwarder.submit(Operation::of_gateway(op))
     }

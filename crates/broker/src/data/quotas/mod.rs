@@ -21,6 +21,9 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+/// One batch takes at most this fraction of a quota of messages.
+const BATCHES_PER_SECOND: u64 = 10;
+
 /// The quotas and their current usage on this node. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Quotas {
@@ -81,6 +84,17 @@ impl Quotas {
     /// Returns whether any quota is set.
     pub(crate) fn has_quotas(&self) -> bool {
         self.inner.has_quotas.load(Ordering::Relaxed)
+    }
+
+    /// The most messages that one batch should have. A batch may overdraw a quota, and all other clients then wait until that is paid back.
+    pub(crate) fn batch_messages_max(&self, keys: &[QuotaTarget]) -> u32 {
+        if !self.has_quotas() {
+            return u32::MAX;
+        }
+
+        let state = self.inner.state.lock();
+        let rate = keys.iter().filter_map(|key| state.quotas.get(key)?.quota.messages_per_second).min();
+        rate.and_then(|rate| u32::try_from(rate / BATCHES_PER_SECOND).ok()).unwrap_or(u32::MAX).max(1)
     }
 
     /// Waits until the quotas in `keys` allow a publish, and charges it to them.

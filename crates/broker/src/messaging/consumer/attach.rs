@@ -196,6 +196,7 @@ impl ShardClient {
             remote: self.client.remote,
             client_name: Arc::clone(&self.client.name),
             last_ack: Arc::clone(&channel.last_ack),
+            is_lost: Arc::clone(&channel.is_lost),
         };
         Ok((Consumer::new(self, details, registration, channel, active, open_stream, window), answer))
     }

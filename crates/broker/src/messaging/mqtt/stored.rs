@@ -9,6 +9,7 @@ use prost::Message as _;
 use quorate_machine::{MessageOptions, MqttOptions, RetainedChange};
 use quorate_types::message::CORRELATION_DATA_HEADER;
 use quorate_types::message::{Properties as AmqpProperties, TableBuilder, Value, own_headers};
+use quorate_types::mqtt::is_disallowed;
 use quorate_types::mqtt::{ClientId, Message, Properties, Qos, TopicPath};
 use quorate_types::{Millis, NAME_BYTES_MAX, Reason, Refusal, RoutingKey};
 use quorate_wire::{MessageView, v1};
@@ -171,7 +172,7 @@ pub(crate) fn decode(
 
 /// Whether a text is a valid string of MQTT (§1.5.4).
 fn is_encodable(text: &str) -> bool {
-    text.len() <= usize::from(u16::MAX) && !text.contains('\0')
+    text.len() <= usize::from(u16::MAX) && !text.contains(is_disallowed)
 }
 
 /// Encodes the AMQP properties. They leave out what AMQP cannot represent, such as a second value of a name.
@@ -265,7 +266,7 @@ impl MqttField {
 
 /// Some clients close their connection if a string has a control character.
 fn printable(bytes: &[u8]) -> Option<String> {
-    str::from_utf8(bytes).ok().filter(|text| !text.contains(char::is_control)).map(str::to_owned)
+    str::from_utf8(bytes).ok().filter(|text| !text.contains(is_disallowed)).map(str::to_owned)
 }
 
 #[cfg(test)]

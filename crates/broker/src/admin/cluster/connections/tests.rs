@@ -36,6 +36,7 @@ fn consumer(number: u64, vhost: &str, queue: &str) -> ConsumerDetails {
         remote: ([10, 0, 0, 2], 40_000).into(),
         client_name: Arc::default(),
         last_ack: Arc::default(),
+        is_lost: Arc::default(),
     }
 }
 
