@@ -58,9 +58,9 @@ const UNHEALTHY = {
   billing: [/only consumer is stuck/, /^stuck, behind$/],
   exports: [/no consumer/, /^no consumer, behind$/],
   imports: [/no consumer/, /^no consumer, behind$/],
-  "invoices.delay": [/reach no queue/, /^expired messages reach no queue$/],
+  "invoices.delay": [/reach no queue/, /^expired messages reach no queue, drops messages/],
   "mailer.dlq": [/holds 3 dead letters/, /^holds dead letters$/],
-  sms: [/are rejected, expire or overflow/, /^more fail than are acked$/],
+  sms: [/dead-letters messages \(rejected\)/, /^dead-letters messages \(rejected\)$/],
 };
 const row = (name) => `[id="queue-${name}"]`;
 
@@ -120,7 +120,7 @@ test("dashboard, top, describe and the metrics report the unhealthy queues, and 
   await tab.page.goto(new URL("/?vhost=/", tab.node.url).href);
   await tab.waitFor("h1", /Queues are behind in shop/);
   await tab.open("/", { heading: /4 queues are behind/ });
-  assert.match(await tab.text("#problems"), /billing is behind.*more queues need attention/s);
+  await tab.waitFor("#problems", /billing is behind.*more queues need attention/s);
   assert.match(await tab.text("main"), /Dead letters\s+3/);
 
   await tab.open("/queue?name=billing");

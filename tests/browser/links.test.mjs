@@ -23,6 +23,9 @@ test("shovel is added, paused, resumed and deleted, and its queue says that it w
   await tab.notice(/example\.com/);
   assert.doesNotMatch(await tab.page.content(), /hunter2/);
 
+  // The hidden URI must not turn into this virtual host.
+  await tab.press("Save", { status: 422 });
+  await tab.fill({ "Destination URI": "" });
   await tab.press("Save");
   await tab.waitFor("h1", /shovel relay is running/);
   await shop.publish("outbox --queue", "first");

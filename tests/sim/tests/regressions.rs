@@ -7,6 +7,7 @@ use crate::{all_cores, assert_seeds_pass};
 
 /// Each seed with the bug that it found.
 const SEEDS: &[(u64, &str)] = &[
+    (3945, "a node that had just joined waited forever for a repair, because the damage hid its membership"),
     (1005, "a node joined before the founders were recorded, so the cluster never formed"),
     (147, "a node that lost its disk at the end of a move was ready before it voted again"),
     (265, "the leader copied its own copy of a small entry forever"),

@@ -12,16 +12,14 @@ use quorate_client::{Death, Message, StoredMessage, v1};
 use quorate_types::DEFAULT_EXCHANGE;
 use quorate_types::Permission::{Configure, Consume, Publish};
 use quorate_types::message::{Value, is_death_header};
-use std::time::Duration;
-use tokio::time::Instant;
 
 /// The page shows at most this many characters of a payload. It is also the limit in bytes for an argument of the
 /// command that publishes a copy: shells accept longer arguments, but they are unreadable.
 const PAYLOAD_CHARS_MAX: usize = 16 << 10;
 /// The page lists at most this many headers, and this many deaths.
 const HEADERS_LISTED_MAX: usize = 100;
-/// Each update of the page searches the journal again, so the page updates itself only if that takes less than this time.
-const LIVE_SEARCH_MAX: Duration = Duration::from_millis(300);
+/// Each update of the page searches the journal again, so the page updates itself only for a message of at most this age.
+const LIVE_AGE_MS_MAX: u64 = 10 * 60 * 1_000;
 
 #[derive(Template)]
 #[template(path = "pages/message.html")]
@@ -58,9 +56,9 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let client = visit.shard_client();
     let request =
         v1::TraceRequest { topic: topic.to_owned(), offset, linearizable: true, ..Default::default() };
-    let started_at = Instant::now();
+
     let mut found = client.trace(request, drop).await?;
-    let is_live = started_at.elapsed() < LIVE_SEARCH_MAX;
+
     let story = found.stories.pop().unwrap_or_default();
     let stored = client.message_at(topic, offset).await?;
 
@@ -87,6 +85,8 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         origin: stored.as_ref().and_then(|stored| origin_of(visit, &stored.message, shard)),
         gaps: format_gaps(&found.gaps, |at| visit.now().time(at)),
     };
+    let is_live =
+        story.events.first().is_some_and(|first| visit.now().0.saturating_sub(first.at_ms) < LIVE_AGE_MS_MAX);
     Ok(Page { is_live, ..Page::new(verdict, &body)? })
 }
 

@@ -126,8 +126,8 @@ fn place_url(visit: &Visit, event: &v1::TraceEvent) -> Url {
 /// Selects a waiting copy, if it is a dead letter. It is either still in its origin, or was moved to a queue that collects such.
 fn dead_letter(visit: &Visit, story: &v1::MessageStory, event: &v1::TraceEvent) -> Option<Selection> {
     let status = event.status.as_ref()?;
-    let was_moved = story.events.iter().any(|other| {
-        other.kind() == Kind::Forwarded && other.topic == event.topic && other.offset == event.offset
+    let was_moved = !story.events.iter().any(|other| {
+        other.kind() == Kind::Published && other.topic == event.topic && other.offset == event.offset
     });
     let is_queued = status.state() == PeekState::Ready
         && was_moved
