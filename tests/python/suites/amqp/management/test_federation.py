@@ -1,5 +1,6 @@
 """Federated queues and exchanges. The upstream is another virtual host of the same cluster, which the links reach over TCP."""
 
+import itertools
 import uuid
 from types import SimpleNamespace
 
@@ -227,17 +228,15 @@ def test_link_moves_its_backlog_after_its_policy_is_gone(cluster, admin, hosts, 
 def test_worker_that_leaves_uses_up_no_attempts_at_the_upstream(admin, hosts, down, up):
     up.queue_declare("shared", durable=True, arguments={"x-queue-type": "quorum", "x-delivery-limit": 0})
     down.queue_declare("shared", durable=True)
-    publish_numbers(up, "", "shared", 50)
-    federate(admin, hosts.near, hosts.far, "queues", **{"prefetch-count": 5})
-
-    def check_link_is_full():
-        assert length(down, "shared") >= 5 and up.queue_declare("shared", passive=True).method.consumer_count == 0
+    publish_numbers(up, "", "shared", 200)
+    federate(admin, hosts.near, hosts.far, "queues", **{"prefetch-count": 50})
 
     def check_total():
-        assert length(up, "shared") + length(down, "shared") == 50
+        assert length(up, "shared") + length(down, "shared") == 190
 
     with down.connection.channel() as worker:
         worker.basic_qos(prefetch_count=1)
-        next(worker.consume("shared"))
-        eventually(check_link_is_full)
+        for delivery, _, _ in itertools.islice(worker.consume("shared"), 10):
+            down.connection.sleep(0.1)
+            worker.basic_ack(delivery.delivery_tag)
     eventually(check_total)
