@@ -19,6 +19,8 @@ pub struct Usage {
     pub disk_write_bytes: f64,
     /// Bytes passed to `write` and `writev`, for both files and sockets. Linux does not count `send` or `sendmsg`.
     pub syscall_write_bytes: f64,
+    /// Bytes returned by `read` and its variants, also from the page cache. Linux does not count `recv`.
+    pub syscall_read_bytes: f64,
 }
 
 impl Add for Usage {
@@ -30,6 +32,7 @@ impl Add for Usage {
             memory_bytes: self.memory_bytes + other.memory_bytes,
             disk_write_bytes: self.disk_write_bytes + other.disk_write_bytes,
             syscall_write_bytes: self.syscall_write_bytes + other.syscall_write_bytes,
+            syscall_read_bytes: self.syscall_read_bytes + other.syscall_read_bytes,
         }
     }
 }
@@ -44,6 +47,7 @@ impl Sub for Usage {
             memory_bytes: self.memory_bytes,
             disk_write_bytes: self.disk_write_bytes - earlier.disk_write_bytes,
             syscall_write_bytes: self.syscall_write_bytes - earlier.syscall_write_bytes,
+            syscall_read_bytes: self.syscall_read_bytes - earlier.syscall_read_bytes,
         }
     }
 }
@@ -110,7 +114,8 @@ fn parse(stat: &str, status: &str, io: &str) -> Option<Usage> {
     let memory_bytes = number(status, "VmRSS:").unwrap_or(0.0) * 1024.0;
     let disk_write_bytes = number(io, "write_bytes:").unwrap_or(0.0);
     let syscall_write_bytes = number(io, "wchar:").unwrap_or(0.0);
-    Some(Usage { cpu_seconds, memory_bytes, disk_write_bytes, syscall_write_bytes })
+    let syscall_read_bytes = number(io, "rchar:").unwrap_or(0.0);
+    Some(Usage { cpu_seconds, memory_bytes, disk_write_bytes, syscall_write_bytes, syscall_read_bytes })
 }
 
 #[cfg(test)]
@@ -127,6 +132,7 @@ mod tests {
             memory_bytes: 2_048_000.0,
             disk_write_bytes: 4096.0,
             syscall_write_bytes: 9.0,
+            syscall_read_bytes: 1.0,
         };
         assert_eq!(parse(stat, status, io), Some(usage));
         assert_eq!(parse("nonsense", status, io), None);

@@ -8,6 +8,7 @@ mod amqp;
 mod backlog;
 mod brokers;
 mod disk;
+mod everyday;
 mod failover;
 mod faults;
 mod links;
@@ -46,6 +47,7 @@ Examples:
   compare --workloads w64,w4096 --seconds 10
   compare --against /tmp/before/quorate --workloads w1,e2e
   compare --rounds 2 amqp
+  compare --rounds 2 everyday
   compare --rounds 1 links
   compare --rounds 2 mqtt
   compare --rounds 1 --brokers quorate,floor --out docs/reference backlog --bytes 5GB
@@ -106,6 +108,8 @@ enum Mode {
     /// Measures confirmed publishes at window 1,024, the memory of an idle connection, and how fast 64 connections
     /// create and delete temporary queues.
     Amqp,
+    /// Compare Quorate with RabbitMQ in polls, replies, short connections, mixed sizes and backlogs.
+    Everyday,
     /// Measure MQTT with QoS 1, from 100 publishers to one persistent session.
     ///
     /// Runs Quorate, RabbitMQ with a quorum queue, and Mosquitto if it is on the PATH.
@@ -151,6 +155,7 @@ async fn measure(args: &Args, mode: Option<Mode>) -> Result<()> {
         Some(Mode::Backlog(plan)) => run_backlogs(args, plan).await,
         Some(Mode::Memory(plan)) => run_memory(args, &plan).await,
         Some(Mode::Amqp) => run_amqp(args).await,
+        Some(Mode::Everyday) => run_everyday(args).await,
         Some(Mode::Mqtt) => run_mqtt(args).await,
         Some(Mode::PerfTest(plan)) => run_perf_test(args, &plan).await,
         Some(Mode::Links(plan)) => links::compare(args.rounds, &args.brokers, plan, &args.paths).await,
@@ -253,6 +258,18 @@ async fn run_amqp(args: &Args) -> Result<()> {
         }
     }
 
+    args.report(results)
+}
+
+async fn run_everyday(args: &Args) -> Result<()> {
+    let mut results = Results::default();
+
+    for _ in 0..args.rounds {
+        for broker in perf_test::BROKERS.into_iter().filter(|broker| args.brokers.contains(broker)) {
+            let result = everyday::measure(broker, Duration::from_secs(args.seconds), &args.paths).await;
+            results.everyday.extend(unwrap_or_report(broker, result));
+        }
+    }
     args.report(results)
 }
 

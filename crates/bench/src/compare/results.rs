@@ -4,6 +4,7 @@
 use crate::amqp::AmqpResult;
 use crate::backlog::BacklogResult;
 use crate::brokers::Broker;
+use crate::everyday::EverydayResult;
 use crate::failover::FailoverResult;
 use crate::memory::MemoryResult;
 use crate::mqtt::MqttResult;
@@ -107,6 +108,7 @@ pub(crate) struct Results {
     pub(crate) memory: Vec<MemoryResult>,
     pub(crate) failovers: Vec<FailoverResult>,
     pub(crate) amqp: Vec<AmqpResult>,
+    pub(crate) everyday: Vec<EverydayResult>,
     pub(crate) perf_test: Vec<PerfTestResult>,
     #[serde(default)]
     pub(crate) mqtt: Vec<MqttResult>,
@@ -125,7 +127,7 @@ impl Results {
 
     /// Formats the results with one measurement per line, so that a diff shows which ones were repeated.
     pub(crate) fn to_json(&self) -> Result<String> {
-        let Self { about, measurements, backlogs, memory, failovers, amqp, perf_test, mqtt } = self;
+        let Self { about, measurements, backlogs, memory, failovers, amqp, everyday, perf_test, mqtt } = self;
         let fields = [
             json_list("about", about)?,
             json_list("measurements", measurements)?,
@@ -133,6 +135,7 @@ impl Results {
             json_list("memory", memory)?,
             json_list("failovers", failovers)?,
             json_list("amqp", amqp)?,
+            json_list("everyday", everyday)?,
             json_list("perf_test", perf_test)?,
             json_list("mqtt", mqtt)?,
         ];
@@ -157,6 +160,9 @@ impl Results {
         if !later.amqp.is_empty() {
             self.amqp = later.amqp;
         }
+        if !later.everyday.is_empty() {
+            self.everyday = later.everyday;
+        }
         if !later.perf_test.is_empty() {
             self.perf_test = later.perf_test;
         }
@@ -174,6 +180,7 @@ impl Results {
         let all = all.chain(self.memory.iter().map(|m| &m.command));
         let all = all.chain(self.failovers.iter().map(|f| &f.command));
         let all = all.chain(self.perf_test.iter().map(|result| &result.command));
+        let all = all.chain(self.everyday.iter().map(|result| &result.command));
         let all = all.chain(self.mqtt.iter().map(|result| &result.command));
         for command in all.chain(self.amqp.iter().map(|result| &result.command)) {
             if !commands.contains(&command.as_str()) {

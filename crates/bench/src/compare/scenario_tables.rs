@@ -6,6 +6,7 @@
 use crate::amqp::AmqpResult;
 use crate::backlog::{BacklogResult, RECLAIM_TIMEOUT, reclaims_disk_space};
 use crate::brokers::Broker;
+use crate::everyday::EverydayResult;
 use crate::failover::FailoverResult;
 use crate::memory::{Kind, MemoryResult};
 use crate::mqtt::MqttResult;
@@ -176,6 +177,29 @@ fn publish_ratio(results: &Results, broker: Broker, reference: Broker) -> Option
     let reference_rate = amqp_spread(results, reference, |result| Some(result.confirms_per_second))?;
 
     Some(rate.median / reference_rate.median)
+}
+
+/// Renders the results of `compare everyday`.
+pub(crate) fn everyday(results: &Results) -> String {
+    everyday_table(results, "Everyday operations: time, µs", |result| result.elapsed_us)
+        + &everyday_table(results, "Everyday operations: CPU of all nodes, µs", |result| result.node_cpu_us)
+        + &everyday_table(results, "Everyday operations: bytes read from files", |result| result.read_bytes)
+}
+
+fn everyday_table(results: &Results, title: &str, metric: fn(&EverydayResult) -> f64) -> String {
+    let brokers = distinct(results.everyday.iter().map(|result| result.broker));
+    let operations = distinct(results.everyday.iter().map(|result| result.operation));
+
+    let rows = operations.into_iter().map(|operation| {
+        row(operation.title(), &brokers, |broker| {
+            let matching = results
+                .everyday
+                .iter()
+                .filter(|result| result.broker == broker && result.operation == operation);
+            cell(Spread::of(matching.map(metric).collect()), 0)
+        })
+    });
+    table(title, &brokers, rows)
 }
 
 /// Renders the results of RabbitMQ's load generator.

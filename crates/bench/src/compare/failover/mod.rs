@@ -136,7 +136,7 @@ async fn run_failover(
         None => (tokio::spawn(consume_peer(Arc::clone(&target), expected)), PEER_CONFIRM_TIMEOUT),
     };
     let (newest_confirm, newest) =
-        watch::channel(NewestConfirm { due: Instant::now(), confirmed_at: Instant::now() });
+        watch::channel(NewestConfirm { first_sent_at: Instant::now(), confirmed_at: Instant::now() });
     let (stop, stopped) = watch::channel(false);
     let (publish_node, target_node) = watch::channel(0);
     let publisher = RetryingPublisher { target, confirm_timeout, newest_confirm };
@@ -171,7 +171,7 @@ async fn run_failover(
 }
 
 /// Kills or pauses the leader, then restores it. Returns the milliseconds from the fault to the first confirm of a
-/// message that was scheduled after the fault.
+/// message that was first sent after the fault.
 async fn inject_fault(
     cluster: &mut Cluster,
     publish_node: &watch::Sender<usize>,
@@ -190,7 +190,7 @@ async fn inject_fault(
     } else {
         cluster.node(leader)?.kill().await?;
     }
-    let downtime = timeout(STEP_TIMEOUT, newest.wait_for(|newest| newest.due > fault_time)).await;
+    let downtime = timeout(STEP_TIMEOUT, newest.wait_for(|newest| newest.first_sent_at > fault_time)).await;
     let downtime =
         downtime.context("confirms did not resume")??.confirmed_at.saturating_duration_since(fault_time);
     if is_pause {

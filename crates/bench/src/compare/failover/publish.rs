@@ -24,15 +24,16 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(20);
 /// How long the old connection stays open after a switch, so that its pending confirms can arrive.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Maximum number of unconfirmed messages. Larger than the number of messages that accumulate during a failover.
-const WINDOW: u32 = 65_536;
+/// Maximum number of unconfirmed messages. Each broker confirms as many within [`PEER_CONFIRM_TIMEOUT`]. With more, the retries
+/// after an election would time out too, and would keep the broker overloaded forever.
+const WINDOW: u32 = 256;
 
 const NODES: usize = 3;
 
-/// The scheduled time and the confirm time of the newest confirmed message.
+/// The time of the first attempt and the confirm time of the newest confirmed message.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NewestConfirm {
-    pub(super) due: Instant,
+    pub(super) first_sent_at: Instant,
     pub(super) confirmed_at: Instant,
 }
 
@@ -48,7 +49,7 @@ pub(super) struct RetryingPublisher<T: Target> {
 #[derive(Clone, Copy, Debug)]
 struct InFlightMessage {
     number: u64,
-    due: Instant,
+    first_sent_at: Instant,
     /// The number of the connection on which the message was sent.
     connection: u64,
 }
@@ -94,9 +95,9 @@ impl<T: Target + 'static> RetryingPublisher<T> {
                         self.reconnect(&mut connection, node).await?;
                     }
                 }
-                at = schedule.recv(), if open => match at {
-                    Some(due) => {
-                        let sent = InFlightMessage { number, due, connection: connection.number };
+                at = schedule.recv(), if open && in_flight.len() < WINDOW as usize => match at {
+                    Some(_) => {
+                        let sent = InFlightMessage { number, first_sent_at: Instant::now(), connection: connection.number };
                         self.send(&mut connection, &mut in_flight, sent).await?;
                         number += 1;
                     }
@@ -167,8 +168,9 @@ impl<T: Target + 'static> RetryingPublisher<T> {
     }
 
     fn record_confirm(&self, message: InFlightMessage, confirmed_at: Instant) {
-        if message.due > self.newest_confirm.borrow().due {
-            self.newest_confirm.send_replace(NewestConfirm { due: message.due, confirmed_at });
+        if message.first_sent_at > self.newest_confirm.borrow().first_sent_at {
+            self.newest_confirm
+                .send_replace(NewestConfirm { first_sent_at: message.first_sent_at, confirmed_at });
         }
     }
 }
