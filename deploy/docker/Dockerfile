@@ -29,6 +29,6 @@ VOLUME /var/lib/rabbitmq
 EXPOSE 1883 5672 15672 15692
 STOPSIGNAL SIGTERM
 # The image has no shell or curl, so the binary itself queries the node's HTTP port.
-HEALTHCHECK --interval=2s --timeout=3s --start-period=60s --retries=15 CMD ["/quorate", "health"]
+HEALTHCHECK --interval=2s --timeout=20s --start-period=60s --retries=15 CMD ["/quorate", "health"]
 ENTRYPOINT ["/quorate"]
 CMD ["serve", "--config", "/etc/quorate/single-node.toml"]

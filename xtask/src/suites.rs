@@ -124,10 +124,10 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "deploy",
-        checks: "The chart, kustomize files, alerts, image and systemd unit",
+        checks: "The chart, kustomize files, alerts and systemd unit",
         due: Due::Merge,
         minutes: 1,
-        tools: &[PYTHON, OPENSSL, KUBECTL, PROMETHEUS, DOCKER],
+        tools: &[PYTHON, OPENSSL, KUBECTL, PROMETHEUS],
         program: Pytest(Build::Test, "suites/deploy"),
     },
     Suite {
@@ -256,6 +256,14 @@ pub(crate) const SUITES: &[Suite] = &[
         minutes: 7,
         tools: &[PYTHON, OPENSSL],
         program: Pytest(Build::Release, "suites/amqp/test_standby.py -m slow -s"),
+    },
+    Suite {
+        name: "image",
+        checks: "The image with its volumes, and a cluster of containers",
+        due: Due::Release,
+        minutes: 2,
+        tools: &[PYTHON, OPENSSL, DOCKER],
+        program: Pytest(Build::Release, "suites/deploy/test_image.py -m slow"),
     },
     Suite {
         name: "prometheus",

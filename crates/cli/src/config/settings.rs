@@ -65,8 +65,8 @@ impl Settings {
         let node = node_config(&mut raw)?;
         node.validate()?;
 
-        if let (None, Some(paths)) = (&raw.data_dir, &raw.data_volumes) {
-            raw.data_dir = super::volumes::find_data_dir(paths)?;
+        if let Some(paths) = &raw.data_volumes {
+            raw.data_dir = super::volumes::find_data_dir(raw.data_dir.take(), paths)?;
         }
         let data_dir = raw.data_dir.get_or_insert(DATA_DIR.into()).clone();
 

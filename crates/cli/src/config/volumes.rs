@@ -8,12 +8,29 @@ const SUBDIRECTORY: &str = "quorate";
 /// A file that every data directory has.
 const IDENTITY_FILE: &str = "identity";
 
-/// Returns the data directory for the setting `data_volumes`, or `None` if that list is empty.
+/// The variables with which users of RabbitMQ move its data to another volume.
+const RABBITMQ_VARIABLES: [&str; 2] = ["RABBITMQ_MNESIA_DIR", "RABBITMQ_MNESIA_BASE"];
+
+/// Returns the data directory for the settings `data_dir` and `data_volumes`, or `None` if both are empty.
 ///
 /// # Errors
 /// [`ConfigFailure::DataInOtherVolume`] if the node would start empty although one of the paths has data.
-pub(super) fn find_data_dir(paths: &[PathBuf]) -> Result<Option<PathBuf>, ConfigFailure> {
-    choose(paths, &Vec::from_iter(mount_points().iter().map(PathBuf::as_path).filter(|mount| mount.is_dir())))
+pub(super) fn find_data_dir(
+    given: Option<PathBuf>,
+    paths: &[PathBuf],
+) -> Result<Option<PathBuf>, ConfigFailure> {
+    if paths.is_empty() {
+        return Ok(given);
+    }
+    let mounts = mount_points();
+    let mounts = Vec::from_iter(
+        mounts.iter().map(PathBuf::as_path).filter(|mount| mount.is_dir() && mount.parent().is_some()),
+    );
+
+    let moved = RABBITMQ_VARIABLES.into_iter().filter_map(std::env::var_os).filter_map(|path| {
+        Path::new(&path).ancestors().find(|path| mounts.contains(path)).map(Path::to_owned)
+    });
+    choose(given, &Vec::from_iter(moved.chain(paths.iter().cloned())), &mounts)
 }
 
 /// Only Linux has this file. The second field of each line is a mount point (`proc_mounts(5)`).
@@ -23,13 +40,17 @@ pub(super) fn mount_points() -> Vec<PathBuf> {
     table.lines().filter_map(|line| line.split(' ').nth(1)).map(PathBuf::from).collect()
 }
 
-fn choose(paths: &[PathBuf], mounts: &[&Path]) -> Result<Option<PathBuf>, ConfigFailure> {
+fn choose(
+    given: Option<PathBuf>,
+    paths: &[PathBuf],
+    mounts: &[&Path],
+) -> Result<Option<PathBuf>, ConfigFailure> {
     let Some(fallback) = paths.last() else { return Ok(None) };
 
     let volumes = Vec::from_iter(
         paths.iter().flat_map(|path| mounts.iter().copied().filter(|mount| is_volume(mount, path))),
     );
-    let chosen = volumes.first().copied().unwrap_or(fallback).join(SUBDIRECTORY);
+    let chosen = given.unwrap_or_else(|| volumes.first().copied().unwrap_or(fallback).join(SUBDIRECTORY));
 
     let known = volumes.into_iter().chain(paths.iter().map(PathBuf::as_path));
     let mut places = known.flat_map(|path| [path.join(SUBDIRECTORY), path.to_owned()]);
@@ -65,7 +86,7 @@ mod tests {
 
         for (mounts, expected) in cases {
             let mounts = Vec::from_iter(mounts.split(' ').map(Path::new));
-            assert_eq!(choose(&paths, &mounts).unwrap(), Some(expected.into()), "{mounts:?}");
+            assert_eq!(choose(None, &paths, &mounts).unwrap(), Some(expected.into()), "{mounts:?}");
         }
     }
 
@@ -77,7 +98,8 @@ mod tests {
         std::fs::create_dir_all(&data_dir).unwrap();
         std::fs::write(data_dir.join(IDENTITY_FILE), "").unwrap();
 
-        assert_eq!(choose(&paths, &[&paths[1]]).unwrap(), Some(data_dir));
-        assert!(choose(&paths, &[&paths[0], &paths[1]]).is_err());
+        assert_eq!(choose(None, &paths, &[&paths[1]]).unwrap(), Some(data_dir));
+        assert!(choose(None, &paths, &[&paths[0], &paths[1]]).is_err());
+        assert!(choose(Some(paths[1].clone()), &paths, &[&paths[1]]).is_err());
     }
 }

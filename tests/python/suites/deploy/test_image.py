@@ -24,7 +24,7 @@ from . import render
 DOCKERFILE = render.DEPLOY / "docker" / "Dockerfile"
 NODES = 3
 
-pytestmark = pytest.mark.needs("docker")
+pytestmark = [pytest.mark.needs("docker"), pytest.mark.slow]
 
 
 def docker(*arguments, check=True):
@@ -128,7 +128,7 @@ def start(image, network, name, node, peers):
 def wait_until_healthy(name):
     def check():
         state = json.loads(docker("inspect", name).stdout)[0]["State"]
-        assert state["Health"]["Status"] == "healthy", state
+        assert state["Health"]["Status"] == "healthy", f"{state['Health']}\n{docker('logs', name)}"
 
     eventually(check)
 
@@ -186,6 +186,7 @@ def run_node(image, name, *options):
         "--volume={name}:/var/lib/rabbitmq/mnesia --user=999:999",
         "--volume={name}:/var/lib/rabbitmq/data",
         "--volume={name}:/var/lib/quorate",
+        "--volume={name}:/data --env=RABBITMQ_MNESIA_BASE=/data/mnesia",
         "--volume={directory}:/var/lib/rabbitmq",
         "--volume={directory}/new:/var/lib/rabbitmq/mnesia",
     ],
