@@ -247,6 +247,11 @@ impl Startup {
         let mut peers =
             PeerList::from_iter(known.into_iter().map(|record| (record.node, record.peer_address)));
         peers.extend(self.peer_list.clone());
+
+        // That node forms a second cluster if it loses its disk while the others are down. Only their heartbeats reveal the first.
+        if peers.keys().all(|node| *node == self.me.node) {
+            peers = self.peers.callers.with(&peers);
+        }
         peers.retain(|node, _| !removed.contains(node) && !self.identity.removed_nodes.contains(node));
         peers
     }

@@ -46,7 +46,9 @@ joins another region never forms one. A standby must not list itself. A promoted
 */}}
 {{- define "quorate.peers" -}}
 {{- $peers := list -}}
-{{- range $offset := until (ternary 0 (int .Values.firstNodes) .Values.standby) -}}
+{{- /* A single node that has grown must know the others, or it would form a second cluster after losing its disk. */ -}}
+{{- $listed := max .Values.firstNodes (ternary 3 1 (ge (int .Values.replicas) 3)) -}}
+{{- range $offset := until (ternary 0 (int $listed) .Values.standby) -}}
 {{- $ordinal := add (include "quorate.firstOrdinal" $) $offset -}}
 {{- $pod := printf "%s-%d" (include "quorate.name" $) $ordinal -}}
 {{- $peers = append $peers (printf "%d=%s.%s:7421" (add1 $ordinal) $pod (include "quorate.peerDomain" $)) -}}
