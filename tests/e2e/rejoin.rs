@@ -55,6 +55,31 @@ async fn rule_10_wiped_node_rejoins_as_learner_and_is_promoted() -> Result<()> {
     cluster.finish().await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_that_has_run_without_its_disk_rejoins_with_it() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    let disk = cluster.nodes[2].directory.clone();
+    let unmounted = disk.with_extension("unmounted");
+
+    cluster.nodes[2].kill().await?;
+    std::fs::rename(&disk, &unmounted)?;
+    cluster.nodes[2].start()?;
+    cluster.wait_ready().await?;
+    let missed =
+        publish(&cluster.client(0)?, "orders", numbered_payloads("missed", 100), &Arc::default()).await?;
+
+    cluster.nodes[2].kill().await?;
+    cluster.nodes[2].wipe()?;
+    std::fs::rename(&unmounted, &disk)?;
+    cluster.nodes[2].start()?;
+    cluster.wait_ready().await?;
+
+    cluster.nodes[0].kill().await?;
+    consume(&cluster.client(2)?, "orders", 100).await?.check(&[missed])?;
+    cluster.finish().await
+}
+
 async fn incarnation(cluster: &Cluster, node: usize) -> Result<String> {
     let id = cluster.nodes[node].id;
     let status = cluster.status().await?;

@@ -3,11 +3,12 @@
 
 use super::failure::{Failure, FailureSignal};
 use super::heartbeat::is_removed;
+use crate::admin::read_system;
 use crate::cluster::callers::Callers;
 use crate::cluster::formation::{PeerList, record_to_proto};
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
-use quorate_machine::NodeRecord;
+use quorate_machine::{NodeRecord, System};
 use quorate_types::ClusterId;
 use quorate_wire::peer::RegisterRequest;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// Time between two attempts.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Registers this node at startup if group 0 lacks its current record: the node is new, has lost its disk, or has a new
+/// Registers this node at startup if group 0 lacks its current record: the node is new, has another disk, or has a new
 /// address or zone.
 pub(super) struct Registration {
     pub(super) me: NodeRecord,
@@ -40,9 +41,13 @@ impl Registration {
     pub(super) async fn run(self) {
         let started = Instant::now();
         while !self.gateway.stopping().is_cancelled() {
-            // The local replica of group 0 may lag. If it has this record, the registration has been committed.
+            // The local replica alone proves nothing. If the node has run with another disk since then, it receives no more entries.
             let me = self.me.node;
-            if self.state.read(|s| s.node(me) == Some(&self.me) && s.zone(me) == self.zone) == Some(true) {
+            let has_record =
+                |system: &System| system.node(me) == Some(&self.me) && system.zone(me) == self.zone;
+            if self.state.read(has_record) == Some(true)
+                && read_system(&self.gateway, has_record).await == Ok(true)
+            {
                 return;
             }
             // Group 0's first leader records the founders, so a founder waits for that. But if its replica of group 0
@@ -69,6 +74,7 @@ impl Registration {
             match timeout_at(self.gateway.deadline(), client.register(request)).await {
                 Ok(Ok(_)) => return,
                 Ok(Err(status)) if is_removed(&status) => {
+                    tracing::error!(reason = status.message(), "not registered");
                     return self.failure.fail_for_good(Failure::Removed).await;
                 }
                 Ok(Err(status)) => tracing::info!(%address, reason = status.message(), "not registered yet"),

@@ -16,7 +16,9 @@ use crate::admin::node_status::{NodeStatus, placed_groups};
 use crate::admin::reader::trace::continue_search;
 use crate::admin::topology::listing;
 use crate::cluster::callers::Callers;
-use crate::cluster::formation::{PeerList, format_peer_list, record_from_proto, record_to_proto};
+use crate::cluster::formation::{
+    PeerList, format_peer_list, identify_peer, record_from_proto, record_to_proto,
+};
 use crate::cluster::identity::Identity;
 use crate::cluster::liveness::has_fresh_quorum;
 use crate::data::pressure::Shortage;
@@ -126,6 +128,23 @@ async fn check_can_rebuild(local: &NodeStatus, node: NodeId) -> Result<(), Refus
     Err(Refusal::new(Reason::QuorumAtRisk, text))
 }
 
+/// Checks that no other process runs as this node. A replaced machine that starts again must not displace its successor.
+async fn check_not_replaced(local: &NodeStatus, record: &NodeRecord) -> Result<(), Refusal> {
+    let known = local.state.read(|system| system.node(record.node).cloned()).flatten();
+    let other = known
+        .filter(|known| known.incarnation != record.incarnation && known.peer_address != record.peer_address);
+    let Some(other) = other else { return Ok(()) };
+
+    let answer = identify_peer(&other.peer_address, local.gateway.peer_pool()).await;
+    if answer.and_then(|answer| record_from_proto(&answer.self_?)).as_ref() != Some(&other) {
+        return Ok(());
+    }
+    Err(Refusal::new(
+        Reason::NodeRemoved,
+        format!("node {} already runs at {}", other.node, other.peer_address),
+    ))
+}
+
 fn refuse(reason: Reason, text: impl Into<String>) -> Status {
     status_of(&Refusal::new(reason, text))
 }
@@ -163,6 +182,7 @@ impl Peers for PeersService {
         }
         let record = request.node.as_ref().and_then(record_from_proto);
         let node = record.ok_or_else(|| refuse(Reason::InvalidArgument, "the request names no node"))?;
+        check_not_replaced(local, &node).await.map_err(|r| status_of(&r))?;
         if request.rebuild {
             check_can_rebuild(local, node.node).await.map_err(|r| status_of(&r))?;
         }

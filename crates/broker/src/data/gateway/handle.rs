@@ -204,6 +204,10 @@ impl Gateway {
         self.inner.parts.peers.client(address)
     }
 
+    pub(crate) fn peer_pool(&self) -> &PeerPool {
+        &self.inner.parts.peers
+    }
+
     /// The connection to another node's peer port.
     ///
     /// # Errors
