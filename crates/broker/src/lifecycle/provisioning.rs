@@ -146,15 +146,20 @@ impl Provisioning {
         let gateway = &self.service.gateway;
         let unreadable = |error| Refusal::invalid(format!("cannot read {}: {error}", path.display()));
         let text = tokio::fs::read(path).await.map_err(unreadable)?;
-        let entries = Entries::parse(&text, &self.service.passwords).await?;
+        let mut entries = Entries::parse(&text, &self.service.passwords).await?;
 
         let node = self.config.node;
         let file = entries.fingerprint();
-        if applied.file_of(node) == Some(file) {
+
+        // An operator may have deleted the object with which an entry was in conflict.
+        let is_retry = applied.is_newest(file) && entries.has_changes_of(&["queues", "exchanges"], applied);
+        if is_retry {
+            entries.keep_changes_of(&["queues", "exchanges", "bindings"], applied);
+        } else if applied.file_of(node) == Some(file) {
             return Ok(());
         }
 
-        let entries = if applied.is_change(node, file) {
+        let entries = if is_retry || applied.is_change(node, file) {
             self.import_entries(path, entries, applied).await?
         } else {
             entries.fingerprints().filter(|entry| applied.contains(*entry)).collect()
@@ -182,7 +187,7 @@ impl Provisioning {
                 tracing::error!(%refusal, "kept the existing definitions, except for access: apply the file with `quorate definitions import --yes`");
 
                 // A revoked permission must not wait for that.
-                entries.keep_only_access_changes(applied);
+                entries.keep_changes_of(&["users", "roles", "permissions"], applied);
                 self.import_and_recheck(entries.changes_since(applied, &plan)).await?
             }
             outcome => outcome?,

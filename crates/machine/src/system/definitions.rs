@@ -43,9 +43,14 @@ impl AppliedDefinitions {
     /// Whether a node that starts with this file brings a change. During a rollout, the nodes have different files.
     pub fn is_change(&self, node: NodeId, file: Fingerprint) -> bool {
         match self.file_of(node) {
-            Some(previous) => file != previous && self.files.history.last() != Some(&file),
+            Some(previous) => file != previous && !self.is_newest(file),
             None => !self.files.history.contains(&file),
         }
+    }
+
+    /// Whether this file has brought the last change.
+    pub fn is_newest(&self, file: Fingerprint) -> bool {
+        self.files.history.last() == Some(&file)
     }
 
     /// Whether the newest file has this entry, and it was applied.
@@ -67,6 +72,8 @@ impl AppliedDefinitions {
 
             self.keys().for_each(|key| ctx.touch(key));
             self.entries.clear();
+        }
+        if self.is_newest(file) {
             for entry in entries {
                 self.entries.entry(entry.page()).or_default().insert(*entry);
             }

@@ -90,6 +90,17 @@ def test_file_that_would_delete_messages_still_changes_users(cluster):
     assert [user["name"] for user in export(cluster)["users"]] == ["ada", "admin"]
 
 
+def test_queue_is_created_once_after_its_conflict_is_deleted(cluster):
+    quorum = {"queues": [{**QUEUE, "arguments": {"x-queue-type": "quorum"}}]}
+    cluster.run("queue create mail --type classic")
+    restart(cluster.nodes[0], quorum)
+
+    for count in (1, 0):
+        cluster.run("queue delete mail --yes")
+        restart(cluster.nodes[0], quorum)
+        assert len(export(cluster)["queues"]) == count
+
+
 def file_of(node):
     return node.log.with_suffix(".json")
 

@@ -67,12 +67,13 @@ impl Entries {
         self.entries.iter().map(|entry| entry.fingerprint)
     }
 
-    /// Forgets the changes of everything but users, roles and permissions.
-    pub(crate) fn keep_only_access_changes(&mut self, applied: &AppliedDefinitions) {
-        self.entries.retain(|entry| {
-            applied.contains(entry.fingerprint)
-                || ["users", "roles", "permissions"].iter().any(|list| entry.list.ends_with(list))
-        });
+    /// Forgets the changes in all lists whose names have none of these endings.
+    pub(crate) fn keep_changes_of(&mut self, lists: &[&str], applied: &AppliedDefinitions) {
+        self.entries.retain(|entry| applied.contains(entry.fingerprint) || entry.is_in(lists));
+    }
+
+    pub(crate) fn has_changes_of(&self, lists: &[&str], applied: &AppliedDefinitions) -> bool {
+        self.entries.iter().any(|entry| !applied.contains(entry.fingerprint) && entry.is_in(lists))
     }
 
     /// A file with only the entries that were not applied, and the entries that belong to an object which `plan` creates again.
@@ -110,6 +111,10 @@ impl Entries {
 }
 
 impl Entry {
+    fn is_in(&self, lists: &[&str]) -> bool {
+        lists.iter().any(|list| self.list.ends_with(list))
+    }
+
     /// The kind, the virtual host and the name of each object whose deletion also deletes this entry.
     fn owners(&self) -> [[&str; 3]; 4] {
         let text = |key| self.value[key].as_str().unwrap_or_default();
