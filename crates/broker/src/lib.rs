@@ -62,8 +62,8 @@ pub use messaging::{
     Shortage, Vhost,
 };
 pub use net::{
-    Admission, BoundPort, Charge, Chunk, Client, ConnectionDetails, ConnectionTable, Origin, Port,
-    SEND_TIMEOUT, Server, Socket, spawn_for_client,
+    Admission, BoundPort, Charge, Chunk, Client, ConnectionDetails, ConnectionTable, Origin, Port, Server,
+    Socket, spawn_for_client,
 };
 pub use net::{ConnectError, LinkTls, check_secret, check_secret_name, is_secret};
 pub use observe::metrics::AmqpMeter;

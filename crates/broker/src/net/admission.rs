@@ -35,7 +35,7 @@ const ANONYMOUS_MAX: usize = 2_048;
 const ANONYMOUS_BYTES_MAX: usize = 36 << 10;
 
 /// A connection is stuck if its client reads nothing for this long. RabbitMQ has the same timeout.
-pub const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often a waiting task looks for room. Sending one large message takes about as long.
 const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(20);

@@ -21,7 +21,7 @@ mod socket;
 mod user_share;
 
 pub(crate) use admission::PortLimits;
-pub use admission::{Admission, Charge, ConnectionTable, SEND_TIMEOUT, spawn_for_client};
+pub use admission::{Admission, Charge, ConnectionTable, spawn_for_client};
 pub use chunk::Chunk;
 pub use client::Client;
 pub use details::{ConnectionDetails, Origin};

@@ -1,6 +1,6 @@
 //! The socket of a connection whose protocol is a state machine. It holds no buffer while it is idle.
 
-use super::{Admission, Charge, SEND_TIMEOUT};
+use super::{Admission, Charge};
 use bytes::{Buf, Bytes};
 use quorate_types::{Parts, Reason, Refusal};
 use quorate_wire::{Connection, ConnectionInfo};
@@ -31,6 +31,10 @@ const OUTPUT_BYTES_MAX: usize = 20 << 20;
 
 /// How often a blocked connection checks whether the shortage of disk space or memory has ended.
 const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long a client may read nothing while the node has room for its output. Some libraries first process all that they have
+/// received. RabbitMQ's larger buffers let them do so until they have missed two heartbeats.
+const STALL_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The most slices of one vectored write.
 const SLICES_MAX: usize = 64;
@@ -124,9 +128,9 @@ impl Socket {
     /// Checks that the client reads its output.
     ///
     /// # Errors
-    /// The client has read nothing for [`SEND_TIMEOUT`]. Drop the socket.
+    /// The client has read nothing for [`STALL_TIMEOUT`]. Drop the socket.
     pub fn check_stalled(&self) -> Result<(), Refusal> {
-        if self.output_bytes > 0 && self.output_moved_at.elapsed() >= SEND_TIMEOUT {
+        if self.output_bytes > 0 && self.output_moved_at.elapsed() >= STALL_TIMEOUT {
             return Err(Refusal::new(Reason::Unavailable, "the client reads nothing from its connection"));
         }
         Ok(())
@@ -146,7 +150,7 @@ impl Socket {
         let deadlines = [
             deadline,
             is_blocked.then(|| now + BLOCKED_CHECK_INTERVAL),
-            (self.output_bytes > 0).then(|| self.output_moved_at + SEND_TIMEOUT),
+            (self.output_bytes > 0).then(|| self.output_moved_at + STALL_TIMEOUT),
         ];
         let Some(deadline) = deadlines.into_iter().flatten().min() else { return Poll::Pending };
 
