@@ -212,3 +212,16 @@ def test_mistake_in_a_permission_gives_no_session_away(site):
 
     with pytest.raises(Refused, match="0x87"):
         site.connect(user=site.add_user("thief"))
+
+
+def test_member_that_has_left_a_share_takes_no_further_message(site):
+    leaving = site.connect("leaving")
+    leaving.subscribe("$share/workers/~/jobs")
+    site.backend.publish("~/jobs", "unacknowledged")
+    leaving.messages(1, ack=False)
+
+    staying = site.connect("staying")
+    staying.subscribe("$share/workers/~/jobs")
+    leaving.unsubscribe("$share/workers/~/jobs")
+    site.backend.publish_all([("~/jobs", number) for number in range(10)])
+    assert len(staying.messages(10)) == 10

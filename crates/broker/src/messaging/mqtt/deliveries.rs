@@ -50,6 +50,12 @@ impl MqttSession {
         bytes_max: usize,
         fits: impl Fn(&Delivery) -> bool + Send,
     ) -> Result<Vec<Delivery>, Refusal> {
+        // The other members of a shared subscription must not wait for this client's last acknowledgement.
+        for source in self.sources.iter_mut().filter(|source| source.has_unwanted_messages()) {
+            source.consumer.change_credit(0).await?.await?;
+            source.consumer.release_unsent().await?;
+        }
+
         let ready = self.sources.iter().position(|source| source.is_readable() && source.consumer.has_runs());
         let Some(index) = ready.filter(|_| self.pending_changes == 0) else { return Ok(Vec::new()) };
 

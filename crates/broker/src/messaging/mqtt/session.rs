@@ -72,6 +72,10 @@ impl Source {
         self.share.as_ref().is_some_and(|share| share.filter == *filter)
     }
 
+    pub(super) fn has_unwanted_messages(&self) -> bool {
+        self.is_leaving && self.consumer.has_runs()
+    }
+
     pub(super) fn is_readable(&self) -> bool {
         !self.is_leaving && !self.is_blocked
     }
@@ -166,6 +170,10 @@ impl MqttSession {
     }
 
     fn has_messages(&mut self, context: &mut Context<'_>) -> bool {
+        if self.sources.iter().any(Source::has_unwanted_messages) {
+            return true;
+        }
+
         let mut active = self.sources.iter().filter(|source| source.is_readable());
         let Some(waiting) = active.clone().find(|source| source.consumer.waits_for_room()) else {
             self.room = None;
