@@ -5,7 +5,7 @@ use crate::exception::{Exception, ReplyCode};
 use quorate_machine::{KeyHash, MessageOptions};
 use quorate_topology::PublishRules;
 use quorate_types::ROUTING_KEY_LIST_BYTES_MAX;
-use quorate_types::message::{BCC, CC, append_further_routing_keys};
+use quorate_types::message::{BCC, CC, DEATH_HEADER, append_further_routing_keys};
 use quorate_types::message::{
     DELAY_HEADER, ID_HEADER, ID_TTL_HEADER, KEY_HEADER, parse_delay_ms, parse_id_ttl_ms,
 };
@@ -46,7 +46,15 @@ impl IncomingMessage<'_> {
 
     /// Like [`Self::options`], for a message that a link copies. In a message from gRPC, `CC` can be an ordinary text header.
     pub(crate) fn options_of_copy(&self, rules: PublishRules) -> Result<PublishOptions, Exception> {
-        self.derive_options(rules, |_| Ok(()))
+        let mut derived = self.derive_options(rules, |_| Ok(()))?;
+
+        // A dead letter that returns is no duplicate of its own first arrival.
+        if derived.options.message_id.is_some()
+            && self.properties.headers.is_some_and(|headers| headers.get(DEATH_HEADER).is_some())
+        {
+            derived.options.message_id = KeyHash::NONE;
+        }
+        Ok(derived)
     }
 
     fn derive_options(

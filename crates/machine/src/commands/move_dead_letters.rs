@@ -265,7 +265,13 @@ impl Shard {
                 ctx.receipt = Receipt::default();
                 self.finish(&part, part.dead.run.count, ctx)
             }
-            Guarantee::KeptIfUnrouted => self.hold(part, MoveState::Kept, ctx),
+            Guarantee::KeptIfUnrouted => {
+                // The wait for a full queue must not use up the time in which an operator can redrive them.
+                if matches!(part.dead.state, MoveState::Blocked(_)) {
+                    part.dead.dead_lettered_at = ctx.now;
+                }
+                self.hold(part, MoveState::Kept, ctx)
+            }
             Guarantee::AtLeastOnce => match self.queues.get(&part.source)?.destination() {
                 Some(corrected) if corrected.address != part.destination.address => {
                     part.destination.address = corrected.address;

@@ -174,3 +174,16 @@ def test_consumer_neither_purges_a_delayed_exchange_nor_publishes_to_its_stream(
     assert "PERMISSION_DENIED" in consumer.try_command(f"publish amq.stream.audit forged --vhost={vhost}").stderr
     with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="ACCESS_REFUSED"):
         open_channel(consumer, vhost).queue_purge("amq.delayed.later")
+
+
+def test_dead_letter_that_a_shovel_returns_is_no_duplicate(admin, vhost, amqp):
+    amqp.queue_declare("jobs", arguments={"x-deduplication-window": 600_000, "x-dead-letter-exchange": "amq.fanout"})
+    amqp.queue_bind("jobs", "amq.direct")
+    amqp.queue_declare("failed")
+    amqp.queue_bind("failed", "amq.fanout")
+    amqp.basic_publish("amq.direct", "jobs", b"job", pika.BasicProperties(headers={"x-deduplication-header": "1"}))
+    amqp.basic_reject(next_message(amqp, "jobs")[0].delivery_tag, requeue=False)
+
+    ends = {"src-uri": f"amqp:///{vhost}", "src-queue": "failed", "dest-uri": f"amqp:///{vhost}", "dest-exchange": "amq.direct"}
+    admin.put(f"parameters/shovel/{vhost}/retry", {"value": ends})
+    assert next_message(amqp, "jobs")[2] == b"job"
