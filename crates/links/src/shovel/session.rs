@@ -78,12 +78,10 @@ impl Runner<'_> {
 
             self.report(source);
             if !source.held.is_empty() {
-                let demand = self.demand();
-
-                let room = demand.room_for_held(source.peer.is_quorate());
+                let Demand { has_workers, room, .. } = self.demand();
 
                 // The workers at the source must get the messages that nobody takes here.
-                if !demand.has_workers && (room == 0 || self.failures > 0) {
+                if !has_workers && (room == 0 || self.failures > 0) {
                     source.peer.close().await;
                     self.failures = 0;
                     return Err(Failure::Source(Problem::NoDemand));
@@ -156,7 +154,6 @@ impl Runner<'_> {
         source: &mut OpenSource,
         destination: &mut OpenDestination,
     ) -> Result<(), Failure> {
-        let capacity = self.demand().capacity;
         let mut batch = self.take_batch(source);
         let monitor = &self.context.monitor;
         let warn = async {
@@ -183,7 +180,7 @@ impl Runner<'_> {
             self.failures = 0;
             self.batch_limit.record_success(Instant::now());
             self.record_size(source.average_bytes(&batch));
-            source.expect_size(self.message_bytes, capacity);
+            source.expect_size(self.message_bytes);
 
             // Before the ack, which lets the source deliver more.
             if source.is_consuming() {
@@ -202,9 +199,7 @@ impl Runner<'_> {
         let mut bytes = 0;
         let mut count = 0;
 
-        for held in source.held.iter().take(
-            self.batch_limit.messages().min(self.demand().room_for_held(source.peer.is_quorate()).max(1)),
-        ) {
+        for held in source.held.iter().take(self.batch_limit.messages().min(self.demand().room.max(1))) {
             let is_new = !self.progress.stored.contains(held.position);
             bytes += held.bytes();
             if (is_new && remaining == 0) || (count > 0 && bytes > BATCH_BYTES_MAX) {
@@ -254,13 +249,12 @@ impl Runner<'_> {
         }
 
         let definition = &self.shovel.source;
-        let is_wanted = self.demand().needs_consumer();
 
-        source.set_consuming(is_wanted, definition, &self.context.key.name).await
+        source.set_consuming(self.demand(), definition, &self.context.key.name).await
     }
 
     fn demand(&self) -> Demand {
-        Demand::of(self.shovel, &self.context.term)
+        Demand::of(self.shovel, &self.context.term, self.message_bytes)
     }
 
     fn report(&self, source: &OpenSource) {

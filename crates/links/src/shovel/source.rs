@@ -5,6 +5,7 @@
 //! are under way, which may not fit into memory, and a closed connection would return them all.
 
 use super::checkpoint;
+use super::demand::Demand;
 use super::peer::{Peer, READ_BUFFER_BYTES_MAX, REPLY_TIMEOUT, is_reply_to};
 use super::problem::Problem;
 use crate::context::{LinkContext, own_queue_name};
@@ -253,11 +254,12 @@ impl OpenSource {
     /// blocks the shovel is also the only one whose delivery limit is used up by reconnects.
     pub(super) async fn set_consuming(
         &mut self,
-        is_wanted: bool,
+        demand: Demand,
         source: &Source,
         link: &str,
     ) -> Result<(), Problem> {
-        let wanted = self.wanted_prefetch;
+        let is_wanted = demand.needs_consumer();
+        let wanted = u16::try_from(demand.prefetch()).unwrap_or(u16::MAX).clamp(1, self.wanted_prefetch);
         let qos = BasicQos { prefetch_count: wanted, ..Default::default() };
         let is_idle = self.unanswered == 0 && self.acking.is_empty() && self.held.is_empty();
 
@@ -301,8 +303,8 @@ impl OpenSource {
     }
 
     /// Chooses the prefetch for messages of this size. [`Self::set_consuming`] applies it.
-    pub(super) fn expect_size(&mut self, message_bytes: usize, messages_max: usize) {
-        let fitting = messages_max.min(self.memory.share() / message_bytes.max(1));
+    pub(super) fn expect_size(&mut self, message_bytes: usize) {
+        let fitting = self.memory.share() / message_bytes.max(1);
 
         self.wanted_prefetch = u16::try_from(fitting).unwrap_or(u16::MAX).min(self.prefetch_max).max(1);
     }

@@ -5,7 +5,8 @@ use crate::{
     Answer, DEFAULT_EXCHANGE, Declare, Entity, Invalid, KeyHash, Limit, LoadError, OpError, Reply, Shard,
     ShardOp, Verdict, VhostConfig, VhostProperties, VhostSetting,
 };
-use quorate_topology::{Policy, QueueType, is_standard_exchange};
+use quorate_topology::{LINK_QUEUE_PREFIX, Policy, QueueType, is_link_queue, is_standard_exchange};
+use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use quorate_types::mqtt::is_reserved_queue;
@@ -64,8 +65,13 @@ impl Shard {
         refuse_if!(is_taken, Invalid::QueueAndStream(name.to_owned()));
 
         let Some(max) = self.vhost.properties.queues_max else { return Ok(()) };
-        let queues =
+
+        // Checkpoints must not take the places of applications' queues. Any client can declare them, so they have an equal limit.
+        let later = self.queue_names.range::<str, _>((Included(LINK_QUEUE_PREFIX), Unbounded));
+        let checkpoints = later.take_while(|(name, _)| is_link_queue(name.as_str())).count();
+        let all =
             self.queue_names.len() - self.config_counts.internal as usize + self.topic_names.streams().len();
+        let queues = if is_link_queue(name) { checkpoints } else { all.saturating_sub(checkpoints) };
         refuse_if!(usize::try_from(max).is_ok_and(|max| queues >= max), Limit::VhostQueues { max });
         Ok(())
     }
