@@ -77,7 +77,8 @@ impl LeaderClock {
         self.inner.lock().clocks.insert(peer, (peer_time, sent_at + sent_at.elapsed() / 2));
     }
 
-    /// Returns the timestamp for the group's next batch, proposed in `term`. The first call in a term fixes the base.
+    /// Returns the timestamp for the group's next batch, proposed in `term`. The first call in a term fixes the base,
+    /// until most clocks jump forward.
     pub(crate) fn timestamp(&self, group: GroupId, term: u64, voters: &[NodeId], me: NodeId) -> Millis {
         let wall = self.clock.now();
         let mut inner = self.inner.lock();
@@ -85,8 +86,12 @@ impl LeaderClock {
         let median = inner.median_offset(wall, voters, me);
         let median = Millis::new(wall.get().saturating_add_signed(median));
         let new_base = Base { term, median: (median, now), ahead: None };
+        let known = voters.iter().filter(|voter| **voter == me || inner.clocks.contains_key(voter)).count();
         let base = inner.bases.entry(group).or_insert(new_base);
-        if base.term != term {
+
+        // A log time that stayed behind corrected clocks would jump at the next election, and expire fresh messages.
+        let is_behind = 2 * known > voters.len() && median > base.time_at(now).after(SKEW_MAX);
+        if base.term != term || is_behind {
             *base = new_base;
         }
         base.time_at(now)
@@ -197,6 +202,17 @@ mod tests {
         tokio::time::advance(Duration::from_millis(80)).await;
         assert_eq!(clock.timestamp(GROUP, 1, &nodes(), nodes()[0]).get(), 9_000_070);
         assert_eq!(after(9_000_010), 9_000_070);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn time_follows_the_corrected_clock_of_a_single_node() {
+        let wall = Arc::new(Fake(AtomicU64::new(1_000_000)));
+        let clock = LeaderClock::new(wall.clone());
+        let me = nodes()[0];
+        clock.timestamp(GROUP, 1, &[me], me);
+
+        wall.0.store(9_000_000, Ordering::Relaxed);
+        assert_eq!(clock.timestamp(GROUP, 1, &[me], me).get(), 9_000_000);
     }
 
     #[tokio::test(start_paused = true)]
