@@ -56,6 +56,7 @@ impl Heartbeats {
             let early = schedule.next(interval / UNANSWERED_SPEEDUP);
             let groups: Arc<[Group]> = self.registry.groups().into();
             groups.iter().for_each(|g| self.update_permission(g));
+            self.gateway.pressure().set_silent_nodes(self.gateway.silent_nodes());
             let is_suspected = groups.iter().any(|g| self.is_suspected_for(Duration::ZERO, g));
 
             for peer in self.state.read(System::nodes).unwrap_or_default() {

@@ -36,6 +36,8 @@ pub struct Footprint {
     pub message_bytes: u64,
     /// The number of messages in all queues, including dead letters.
     pub messages: u64,
+    /// The number of messages that have ever moved from one queue to others.
+    pub moved: u64,
     /// About the most queues that one message can reach.
     pub fan_out: u64,
     /// About the most steps that routing one message can take.
@@ -79,6 +81,7 @@ impl Machine {
             shard.entries.memory_bytes() + shard.consumers.len() as u64 * CONSUMER_BYTES;
         footprint.message_bytes += shard.mqtt.retained.memory_bytes() + shard.mqtt.wills.memory_bytes();
 
+        footprint.moved = shard.removals.of(crate::Cause::Moved);
         footprint.fan_out =
             shard.most_per_message(|topic| topic.fan_out() + u64::from(!topic.sources.is_empty()));
         footprint.routing_steps = shard.most_per_message(|topic| {

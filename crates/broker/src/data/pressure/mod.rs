@@ -97,6 +97,8 @@ struct State {
 
     /// The nodes that last reported a shortage, including this node.
     nodes: BTreeMap<NodeId, Shortage>,
+    /// The nodes that send no heartbeats.
+    silent_nodes: Vec<NodeId>,
     /// The groups whose leader refuses publishes, with the reason.
     leaders: BTreeMap<GroupId, Shortage>,
     shares: BTreeMap<GroupId, Share>,
@@ -146,6 +148,10 @@ impl Pressure {
     /// Records the shortages that a node reported.
     pub(crate) fn record_node(&self, node: NodeId, shortage: Shortage) {
         self.update_state(|state| insert_or_clear(&mut state.nodes, node, shortage));
+    }
+
+    pub(crate) fn set_silent_nodes(&self, nodes: Vec<NodeId>) {
+        self.state.lock().silent_nodes = nodes;
     }
 
     /// Records the shortages that block publishes to a group, according to its leader.
@@ -226,12 +232,15 @@ impl Pressure {
     }
 
     /// Returns the disk and memory shortages that block publishes. A shortage does so if it affects the leader `me`
-    /// while it is a voter, or at least half of the voters.
+    /// while it is a voter, or if no majority of the voters is both alive and free of it.
     fn blocking_shortage(&self, me: NodeId, voters: impl IntoIterator<Item = NodeId>) -> Shortage {
         let (state, voters) = (self.state.lock(), Vec::from_iter(voters));
         let lacks = |resource: fn(Shortage) -> bool| {
-            let short_count = voters.iter().filter(|node| resource(state.of_node(**node))).count();
-            (voters.contains(&me) && resource(state.of_node(me))) || voters.len() <= 2 * short_count
+            let is_short = |node: &NodeId| resource(state.of_node(*node));
+            let unusable = voters.iter().filter(|node| is_short(node) || state.silent_nodes.contains(node));
+
+            (voters.contains(&me) && is_short(&me))
+                || (voters.iter().any(is_short) && voters.len() <= 2 * unusable.count())
         };
         Shortage { disk: lacks(|s| s.disk), memory: lacks(|s| s.memory), critical: lacks(|s| s.critical) }
     }

@@ -79,6 +79,14 @@ pub(super) struct Share {
 
 impl Share {
     pub(super) fn record_footprint(&mut self, footprint: Footprint) {
+        // Publishes that were under way must not use up the reserve. Delayed messages could then never reach their consumers.
+        if let Some(before) = &mut self.at_shortage {
+            let moved = footprint.moved.saturating_sub(self.footprint.moved);
+            let copies = moved.saturating_mul(footprint.fan_out.max(2) - 1);
+            before.messages +=
+                footprint.messages.saturating_sub(self.footprint.messages).saturating_sub(copies);
+        }
+
         self.footprint = footprint;
         self.new_lease_bytes = 0;
     }

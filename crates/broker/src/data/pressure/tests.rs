@@ -48,6 +48,8 @@ fn leader_blocks_publishes_if_it_or_the_majority_is_short() {
         assert_eq!((blocking(1, 3), blocking(1, 5)), (shortage, NOTHING));
         pressure.record_node(node(3), NOTHING);
         assert_eq!(blocking(1, 3), NOTHING);
+        pressure.set_silent_nodes(vec![node(3)]);
+        assert_eq!((blocking(1, 3), blocking(1, 5)), (shortage, NOTHING));
     }
 }
 
@@ -139,6 +141,7 @@ fn large_vhost_is_stopped_alone_and_keeps_a_reserve() {
     let [large, small] = [1, 2].map(GroupId::new);
     let backlog = |megabytes: u64, messages| Footprint {
         routing_steps: 0,
+        moved: 0,
         object_bytes: 0,
         fan_out: 1,
         message_bytes: megabytes << 20,
@@ -158,7 +161,9 @@ fn large_vhost_is_stopped_alone_and_keeps_a_reserve() {
     assert!(pressure.admit_objects(large, 1 << 20, CONSUMER_RESERVE_BYTES).is_ok());
 
     pressure.record_footprint(large, backlog(62, 2_000_000));
-    assert!(pressure.check_settling_commit(large).is_err() && !pressure.may_multiply_messages(large));
+    assert!(pressure.check_settling_commit(large).is_err() && pressure.may_multiply_messages(large));
+    pressure.record_footprint(large, Footprint { moved: 10_000, ..backlog(62, 2_010_000) });
+    assert!(!pressure.may_multiply_messages(large));
 
     pressure.record_footprint(small, backlog(1, 0));
     for (megabytes, expected) in [(105, None), (120, Some(Reason::MemoryHigh)), (70, None)] {
