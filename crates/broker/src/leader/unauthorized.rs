@@ -164,6 +164,12 @@ impl Screening<'_> {
         let now = self.term.now();
         let caller = self.access.device(&session.user, &session.client_id);
 
+        if caller.is_deleted()
+            && self.term.group.read(|machine| machine.shard().is_some_and(|shard| shard.awaits_users(now)))
+        {
+            return Vec::new();
+        }
+
         let certain = denied.iter().filter(|arrival| match arrival.stored_at {
             Some(at) => at > self.started_at && at.after(unchanged_for) > now,
             None => caller.authorize(vhost, |rules| rules.receive(Some(&arrival.name))).is_err(),

@@ -8,6 +8,7 @@ use crate::shard::{Departure, Topic};
 use crate::{Answer, OpError, Reply, Shard, UnknownIds};
 use quorate_types::{Millis, simulation};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// Offsets continue at the number of microseconds since 1970. So they also differ if one backup is restored twice, and JavaScript
 /// can still represent them.
@@ -16,7 +17,22 @@ const OFFSETS_PER_MILLISECOND: u64 = 1_000;
 /// The jump if the clock is behind the offsets.
 const FALLBACK_JUMP: u64 = 1 << 32;
 
+/// The time that an operator has for restoring the users of a restored shard.
+const USERS_DELAY_MAX: Duration = Duration::from_hours(24);
+
 impl Shard {
+    /// Whether the shard comes from a backup, and is not open to clients yet.
+    pub(crate) fn awaits_timeline(&self) -> bool {
+        self.restoring.is_some() && self.first_offset == 0
+    }
+
+    /// Whether the shard comes from a backup, and a missing user may only not have been restored yet.
+    pub fn awaits_users(&self, now: Millis) -> bool {
+        let opened_at = Millis::new(self.first_offset / OFFSETS_PER_MILLISECOND);
+
+        self.awaits_timeline() || (self.restoring.is_some() && now < opened_at.after(USERS_DELAY_MAX))
+    }
+
     /// Applies [`crate::ShardOp::BeginTimeline`].
     pub(crate) fn begin_timeline(&mut self, at: Millis, is_copy: bool, ctx: &mut Context) -> Reply {
         if simulation::bug_enabled("a shard goes back in time unnoticed") {

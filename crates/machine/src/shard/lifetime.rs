@@ -190,8 +190,11 @@ impl Shard {
     /// nothing would expire on a slow disk.
     pub(crate) fn discount_outage(&mut self, previous_time: Millis, ctx: &mut Context) {
         let Some(due) = self.lifetimes.next_due(previous_time) else { return };
-        let outage = Duration::from_millis(ctx.now.get().saturating_sub(due.get()));
-        if outage <= TICK_DELAY_MAX {
+
+        // No consumer can attach while the rest of a backup is restored.
+        let since = if self.awaits_timeline() { previous_time } else { due };
+        let outage = Duration::from_millis(ctx.now.get().saturating_sub(since.get()));
+        if outage <= TICK_DELAY_MAX && !self.awaits_timeline() {
             return;
         }
 
