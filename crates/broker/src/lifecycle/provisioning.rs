@@ -3,7 +3,7 @@
 use super::failure::{Failure, FailureSignal};
 use super::first_user::create_first_user;
 use crate::admin::access::AccessService;
-use crate::admin::definitions::Entries;
+use crate::admin::definitions::{Entries, Origin};
 use crate::admin::node_status::NodeStatus;
 use crate::admin::{definitions, read_system};
 use crate::auth::Caller;
@@ -151,11 +151,9 @@ impl Provisioning {
         let node = self.config.node;
         let file = entries.fingerprint();
 
-        // An operator may have deleted the object with which an entry was in conflict.
-        let is_retry = applied.is_newest(file) && entries.has_changes_of(&["queues", "exchanges"], applied);
-        if is_retry {
-            entries.keep_changes_of(&["queues", "exchanges", "bindings"], applied);
-        } else if applied.file_of(node) == Some(file) {
+        // The obstacle of an entry may be gone, such as a queue of another type.
+        let is_retry = applied.is_newest(file) && entries.prepare_retry(applied);
+        if !is_retry && applied.file_of(node) == Some(file) {
             return Ok(());
         }
 
@@ -180,14 +178,14 @@ impl Provisioning {
             dry_run: true,
             ..Default::default()
         };
-        let plan = definitions::import(&self.service, &Caller::Unrestricted, &request).await?.objects;
+        let plan = self.submit(&request).await?.objects;
 
         let report = match self.import_and_recheck(entries.changes_since(applied, &plan)).await {
             Err(refusal) if self.is_restart && refusal.reason == Reason::WouldDeleteMessages => {
                 tracing::error!(%refusal, "kept the existing definitions, except for access: apply the file with `quorate definitions import --yes`");
 
                 // A revoked permission must not wait for that.
-                entries.keep_changes_of(&["users", "roles", "permissions"], applied);
+                entries.keep_only_access_changes(applied);
                 self.import_and_recheck(entries.changes_since(applied, &plan)).await?
             }
             outcome => outcome?,
@@ -210,16 +208,23 @@ impl Provisioning {
     /// skips only the objects that are really wrong.
     async fn import_and_recheck(&self, file: String) -> Result<v1::ImportDefinitionsResponse, Refusal> {
         let request = &v1::ImportDefinitionsRequest { file: file.into(), ..Default::default() };
-        let mut first = definitions::import(&self.service, &Caller::Unrestricted, request).await?;
+        let mut first = self.submit(request).await?;
         if !first.objects.iter().any(is_skipped) {
             return Ok(first);
         }
 
-        let second = definitions::import(&self.service, &Caller::Unrestricted, request).await?;
+        let second = self.submit(request).await?;
         first.objects.retain(|object| !is_skipped(object));
         first.objects.extend(second.objects);
 
         Ok(v1::ImportDefinitionsResponse { missing_objects: second.missing_objects, ..first })
+    }
+
+    async fn submit(
+        &self,
+        request: &v1::ImportDefinitionsRequest,
+    ) -> Result<v1::ImportDefinitionsResponse, Refusal> {
+        definitions::import_from(Origin::Settings, &self.service, &Caller::Unrestricted, request).await
     }
 }
 

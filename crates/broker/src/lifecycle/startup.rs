@@ -58,6 +58,9 @@ use tokio_util::sync::CancellationToken;
 /// A single node with an empty disk may belong to a cluster that has grown. Its other nodes get this time to call.
 const LONE_FOUNDER_WAIT: Duration = Duration::from_secs(3);
 
+/// How long logins wait for a changed definitions file. An operator may need to log in while the cluster has no majority.
+const IMPORT_WAIT_MAX: Duration = Duration::from_secs(10);
+
 /// The implementation of [`Broker::start`].
 pub(super) async fn start(
     broker: Broker,
@@ -412,6 +415,7 @@ impl Startup {
 
         let state = status.state.clone();
         let is_restart = self.pages.is_restart;
+        let has_file = self.config.definitions_file.is_some();
         let provisioning = Provisioning {
             service: AccessService { gateway: status.gateway.clone(), passwords: self.passwords() },
             status,
@@ -427,10 +431,13 @@ impl Startup {
         let Some(access) = self.broker.access_control().cloned() else { return };
         let needs_first_user = self.config.auth.needs_first_user();
         spawn_supervised("users and roles", async move {
-            // An application must find its queues when it can log in. After a restart they exist, and an operator may need to log
-            // in while the cluster has no majority.
-            if !is_restart {
+            // An application must find its queues when it can log in.
+            let is_first_file =
+                has_file && state.read(|system| system.definitions().is_empty()) == Some(true);
+            if !is_restart || is_first_file {
                 provisioned.await;
+            } else if has_file {
+                tokio::time::timeout(IMPORT_WAIT_MAX, provisioned).await.ok();
             }
             follow_users(state, access, needs_first_user).await;
         });

@@ -85,7 +85,10 @@ def test_file_that_would_delete_messages_still_changes_users(cluster):
     cluster.run("queue create two --type classic")
     cluster.run("publish --queue two kept")
 
-    restart(cluster.nodes[0], {**policies(one=1, two=0), "users": [{"name": "ada", "password": "a long password", "tags": []}]})
+    users = [{"name": "ada", "password": "a long password", "tags": []}]
+    for node in cluster.nodes[:2]:
+        restart(node, {**policies(one=1, two=0), "users": users, "queues": [QUEUE]})
+    assert [queue["name"] for queue in export(cluster)["queues"]] == ["two"], "no queue may precede its policy"
     assert limits(cluster) == [1, 2]
     assert [user["name"] for user in export(cluster)["users"]] == ["ada", "admin"]
 
@@ -99,6 +102,24 @@ def test_queue_is_created_once_after_its_conflict_is_deleted(cluster):
         cluster.run("queue delete mail --yes")
         restart(cluster.nodes[0], quorum)
         assert len(export(cluster)["queues"]) == count
+
+
+def test_auto_delete_queue_returns(cluster):
+    for _ in range(2):
+        restart(cluster.nodes[0], {"queues": [QUEUE | {"auto_delete": True}], "bindings": [BINDING | {"source": "amq.fanout"}]})
+        assert len(export(cluster)["bindings"]) == 1
+        cluster.run("queue delete mail --yes")
+
+
+def test_file_changes_the_password_of_a_user_who_was_given_a_role(cluster):
+    hashes = set()
+    for password in ("the first password", "the second password"):
+        restart(cluster.nodes[0], {"users": [{"name": "ada", "password": password, "tags": []}]})
+        cluster.run("role put senders publish@/")
+        cluster.run("user roles ada senders")
+        hashes.add(str(export(cluster)["users"]))
+
+    assert len(hashes) == 2
 
 
 def file_of(node):

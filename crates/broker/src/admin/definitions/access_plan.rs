@@ -23,6 +23,16 @@ const KEPT: &str = "it already exists with other settings, and a restore overwri
 /// RabbitMQ's first user, whose password is its name.
 const GUEST: &str = "guest";
 
+/// Where a file comes from, which decides what it may overwrite.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// Perhaps another broker, whose users only happen to have the same names.
+    Unknown,
+    Backup,
+    /// The `definitions_file` of a node.
+    Settings,
+}
+
 /// The users, roles and quotas of the cluster.
 pub(super) struct Access {
     pub(super) users: BTreeMap<UserName, Arc<UserRecord>>,
@@ -42,12 +52,12 @@ impl Access {
 pub(super) async fn plan(
     service: &AccessService,
     file: &File<'_>,
-    is_restore: bool,
+    origin: Origin,
     report: &mut Report,
 ) -> Result<[Vec<Step>; 2], Refusal> {
     let current = read_system(&service.gateway, Access::of).await?;
     let mut planner =
-        Planner { current, is_restore, report, users: BTreeMap::new(), skipped_users: BTreeSet::new() };
+        Planner { current, origin, report, users: BTreeMap::new(), skipped_users: BTreeSet::new() };
 
     let mut steps = Vec::new();
     steps.extend(file.cluster.list("roles").into_iter().filter_map(|fields| planner.role(fields)));
@@ -78,7 +88,7 @@ pub(super) async fn plan(
 
 struct Planner<'a> {
     current: Access,
-    is_restore: bool,
+    origin: Origin,
     report: &'a mut Report,
     /// The state that the file asks for.
     users: BTreeMap<UserName, UserChange>,
@@ -114,7 +124,7 @@ impl Planner<'_> {
         match is_equal {
             None => Some(Step::new(op, [object.created()])),
             Some(true) => None,
-            Some(false) if self.is_restore => {
+            Some(false) if self.origin == Origin::Backup => {
                 self.report.unless_skipped(&object, Err(Refusal::invalid(KEPT)))
             }
             Some(false) => Some(Step::new(op, [object.changed("")])),
@@ -137,7 +147,7 @@ impl Planner<'_> {
 
         if let Some(Some(hash)) = &change.password
             && name.as_str() == GUEST
-            && !self.is_restore
+            && self.origin != Origin::Backup
             && passwords.matches(GUEST, hash).await?
             && !has_guest_password(current, passwords).await?
         {
@@ -145,7 +155,9 @@ impl Planner<'_> {
                 "it has the default password, which RabbitMQ accepts only from localhost",
             ));
         }
-        if !self.is_restore && current.is_some_and(|current| takes_over_roles(current, &change)) {
+        if self.origin != Origin::Backup
+            && current.is_some_and(|current| takes_over_roles(current, &change, self.origin))
+        {
             return Err(Refusal::invalid(
                 "a user with this name has another password, and roles that the file does not grant",
             ));
@@ -233,7 +245,7 @@ impl Planner<'_> {
             AccessChange::CreateUser { user: new, only_if_first: false }
         } else if new == old {
             return None;
-        } else if self.is_restore {
+        } else if self.origin == Origin::Backup {
             self.report.skip(object, KEPT);
             return None;
         } else {
@@ -265,14 +277,14 @@ async fn has_guest_password(user: Option<&UserRecord>, passwords: &Passwords) ->
 
 /// Whether the holder of the file's password would receive the roles of an existing user with the same name. An administrator
 /// gains nothing by that.
-fn takes_over_roles(current: &UserRecord, change: &UserChange) -> bool {
+fn takes_over_roles(current: &UserRecord, change: &UserChange, origin: Origin) -> bool {
     let new = current.with(change);
     let keeps_roles = change.roles.is_none() && !current.roles.is_empty();
     let locks_out_administrator =
         new.password.is_none() && current.roles.iter().any(|role| role.as_str() == RoleName::ADMIN);
-    let is_administrator = tags::is_administrator(&new.tags);
+    let is_trusted = origin == Origin::Settings || tags::is_administrator(&new.tags);
 
-    new.password != current.password && keeps_roles && (!is_administrator || locks_out_administrator)
+    new.password != current.password && keeps_roles && (!is_trusted || locks_out_administrator)
 }
 
 fn topic_permission_object(fields: Fields<'_>) -> Object {

@@ -67,13 +67,16 @@ impl Entries {
         self.entries.iter().map(|entry| entry.fingerprint)
     }
 
-    /// Forgets the changes in all lists whose names have none of these endings.
-    pub(crate) fn keep_changes_of(&mut self, lists: &[&str], applied: &AppliedDefinitions) {
-        self.entries.retain(|entry| applied.contains(entry.fingerprint) || entry.is_in(lists));
+    /// Forgets the changes of everything but users, roles and permissions.
+    pub(crate) fn keep_only_access_changes(&mut self, applied: &AppliedDefinitions) {
+        self.entries.retain(|entry| applied.contains(entry.fingerprint) || entry.is_access());
     }
 
-    pub(crate) fn has_changes_of(&self, lists: &[&str], applied: &AppliedDefinitions) -> bool {
-        self.entries.iter().any(|entry| !applied.contains(entry.fingerprint) && entry.is_in(lists))
+    /// Forgets the skipped users, roles and permissions, because a later attempt could undo a revocation. Returns whether any
+    /// other entry is not applied.
+    pub(crate) fn prepare_retry(&mut self, applied: &AppliedDefinitions) -> bool {
+        self.entries.retain(|entry| applied.contains(entry.fingerprint) || !entry.is_access());
+        self.fingerprints().any(|entry| !applied.contains(entry))
     }
 
     /// A file with only the entries that were not applied, and the entries that belong to an object which `plan` creates again.
@@ -106,13 +109,18 @@ impl Entries {
                 || !skipped.iter().any(|object| entry.may_be_skipped_as(object))
         });
 
-        applied.map(|entry| entry.fingerprint).collect()
+        applied.filter(|entry| !entry.deletes_itself()).map(|entry| entry.fingerprint).collect()
     }
 }
 
 impl Entry {
-    fn is_in(&self, lists: &[&str]) -> bool {
-        lists.iter().any(|list| self.list.ends_with(list))
+    fn is_access(&self) -> bool {
+        ["users", "roles", "permissions"].iter().any(|list| self.list.ends_with(list))
+    }
+
+    /// Such an object never counts as applied, so that each start declares it again, as in RabbitMQ.
+    fn deletes_itself(&self) -> bool {
+        self.value["auto_delete"] == true || !self.value["arguments"]["x-expires"].is_null()
     }
 
     /// The kind, the virtual host and the name of each object whose deletion also deletes this entry.

@@ -30,6 +30,7 @@ use quorate_wire::v1;
 use steps::Report;
 use vhost_plan::VhostPlan;
 
+pub(crate) use access_plan::Origin;
 pub(crate) use entries::Entries;
 pub(crate) use steps::call_all;
 
@@ -41,6 +42,17 @@ pub(crate) async fn export(
 }
 
 pub(crate) async fn import(
+    service: &AccessService,
+    caller: &Caller,
+    request: &v1::ImportDefinitionsRequest,
+) -> Result<v1::ImportDefinitionsResponse, Refusal> {
+    let origin = if request.is_restore { Origin::Backup } else { Origin::Unknown };
+
+    import_from(origin, service, caller, request).await
+}
+
+pub(crate) async fn import_from(
+    origin: Origin,
     service: &AccessService,
     caller: &Caller,
     request: &v1::ImportDefinitionsRequest,
@@ -60,7 +72,7 @@ pub(crate) async fn import(
             link_plans.push(Box::pin(links.plan(name, part, &mut report)).await?);
         }
     }
-    let access_phases = Box::pin(access_plan::plan(service, &file, request.is_restore, &mut report)).await?;
+    let access_phases = Box::pin(access_plan::plan(service, &file, origin, &mut report)).await?;
 
     let removed_messages = plans.iter().map(VhostPlan::removed_messages).sum();
     if request.dry_run {
