@@ -23,7 +23,7 @@ COPY deploy/docker/single-node.toml /etc/quorate/single-node.toml
 # A node that starts as root gives its data directory to this user, and continues as this user.
 ENV QUORATE_RUN_AS=10001
 # The places where Compose files mount a volume. The last is always mounted, because the image declares it.
-ENV QUORATE_DATA_VOLUMES=/var/lib/quorate,/bitnami/rabbitmq/mnesia,/var/lib/rabbitmq/mnesia,/var/lib/rabbitmq/data,/var/lib/rabbitmq
+ENV QUORATE_DATA_VOLUMES=/var/lib/quorate,/bitnami/rabbitmq/mnesia,/bitnami/rabbitmq,/bitnami,/var/lib/rabbitmq/mnesia,/var/lib/rabbitmq/data,/var/lib/rabbitmq
 # Only one is declared, because the node could not tell a second anonymous volume from the user's.
 VOLUME /var/lib/rabbitmq
 EXPOSE 1883 5672 15672 15692

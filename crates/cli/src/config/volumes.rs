@@ -30,6 +30,8 @@ pub(super) fn find_data_dir(
     let moved = RABBITMQ_VARIABLES.into_iter().filter_map(std::env::var_os).filter_map(|path| {
         Path::new(&path).ancestors().find(|path| mounts.contains(path)).map(Path::to_owned)
     });
+    // The last path may be an anonymous volume, so it must stay the last choice.
+    let moved = moved.filter(|path| Some(path) != paths.last());
     choose(given, &Vec::from_iter(moved.chain(paths.iter().cloned())), &mounts)
 }
 
