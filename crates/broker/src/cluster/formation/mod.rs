@@ -127,7 +127,7 @@ pub(crate) async fn wait_for_foreign_peer(
             return peer;
         }
 
-        let have_all_answered = reports.values().all(|s| *s != PeerState::Unreachable);
+        let have_all_answered = !reports.is_empty() && reports.values().all(|s| *s != PeerState::Unreachable);
         sleep(if have_all_answered { RECOVERY_CHECK_INTERVAL } else { FOREIGN_CHECK_INTERVAL }).await;
     }
 }
