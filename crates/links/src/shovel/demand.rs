@@ -4,6 +4,7 @@
 //! whenever the workers leave. RabbitMQ counts each return towards its delivery limit.
 
 use super::source::PREFETCH_DEFAULT;
+use super::traffic::Traffic;
 use crate::definition::shovel::Shovel;
 use quorate_broker::LinkTerm;
 
@@ -12,7 +13,7 @@ use quorate_broker::LinkTerm;
 pub(super) struct Demand {
     /// Whether the queue has a consumer, or a worker that polls.
     pub(super) has_workers: bool,
-    /// The most messages that may wait in the queue.
+    /// The most messages that may wait in the queue. More would be evicted, or could expire.
     capacity: usize,
     /// Number of messages that the queue can take now.
     pub(super) room: usize,
@@ -21,7 +22,7 @@ pub(super) struct Demand {
 }
 
 impl Demand {
-    pub(super) fn of(shovel: &Shovel, term: &LinkTerm, message_bytes: usize) -> Self {
+    pub(super) fn of(shovel: &Shovel, term: &LinkTerm, traffic: &Traffic) -> Self {
         let Some(queue) = shovel.destination.queue().filter(|_| shovel.source.on_demand) else {
             return Self { has_workers: true, capacity: usize::MAX, room: usize::MAX, expires: false };
         };
@@ -30,8 +31,16 @@ impl Demand {
 
         let demand = term.read(|shard| {
             let state = shard.queue_state(queue)?;
-            let by_size = state.config.backlog.bytes_max.unwrap_or(u64::MAX) / message_bytes.max(1) as u64;
-            let capacity = shard.capacity_on_demand(queue, by_size.min(prefetch.into()), now);
+            let limit = state.config.backlog;
+            let by_size = limit.bytes_max.map(|max| max / traffic.message_bytes.max(1) as u64);
+            let in_time = traffic
+                .taken_in_time(state.config.ttl)
+                .map(|count| count + shard.free_credit_of(queue, prefetch.into(), now));
+            let capacity = [limit.messages_max, by_size, in_time]
+                .into_iter()
+                .flatten()
+                .fold(prefetch.into(), u64::min)
+                .max(1);
 
             Some(Self {
                 has_workers: shard.has_demand(queue, now),

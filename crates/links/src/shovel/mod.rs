@@ -26,6 +26,7 @@ mod session;
 mod source;
 #[cfg(test)]
 mod tests;
+mod traffic;
 mod transactions;
 
 pub(crate) use clean_up::{clean_up, delete_queue};
@@ -43,6 +44,7 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use traffic::Traffic;
 
 /// The pause after the first failure. It doubles with each further one.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
@@ -60,9 +62,7 @@ struct Runner<'a> {
     /// The last message that was sent to the checkpoint queue.
     stamp: Stamp,
     batch_limit: BatchLimit,
-    /// The average size of recent messages. RabbitMQ closes a connection whose prefetch stays unread, and the next connection must
-    /// not ask for too much again.
-    message_bytes: usize,
+    traffic: Traffic,
     /// Number of failures since the last success.
     failures: u32,
     /// Whether both ends were open at some time.
@@ -78,7 +78,7 @@ pub(crate) async fn run(shovel: &Shovel, context: &LinkContext) -> Ending {
         progress: Progress::default(),
         stamp: Stamp { writer: context.term.random(), sequence: 0 },
         batch_limit: BatchLimit::new(),
-        message_bytes: 0,
+        traffic: Traffic::default(),
         failures: 0,
         has_started: false,
     };
@@ -92,7 +92,7 @@ pub(crate) async fn run(shovel: &Shovel, context: &LinkContext) -> Ending {
             Err(failure) => failure,
         };
         if let Some(lost) = source.take_if(|_| matches!(failure, Failure::Source(_)) || shovel.is_atomic()) {
-            runner.record_size(lost.average_bytes(&[]));
+            runner.traffic.record_size(lost.average_bytes(&[]));
         }
 
         let pause = context.stop.run_until_cancelled(sleep(runner.record(&failure)));
@@ -123,11 +123,6 @@ impl Runner<'_> {
                 if let DeleteAfter::Count(count) = delete_after { Some(count) } else { None };
         }
         self.progress = progress;
-    }
-
-    /// The estimate falls slowly, so that messages of mixed sizes do not change the prefetch with each batch.
-    fn record_size(&mut self, average_bytes: usize) {
-        self.message_bytes = average_bytes.max(self.message_bytes - self.message_bytes / 8);
     }
 
     /// Reports a failure, and returns the pause before the next attempt.

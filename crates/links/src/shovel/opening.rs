@@ -174,6 +174,11 @@ impl Runner<'_> {
             self.progress.remaining = Some(source.count_waiting().await?);
         }
 
+        // An empty source has no message that could block the shovel, and may drop a burst that exceeds the prefetch.
+        if !self.shovel.source.on_demand && !source.has_consumed && source.count_waiting().await? == 0 {
+            source.expect_size(self.traffic.message_bytes);
+        }
+
         self.has_started = true;
         self.context.monitor.update(|status| {
             status.is_exactly_once = is_exactly_once;

@@ -179,8 +179,9 @@ impl Runner<'_> {
             simulation::reached("link moved a batch");
             self.failures = 0;
             self.batch_limit.record_success(Instant::now());
-            self.record_size(source.average_bytes(&batch));
-            source.expect_size(self.message_bytes);
+            self.record_progress(&batch);
+            self.traffic.record_size(source.average_bytes(&batch));
+            source.expect_size(self.traffic.message_bytes);
 
             // Before the ack, which lets the source deliver more.
             if source.is_consuming() {
@@ -253,8 +254,17 @@ impl Runner<'_> {
         source.set_consuming(self.demand(), definition, &self.context.key.name).await
     }
 
+    fn record_progress(&mut self, batch: &[Held]) {
+        if let Some(queue) = self.shovel.destination.queue().filter(|_| self.shovel.source.on_demand)
+            && let Some(acked) =
+                self.context.term.read(|shard| Some(shard.queue_state(queue)?.acked)).flatten()
+        {
+            self.traffic.record_progress(batch, acked);
+        }
+    }
+
     fn demand(&self) -> Demand {
-        Demand::of(self.shovel, &self.context.term, self.message_bytes)
+        Demand::of(self.shovel, &self.context.term, &self.traffic)
     }
 
     fn report(&self, source: &OpenSource) {

@@ -11,6 +11,7 @@ use crate::connection::batch::{Batch, Message, SubmittedBatch};
 use crate::connection::operations::append_settlement;
 use crate::exception::{Exception, ReplyCode};
 use quorate_machine::{Appended, CommitSettle, Verdict};
+use quorate_topology::is_link_queue;
 use quorate_types::{ConsumerId, Reason, Refusal};
 use std::collections::BTreeMap;
 
@@ -65,7 +66,11 @@ impl Channel {
     /// Whether the commit must wait for the end of a shortage.
     pub(super) fn hold_commit(&self, context: &mut Context) -> bool {
         let Some(Transaction { batch, settled }) = &self.open.transaction else { return false };
-        !batch.is_empty() && context.hold_if_blocked(!settled.is_empty())
+        // The ack of a link's checkpoint frees no space.
+        let mut consumers = settled.iter().filter_map(|(run, _)| self.open.consumers.get(run.consumer));
+        let frees_space = consumers.any(|consumer| !is_link_queue(consumer.queue.as_str()));
+
+        !batch.is_empty() && context.hold_if_blocked(frees_space)
     }
 
     pub(super) fn commit(&mut self, context: &mut Context) -> Result<(), Exception> {

@@ -8,9 +8,6 @@ use std::time::Duration;
 /// The shortest time between two records of pulls from an empty queue.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A link on demand assumes that a worker takes at least one message in this many seconds.
-const SECONDS_PER_MESSAGE_MAX: u64 = 10;
-
 /// The settings of a queue, and how much it is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueState<'a> {
@@ -20,6 +17,8 @@ pub struct QueueState<'a> {
     pub config: &'a QueueConfig,
     /// Number of ready messages that no unfinished purge covers.
     pub ready: u64,
+    /// Number of messages that were ever acked.
+    pub acked: u64,
     /// Number of attached consumers that are not passive.
     pub consumers: u32,
 }
@@ -58,15 +57,9 @@ impl Shard {
                 .any(|id| self.consumers.get(id).is_some_and(|consumer| consumer.priority >= 0))
     }
 
-    /// The most ready messages to which a link on demand fills a queue. More would be evicted, or could expire. From 1 to `max`.
-    pub fn capacity_on_demand(&self, name: &str, max: u64, now: Millis) -> u64 {
-        let Some(queue) = self.find_queue(name) else { return max };
-        let in_time = queue
-            .config
-            .ttl
-            .map(|ttl| self.free_credit(queue, max, now) + ttl.as_secs() / SECONDS_PER_MESSAGE_MAX);
-
-        in_time.into_iter().chain(queue.config.backlog.messages_max).fold(max, u64::min).max(1)
+    /// Number of messages that the consumers of a queue would take at once, up to about `max`.
+    pub fn free_credit_of(&self, name: &str, max: u64, now: Millis) -> u64 {
+        self.find_queue(name).map_or(0, |queue| self.free_credit(queue, max, now))
     }
 
     /// Whether a message of a consumer's queue ends if it fails after this many attempts.
@@ -95,6 +88,7 @@ impl Shard {
             id: queue.id,
             config: &queue.config,
             ready: queue.ready_after_purge(),
+            acked: queue.counters.acked,
             consumers: u32::try_from(queue.consumers.len()).unwrap_or(u32::MAX),
         })
     }
