@@ -113,6 +113,9 @@ impl QueueProgress {
 
         let state = match (step.treatment, link_state) {
             (Treatment::Leave(obstacle), _) => obstacle.advice(),
+            (Treatment::AwaitPolicy, _) => {
+                "another policy applies in Quorate: correct the priorities, or use --force"
+            }
             (Treatment::Import, _) => "missing in Quorate: create it, or empty it on RabbitMQ",
             (_, Some(LinkState::Blocked)) => &format!("blocked: {error}"),
             (_, Some(LinkState::Paused)) => "its link is paused: use `quorate link resume`",

@@ -25,8 +25,7 @@ fn queue(fields: Json) -> SourceQueue {
 }
 
 fn treatment(fields: Json, is_forced: bool, is_abandoned: bool) -> Treatment {
-    let destination = v1::Queue { consumers: 1, ..Default::default() };
-
+    let destination = v1::Queue { policies: vec!["all".into()], ..Default::default() };
     Treatment::of(&queue(fields), Circumstances { destination: Some(&destination), is_forced, is_abandoned })
 }
 
@@ -89,8 +88,15 @@ fn delay_queue_is_drained_only_by_force() {
 }
 
 #[test]
-fn queue_that_expires_keeps_a_consumer() {
-    assert_eq!(treatment(json!({ "arguments": { "x-expires": 60_000 } }), false, false), Treatment::Drain);
+fn queue_that_expires_leaves_its_messages_to_the_consumers_on_rabbitmq() {
+    assert_eq!(treatment(json!({ "arguments": { "x-expires": 60_000 } }), false, false), Treatment::OnDemand);
+}
+
+#[test]
+fn queue_gets_no_link_while_another_policy_applies_in_quorate() {
+    assert_eq!(treatment(json!({ "policy": "orders" }), false, true), Treatment::AwaitPolicy);
+    assert_eq!(treatment(json!({ "policy": "orders" }), true, true), Treatment::Drain);
+    assert_eq!(treatment(json!({ "policy": "all" }), false, true), Treatment::Drain);
 }
 
 #[test]

@@ -25,6 +25,8 @@ pub(super) enum Treatment {
     Import,
     /// Its policies are unknown until RabbitMQ has statistics of it.
     AwaitStatistics,
+    /// Another policy applies in Quorate.
+    AwaitPolicy,
     LiftLimit,
     /// Move messages while the consumers at Quorate need more.
     OnDemand,
@@ -84,16 +86,21 @@ impl Treatment {
         }
         let Some(destination) = destination else { return Self::Import };
 
-        // A link without demand has no consumer, so RabbitMQ would delete the queue as unused, with its messages.
-        let would_expire = queue.has("expires") && destination.consumers > 0;
+        // Of two policies with one priority, RabbitMQ applies any. The other could drop the messages.
+        let policy = queue.policy("policy").filter(|name| !delivery_limits::is_override(name));
+        let has_other_policy = policy.is_some_and(|name| {
+            !destination.policies.is_empty() && destination.policies.iter().all(|other| other != name)
+        });
 
         if queue.messages.is_none() {
             Self::AwaitStatistics
+        } else if has_other_policy && !is_forced {
+            Self::AwaitPolicy
         } else if delivery_limits::needs_lifting(queue) {
             Self::LiftLimit
-        } else if is_delay_queue(queue) && !is_forced && !would_expire {
+        } else if is_delay_queue(queue) && !is_forced {
             Self::AwaitExpiry
-        } else if is_abandoned || would_expire {
+        } else if is_abandoned {
             Self::Drain
         } else {
             Self::OnDemand
