@@ -3,7 +3,7 @@
 use crate::event::{Attachment, Events, OpenEvent, wait_for};
 use crate::flow::Congestion;
 use crate::lines::Lines;
-use crate::slot::{Mode, Slot, Turn};
+use crate::slot::{Mode, Slot, Turn, limit_credit};
 use crate::virtual_host::{VirtualHost, unavailable};
 use futures::FutureExt;
 use futures::future::join_all;
@@ -70,7 +70,9 @@ impl Consumers {
     /// The consumer submits the credit in its next turn.
     pub(crate) fn set_credit(&mut self, id: ConsumerId, credit: u32) {
         if let Some(slot) = self.slots.get_mut(&id) {
-            slot.attachment.consumer.request_credit(credit);
+            slot.attachment
+                .consumer
+                .request_credit(limit_credit(credit, slot.attachment.names.counts_deliveries));
             self.ready.push_back(id);
         }
     }

@@ -51,7 +51,7 @@ pub(crate) struct Turn<'a> {
     pub(crate) protocol: &'a mut Connection,
     pub(crate) lines: &'a mut Lines,
     pub(crate) events: &'a mut Events,
-    /// The stalled consumers that have released their messages.
+    /// The consumers that wait for room in the socket.
     pub(crate) stalled: &'a mut BTreeSet<ConsumerId>,
     /// Number of bytes that may still be read. A turn begins with 0 only if the socket is congested.
     pub(crate) bytes_left: usize,
@@ -82,6 +82,10 @@ impl Slot {
 
         let consumer = &self.attachment.consumer;
         let is_congested = turn.bytes_left == 0 && consumer.has_runs();
+        if self.mode == Mode::Active && is_congested && consumer.keeps_unsent() {
+            turn.stalled.insert(self.id());
+            return Ok(false);
+        }
         if self.mode == Mode::Active
             && (is_congested || consumer.release_deadline().is_some_and(|at| at <= Instant::now()))
         {
@@ -213,4 +217,12 @@ impl Slot {
     fn id(&self) -> ConsumerId {
         self.attachment.names.id
     }
+}
+
+/// The credit of a consumer. If its deliveries count as attempts, a crash must not use up those of a whole backlog.
+pub(crate) fn limit_credit(requested: u32, counts_deliveries: bool) -> u32 {
+    /// As in a quorum queue of RabbitMQ.
+    const PREFETCH_DEFAULT: u32 = 2_000;
+
+    if counts_deliveries && requested == u32::MAX { PREFETCH_DEFAULT } else { requested }
 }

@@ -4,6 +4,7 @@ use super::queues::QueueOrStream;
 use super::streams::find_stream;
 use super::{VirtualHost, unavailable};
 use crate::event::Attachment;
+use crate::slot::limit_credit;
 use quorate_amqp::topology::QueueDeclaration;
 use quorate_amqp::{
     AttachedConsumer, ConsumeRequest, Deliveries, Exception, LinkConsumer, Pulled, Reply, ReplyCode,
@@ -22,7 +23,10 @@ impl VirtualHost {
         let mode = if request.exclusive { ConsumerMode::Exclusive } else { ConsumerMode::Normal };
         let mut attachment = match (self.check_usable(queue).await?, request.link) {
             (QueueOrStream::Queue, None) => {
-                self.attach(queue, Some(queue), request.credit, request.priority, mode).await?
+                let queue_type =
+                    self.look_up(|shard| Ok(self.find_queue(shard, queue)?.config.queue_type)).await?;
+                let credit = limit_credit(request.credit, queue_type == QueueType::Quorum && !request.no_ack);
+                self.attach(queue, Some(queue), credit, request.priority, mode).await?
             }
             (QueueOrStream::Queue, Some(link)) => Box::pin(self.attach_link(&request, link)).await?,
             (QueueOrStream::Stream(topic), None) => Box::pin(self.consume_stream(&request, topic)).await?,

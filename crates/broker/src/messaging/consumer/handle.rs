@@ -205,6 +205,17 @@ impl Consumer {
         self.window.credit()
     }
 
+    /// Whether the consumer keeps its unsent messages while its client is busy. It does so if the client has limited their number, or
+    /// if the queue could drop them once they are released.
+    pub fn keeps_unsent(&self) -> bool {
+        let could_drop = |shard: &quorate_machine::Shard| {
+            let state = shard.queue_state(self.active.consumer.queue.as_str());
+            state.is_some_and(|state| state.config.ttl.is_some() || state.config.backlog.evicts_oldest())
+        };
+
+        self.window.is_bounded() || self.shard.read(could_drop) == Ok(true)
+    }
+
     /// Changes the credit that the client asks for.
     pub fn request_credit(&mut self, credit: u32) {
         let queue = &self.active.consumer.queue;

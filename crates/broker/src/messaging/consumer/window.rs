@@ -35,6 +35,10 @@ impl Window {
         u32::try_from(self.credit).unwrap_or(u32::MAX)
     }
 
+    pub(super) fn is_bounded(&self) -> bool {
+        self.requested <= self.headroom_max
+    }
+
     pub(super) fn is_fully_open(&self) -> bool {
         self.credit == self.requested
     }

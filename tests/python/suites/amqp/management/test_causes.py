@@ -187,3 +187,44 @@ def test_dead_letter_that_a_shovel_returns_is_no_duplicate(admin, vhost, amqp):
     ends = {"src-uri": f"amqp:///{vhost}", "src-queue": "failed", "dest-uri": f"amqp:///{vhost}", "dest-exchange": "amq.direct"}
     admin.put(f"parameters/shovel/{vhost}/retry", {"value": ends})
     assert next_message(amqp, "jobs")[2] == b"job"
+
+
+@pytest.mark.parametrize("prefetch", [0, 50])
+def test_busy_worker_loses_nothing_that_fits_its_prefetch(admin, vhost, amqp, open_channel, prefetch):
+    amqp.queue_declare("jobs", arguments={"x-max-length": 10})
+    worker = open_channel(admin, vhost)
+    worker.basic_qos(prefetch_count=prefetch)
+    worker.basic_consume("jobs", lambda *_: None)
+
+    for _ in range(50):
+        amqp.basic_publish("", "jobs", bytes(200_000))
+        amqp.connection.sleep(0.01)
+    wait_for_lengths(amqp, {"jobs": 0})
+
+
+def test_consumer_of_a_quorum_queue_has_a_default_prefetch(amqp):
+    amqp.queue_declare("jobs", durable=True, arguments=QUORUM)
+    amqp.basic_consume("jobs", lambda *_: None)
+
+    publish_at_once(amqp, "jobs", 2_010)
+    wait_for_lengths(amqp, {"jobs": 10})
+
+
+def test_idle_shovel_takes_its_first_burst(admin, vhost, amqp):
+    def check_running():
+        assert [link["state"] for link in admin.get(f"shovels/{vhost}")] == ["running"]
+
+    amqp.queue_declare("short", arguments={"x-max-length": 10})
+    ends = {"src-uri": f"amqp:///{vhost}", "src-queue": "short", "dest-uri": f"amqp:///{vhost}", "dest-queue": "long"}
+    admin.put(f"parameters/shovel/{vhost}/burst", {"value": ends})
+    eventually(check_running)
+
+    publish_at_once(amqp, "short", 50)
+    wait_for_lengths(amqp, {"long": 50})
+
+
+def publish_at_once(amqp, queue, count):
+    with amqp.connection.channel() as transaction:
+        transaction.tx_select()
+        publish_numbers(transaction, "", queue, count)
+        transaction.tx_commit()
