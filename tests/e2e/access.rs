@@ -2,7 +2,7 @@
 //!
 //! `admin` is the initial user, with all permissions. `clerk` is a user whose permissions each test chooses.
 
-use crate::harness::{Authority, Cluster, get, run, wait_until};
+use crate::harness::{Authority, Cluster, Node, get, run, wait_until};
 use anyhow::{Context, Result, bail, ensure};
 use futures::stream;
 use quorate_client::v1::admin_client::AdminClient;
@@ -672,5 +672,33 @@ async fn cli_manages_users_and_roles_without_secrets_in_arguments() -> Result<()
         ensure!(!cluster.nodes[0].command_line()?.contains(secret), "the command line contains {secret}");
         ensure!(!cluster.nodes[0].log().contains(secret), "the log contains {secret}");
     }
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn returning_node_makes_no_change_for_a_deleted_user() -> Result<()> {
+    let mut cluster = start_with_auth(3, no_extra_arguments).await?;
+    let admin = cluster.client_of(0)?;
+    admin.create_user("old", Some(CLERK_PASSWORD), &["admin".to_owned()]).await?;
+    let credentials = Some(Credentials::password("old", CLERK_PASSWORD)?);
+    let old =
+        Client::new(&[cluster.nodes[2].address()], ClientOptions { credentials, ..cluster.options.clone() })?;
+    wait_until("the user", async || Ok(old.who_am_i().await?)).await?;
+    cluster.nodes[2].terminate(Duration::from_secs(30)).await?;
+    admin.delete_user("old").await?;
+
+    for node in &cluster.nodes[..2] {
+        node.pause().await?;
+    }
+    cluster.nodes[2].start()?;
+    wait_until("the old users", async || Ok(old.who_am_i().await?)).await?;
+
+    // The second call follows the first on the same connection.
+    let (created, resumed) = tokio::join!(old.create_user("back", None, &[]), async {
+        old.who_am_i().await?;
+        cluster.nodes[..2].iter().try_for_each(Node::resume)
+    });
+    resumed?;
+    ensure!(created.is_err());
     cluster.finish().await
 }

@@ -92,6 +92,9 @@ impl ManagementApi {
         let connection = head.extensions.get::<WebConnection>().ok_or_else(not_ready)?;
 
         let admin = self.broker.admin(connection.authenticate(&head.headers).await?)?;
+        if matches!(head.method, Method::PUT | Method::DELETE) {
+            admin.refresh_permissions().await?;
+        }
         if let Err(refusal) = admin.check([Requirement::UseManagementApi]) {
             admin.client().report_refusal(&refusal);
             return Err(ApiError::denied("Not management user"));

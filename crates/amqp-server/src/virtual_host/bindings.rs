@@ -4,8 +4,8 @@ use super::queues::QueueOrStream;
 use super::{VirtualHost, refused};
 use quorate_amqp::{Exception, ReplyCode};
 use quorate_machine::{ShardOp, Start};
-use quorate_topology::{Binding, Destination, Route};
-use quorate_types::{Reason, Refusal};
+use quorate_topology::{Binding, Destination, ExchangeKind, Route};
+use quorate_types::{Filter, Reason, Refusal};
 
 impl VirtualHost {
     pub(crate) async fn bind(&self, binding: &Binding) -> Result<(), Exception> {
@@ -41,7 +41,7 @@ impl VirtualHost {
         // The selector depends on the type of the exchange, so only the grants can be checked before that is looked up.
         let source = binding.source.clone();
         let selectors = Vec::new();
-        let (op, destination) = match &binding.destination {
+        let (mut op, destination) = match &binding.destination {
             Destination::Queue(queue) => (
                 ShardOp::Bind {
                     topic: source,
@@ -61,6 +61,15 @@ impl VirtualHost {
         let kind = self
             .look_up(|shard| self.find_exchange(shard, &binding.source).map(|config| config.kind))
             .await?;
+
+        // The key of such a binding is a weight, so it receives messages with any routing key.
+        if kind == ExchangeKind::ConsistentHash
+            && let ShardOp::Bind { selectors, .. } | ShardOp::BindTopic { selectors, .. } = &mut op
+        {
+            selectors.push(Filter::match_all().into());
+            self.check_operation(act, &op, destination)?;
+        }
+
         let selector = binding.selector(kind).map_err(|refusal| refused(&refusal));
         let topic = match &binding.destination {
             Destination::Queue(queue) => match self.check_usable(queue).await? {

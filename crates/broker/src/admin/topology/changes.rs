@@ -11,7 +11,7 @@ use crate::data::session;
 use futures::future::try_join_all;
 use quorate_machine::Entity;
 use quorate_machine::{Declare, Envelope, Op, OpError, Origin, ShardOp};
-use quorate_topology::{Reach, is_reserved};
+use quorate_topology::{Reach, Routing, is_reserved};
 use quorate_types::{Permission, QueueName, Reason, Refusal, TopicName, UserName};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
 use quorate_wire::{Scope, change_shards, v1};
@@ -43,6 +43,7 @@ pub(crate) async fn change<Q: ShardChange>(
     if let Op::Shard(op) = &op {
         caller.authorize(request.vhost(), |rules| rules.operation(op))?;
         Box::pin(check_redirect(gateway, &caller, request.vhost(), op)).await?;
+        Box::pin(check_hash_bindings(gateway, &caller, request.vhost(), op)).await?;
     }
     if let Some(name) = changed_queue(&op) {
         check_unowned(gateway, &caller, request.vhost(), name.as_str()).await?;
@@ -56,6 +57,35 @@ pub(crate) async fn change<Q: ShardChange>(
     // knew.
     let current = gateway.current_shards(request.vhost()).await?;
     if current == vhost { result } else { change_in(gateway, &current, request, context).await }
+}
+
+/// A topic that routes by hashes ignores the filters of its bindings, so they need all routing keys.
+async fn check_hash_bindings(
+    gateway: &Gateway,
+    caller: &Caller,
+    vhost: &str,
+    op: &ShardOp,
+) -> Result<(), Refusal> {
+    let sources = match op {
+        ShardOp::Bind { topic, .. } | ShardOp::BindTopic { from: topic, .. } => vec![topic],
+        ShardOp::Declare(declare) => declare.bindings.keys().collect(),
+        _ => return Ok(()),
+    };
+
+    for topic in sources {
+        let Err(refusal) =
+            caller.check(Requirement::AllRoutingKeys(Permission::Consume, vhost, topic.as_str()))
+        else {
+            continue;
+        };
+        let home = gateway.shards(vhost).await?.shards().home_shard(topic.as_str());
+        let catalog = Catalog::fetch(gateway, vhost, home, Names::of([topic.as_str()]), Names::NONE).await?;
+
+        if catalog.topics.get(topic).is_some_and(|entry| entry.config.routing == Routing::Hash) {
+            return Err(refusal);
+        }
+    }
+    Ok(())
 }
 
 async fn change_in<Q: ShardChange>(

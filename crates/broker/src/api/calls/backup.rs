@@ -35,6 +35,7 @@ calls! {
     export_shard(v1::ExportShardRequest) -> Responses<v1::BackupPart> {
         needs: [Global(Administer)],
         audit: Some(request.vhost.clone()),
+        works_alone: request.from_replica,
         handler: export_while_permitted(admin, request),
     }
 }

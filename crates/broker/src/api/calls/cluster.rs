@@ -25,6 +25,7 @@ calls! {
     transfer_leader(v1::TransferLeaderRequest) -> v1::TransferLeaderResponse {
         needs: [Global(Administer)],
         audit: Some(format!("group {}", request.group)),
+        works_alone: true,
         handler: admin.cluster().transfer_leader(request),
     }
 
@@ -37,6 +38,7 @@ calls! {
     drain(v1::DrainRequest) -> v1::DrainResponse {
         needs: [Global(Administer)],
         audit: Some(format!("node {}", request.node)),
+        works_alone: true,
         handler: admin.cluster().drain(request),
     }
 
@@ -73,6 +75,7 @@ calls! {
     close_connection(v1::CloseConnectionRequest) -> v1::CloseConnectionResponse {
         needs: [Global(Administer)],
         audit: Some(request.id.clone()),
+        works_alone: true,
         handler: admin.cluster().close_at_server(request),
     }
 }

@@ -12,6 +12,7 @@ calls! {
     export_definitions(v1::ExportDefinitionsRequest) -> v1::ExportDefinitionsResponse {
         needs: definitions_requirements(&admin.client.caller, request.virtual_host.as_deref()),
         audit: Some(request.virtual_host().to_owned()),
+        works_alone: request.from_replica,
         handler: definitions::export(admin.access(), request),
     }
 

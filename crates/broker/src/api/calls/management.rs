@@ -17,13 +17,13 @@ use std::sync::Arc;
 impl Admin {
     /// All stored users, with their password hashes.
     pub async fn user_records(&self) -> Result<Vec<Arc<UserRecord>>, Refusal> {
-        self.check([Global(Administer)])?;
+        self.check_administrator().await?;
         read_system(self.gateway(), |system| system.users().cloned().collect()).await
     }
 
     /// One stored user, with its password hash.
     pub async fn user_record(&self, name: &str) -> Result<Option<UserRecord>, Refusal> {
-        self.check([Global(Administer)])?;
+        self.check_administrator().await?;
         read_system(self.gateway(), |system| system.user(&UserName::parse(name).ok()?).cloned()).await
     }
 
@@ -55,7 +55,7 @@ impl Admin {
 
     /// Like [`Self::change_access`] for each change. If together they would remove the last administrator, none is applied.
     pub async fn change_access_in_order(&self, changes: Vec<AccessChange>) -> Result<(), Refusal> {
-        self.check([Global(Administer)])?;
+        self.check_administrator().await?;
         administrators::check_one_remains(self.gateway(), &self.client.caller, &changes).await?;
 
         let mut deleted = BTreeSet::new();
@@ -76,10 +76,15 @@ impl Admin {
 
     /// Takes the links away from the names of users that do not exist. An earlier attempt to delete them may have failed at that step.
     pub async fn finish_deleting_users(&self, names: &BTreeSet<&str>) -> Result<(), Refusal> {
-        self.check([Global(Administer)])?;
+        self.check_administrator().await?;
 
         let names = names.iter().filter_map(|name| UserName::parse(name).ok()).collect();
         Box::pin(link_owners::disown(self.gateway(), &names)).await
+    }
+
+    async fn check_administrator(&self) -> Result<(), Refusal> {
+        self.refresh_permissions().await?;
+        self.check([Global(Administer)])
     }
 
     /// The connections to virtual hosts, with their channels. A user who may not observe the cluster sees only its own.

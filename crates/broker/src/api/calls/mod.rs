@@ -55,6 +55,17 @@ impl Admin {
         needs.into_iter().try_for_each(|need| self.client.caller.check(need))
     }
 
+    /// Waits until the client's permissions are current. A node that was away may still know a deleted administrator.
+    ///
+    /// # Errors
+    /// A retryable refusal if the system group has no majority.
+    pub async fn refresh_permissions(&self) -> Result<(), Refusal> {
+        if self.client.caller.user().is_none() {
+            return Ok(());
+        }
+        Box::pin(self.gateway().catch_up_with_users()).await
+    }
+
     fn audit(&self, act: &str, on: Option<String>, failure: Option<&Refusal>) {
         if let Some(on) = on {
             self.client.audit(act, &on, failure);
@@ -91,6 +102,7 @@ impl Admin {
 ///
 /// - `needs` lists the required permissions.
 /// - `audit` is the object of the call in the audit log, or `None` if the call is not logged.
+/// - `works_alone` lets a logged call use the permissions that this node knows, so that it needs no majority.
 /// - `handler` is the future that does the work. It runs only if the client has the permissions.
 macro_rules! calls {
     (
@@ -98,6 +110,7 @@ macro_rules! calls {
         $($method:ident($message:ty) -> $response:ty {
             needs: $needs:expr,
             audit: $audit:expr,
+            $(works_alone: $works_alone:expr,)?
             handler: $handler:expr,
         })*
     ) => {
@@ -105,14 +118,17 @@ macro_rules! calls {
             #[doc = concat!("Serves a [`", stringify!($message), "`]. `proto/` describes the call.")]
             pub async fn $method(&self, $request: &$message) -> Result<$response, quorate_types::Refusal> {
                 let $admin = self;
-                let permitted = self.check($needs);
+                let object: Option<String> = $audit;
+                let must_refresh = object.is_some() $(&& !$works_alone)?;
+                let refreshed = if must_refresh { self.refresh_permissions().await } else { Ok(()) };
+                let permitted = refreshed.and_then(|()| self.check($needs));
                 let result = match permitted {
                     // Boxed, because the futures would nest too deeply for the compiler to compute their size.
                     Ok(()) => Box::pin($handler).await,
                     Err(refusal) => Err(refusal),
                 };
 
-                self.audit(stringify!($method), $audit, result.as_ref().err());
+                self.audit(stringify!($method), object, result.as_ref().err());
                 result
             }
         )*}
