@@ -2,7 +2,7 @@
 
 use crate::table::{self, FEDERATION_UPSTREAM, FEDERATION_UPSTREAM_SET, IGNORED_POLICY_KEYS, OVERFLOW};
 use crate::{Combine, Declaration, Family, ObjectType, Setting, SettingValue, Settings};
-use quorate_types::Refusal;
+use quorate_types::{Refusal, UserName};
 use serde::{Deserialize, Serialize};
 
 /// Settings for all objects whose names match a pattern (<https://www.rabbitmq.com/docs/policies>).
@@ -20,6 +20,8 @@ pub struct Policy {
     pub priority: i64,
     /// RabbitMQ's keys, and their values.
     pub definition: Settings,
+    /// The user who has chosen the upstreams, if that user may use only its own.
+    pub chosen_by: Option<UserName>,
 }
 
 /// The two sets of policies.
@@ -40,6 +42,8 @@ pub struct AppliedPolicies {
     pub operator_policy: Option<String>,
     /// The keys of both policies that such an object has.
     pub definition: Settings,
+    /// See [`Policy::chosen_by`].
+    pub chosen_by: Option<UserName>,
 }
 
 /// The brokers from which a federated queue or exchange receives messages.
@@ -146,6 +150,7 @@ impl AppliedPolicies {
             policy: policy.map(|policy| policy.name.clone()),
             operator_policy: operator_policy.map(|policy| policy.name.clone()),
             definition,
+            chosen_by: policy.and_then(|policy| policy.chosen_by.clone()),
         }
     }
 

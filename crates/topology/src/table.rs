@@ -358,7 +358,7 @@ settings! {
         summary: "Keep all dead letters, and refuse publishes at their limits",
         reach: Object,
         kind: Flag,
-        details: "That includes expired and dropped messages.",
+        details: "That includes expired and dropped messages. An MQTT session drops its oldest dead letters instead.",
         default: "false",
         policy: Some(Combine::Own),
         compare: Compare::Always,

@@ -174,5 +174,6 @@ fn checkpoint_policy() -> Policy {
         apply_to: "queues".to_owned(),
         priority: 0,
         definition,
+        chosen_by: None,
     }
 }

@@ -184,6 +184,7 @@ mod tests {
                     apply_to: "all".to_owned(),
                     priority: 0,
                     definition: Settings::new(),
+                    chosen_by: None,
                 };
                 config.replace(quorate_machine::VhostSetting::Policy(policy.into()));
             }

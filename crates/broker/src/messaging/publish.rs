@@ -148,10 +148,16 @@ impl ShardClient {
 
     /// Like [`Self::shortage`], for an MQTT client. It also waits while the backlogs of its user are far beyond their budget.
     pub fn device_shortage(&self) -> Option<Refusal> {
+        /// A connection answers no ping while a publish waits for its quota.
+        const QUOTA_WAIT_MAX: Duration = Duration::from_secs(1);
+
         let of_user =
             || self.gateway.pressure().check_devices(self.location.group, self.client.caller.user()).err();
 
-        self.shortage().map(|shortage| shortage.refusal).or_else(of_user)
+        self.shortage()
+            .map(|shortage| shortage.refusal)
+            .or_else(of_user)
+            .or_else(|| self.gateway.quotas().overdrawn(&self.quota_keys, QUOTA_WAIT_MAX))
     }
 
     /// A request that is refused for another reason takes nothing from the rate quotas.

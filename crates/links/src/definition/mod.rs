@@ -13,7 +13,7 @@ pub(crate) mod webhook;
 pub(crate) use redact::{redact, redact_json};
 
 use crate::context::{Ending, LinkContext};
-use crate::federation::{FederatedExchange, summarize_set, summarize_upstream};
+use crate::federation::{FederatedExchange, OWN_HOST, summarize_set, summarize_upstream};
 use crate::moves::Move;
 use fields::Fields;
 use quorate_broker::LinkSummary;
@@ -58,7 +58,7 @@ pub(crate) fn keeps_own_queues(kind: LinkKind, old: &Json, new: &Json) -> bool {
 
 fn place_of_own_queues(kind: LinkKind, json: &Json) -> Option<Vec<AmqpUri>> {
     if kind == LinkKind::FederationUpstream {
-        return AmqpUri::parse_list(&mut Fields::new(json).ok()?, "uri").ok();
+        return AmqpUri::parse_list_in(&mut Fields::new(json).ok()?, "uri", OWN_HOST).ok();
     }
 
     let Definition::Shovel(shovel) = Definition::parse(kind, json).ok()? else { return None };

@@ -83,15 +83,15 @@ fn shovel_that_would_feed_its_own_source_forever_is_refused() {
 
 #[test]
 fn uri_has_the_defaults_of_rabbitmq() {
-    assert!(AmqpUri::parse("amqp://").unwrap() == AmqpUri::local("/"));
-    assert!(AmqpUri::parse("amqp://anna@/a%2Fb").unwrap() == AmqpUri::local("a/b"));
+    assert!(AmqpUri::parse("amqp://", "/").unwrap() == AmqpUri::local("/"));
+    assert!(AmqpUri::parse("amqp://anna@/a%2Fb", "/").unwrap() == AmqpUri::local("a/b"));
 
-    let uri = AmqpUri::parse("amqp://an%40na:p:w@[::1]:7/%2f").unwrap();
+    let uri = AmqpUri::parse("amqp://an%40na:p:w@[::1]:7/%2f", "/").unwrap();
     assert_eq!((uri.to_string().as_str(), uri.virtual_host.as_str()), ("amqp://[::1]:7", "/"));
     let remote = uri.remote.unwrap();
     assert_eq!((remote.user.as_str(), remote.password.as_str()), ("an@na", "p:w"));
 
-    let remote = AmqpUri::parse("amqp://host").unwrap().remote.unwrap();
+    let remote = AmqpUri::parse("amqp://host", "/").unwrap().remote.unwrap();
     assert_eq!(
         (remote.user.as_str(), remote.password.as_str(), remote.endpoint.port),
         ("guest", "guest", 5672)

@@ -84,16 +84,28 @@ impl AmqpUri {
 
     /// Reads a key with one URI, or with several for the nodes of one cluster. The list is never empty.
     pub(crate) fn parse_list(fields: &mut Fields, key: &str) -> Result<Vec<Self>, Refusal> {
+        Self::parse_list_in(fields, key, "/")
+    }
+
+    /// The same, where a URI without a path names `default_host`.
+    pub(crate) fn parse_list_in(
+        fields: &mut Fields,
+        key: &str,
+        default_host: &str,
+    ) -> Result<Vec<Self>, Refusal> {
         let texts = fields.texts(key)?;
         if texts.is_empty() {
             return Err(invalid(key, "is missing"));
         }
 
-        texts.iter().map(|text| Self::parse(text).map_err(|error| invalid(key, error))).collect()
+        texts
+            .iter()
+            .map(|text| Self::parse(text, default_host).map_err(|error| invalid(key, error)))
+            .collect()
     }
 
-    /// As in RabbitMQ, a URI without a host is local, and one without a path names the virtual host `/`.
-    pub(crate) fn parse(text: &str) -> Result<Self, UriError> {
+    /// As in RabbitMQ, a URI without a host is local.
+    pub(crate) fn parse(text: &str, default_host: &str) -> Result<Self, UriError> {
         let (has_tls, rest) = match text.split_once("://") {
             Some(("amqp", rest)) => (false, rest),
             Some(("amqps", rest)) => (true, rest),
@@ -107,7 +119,7 @@ impl AmqpUri {
         if path.contains(['@', '/']) || query.contains('@') {
             return Err(UriError::Authority);
         }
-        let virtual_host = if path.is_empty() { "/".to_owned() } else { unescape(path)? };
+        let virtual_host = if path.is_empty() { default_host.to_owned() } else { unescape(path)? };
         if virtual_host.len() > NAME_BYTES_MAX {
             return Err(UriError::Text);
         }

@@ -6,7 +6,7 @@ use quorate_amqp::client::{Client, ConnectOptions};
 use quorate_broker::LinkTerm;
 use quorate_machine::{LinkKind, Shard};
 use quorate_topology::{Arguments, ExchangeKind, Family, QueueType, Upstreams, is_reserved};
-use quorate_types::{QueueId, QueueName, TopicName};
+use quorate_types::{QueueId, QueueName, TopicName, UserName};
 use std::sync::Arc;
 
 /// A federated queue or exchange.
@@ -14,6 +14,8 @@ use std::sync::Arc;
 pub(crate) struct FederatedObject {
     pub(super) target: Target,
     pub(super) upstreams: Upstreams,
+    /// See [`quorate_topology::Policy::chosen_by`].
+    pub(super) chosen_by: Option<UserName>,
 }
 
 /// The local object, and how the link declares it at an upstream that lacks it.
@@ -38,10 +40,15 @@ impl FederatedObject {
 
     /// A link cannot publish to an internal exchange.
     fn exchange(shard: &Shard, name: &TopicName) -> Option<Self> {
-        let upstreams = shard.topic_declaration(name.as_str())?.policies.upstreams()?;
+        let policies = &shard.topic_declaration(name.as_str())?.policies;
+        let upstreams = policies.upstreams()?;
         let config = shard.topic_config(name.as_str())?;
 
-        (!config.is_internal).then(|| Self { target: Target::Exchange(name.clone(), config.kind), upstreams })
+        (!config.is_internal).then(|| Self {
+            target: Target::Exchange(name.clone(), config.kind),
+            upstreams,
+            chosen_by: policies.chosen_by.clone(),
+        })
     }
 
     /// Each temporary queue would leave a durable one at the upstream.
@@ -60,7 +67,11 @@ impl FederatedObject {
         let is_standard = declaration.queue_type() == QueueType::Standard;
         let arguments =
             if is_standard { Arguments::new() } else { declaration.first.to_arguments(Family::Queue) };
-        Some(Self { target: Target::Queue(name.clone(), arguments), upstreams })
+        Some(Self {
+            target: Target::Queue(name.clone(), arguments),
+            upstreams,
+            chosen_by: declaration.policies.chosen_by.clone(),
+        })
     }
 }
 

@@ -54,7 +54,7 @@ pub(crate) fn plans(
     let sources = Sources::new(rows);
     let pairs = objects.iter().flat_map(|object| {
         let selected = sources.select(&object.upstreams).iter();
-        selected.map(|upstream| (upstream.key(&object.target), upstream, &object.target))
+        selected.map(move |upstream| (upstream.key(&object.target), upstream, object))
     });
 
     // A set can list an upstream twice.
@@ -63,10 +63,13 @@ pub(crate) fn plans(
     pairs.sort_by_key(|(key, ..)| !is_running(key));
 
     let excess = (pairs.len() > LINKS_MAX).then(excess_plan);
-    let plans = pairs
-        .into_iter()
-        .take(LINKS_MAX)
-        .map(|(key, upstream, target)| upstream.plan(key, target, virtual_host));
+    let plans = pairs.into_iter().take(LINKS_MAX).map(|(key, upstream, object)| {
+        let plan = upstream.plan(key, &object.target, virtual_host);
+
+        // The name in a policy may have passed to the upstream of another user.
+        let borrower = object.chosen_by.clone().filter(|user| Some(user) != plan.owner.as_ref());
+        Plan { borrower: borrower.or(plan.borrower), ..plan }
+    });
     plans.chain(excess).collect()
 }
 
@@ -166,7 +169,7 @@ impl<'a> Selected<'a> {
 
     fn plan(&self, key: LinkKey, target: &Target, virtual_host: &str) -> Plan {
         let id = hash(&[&self.row.id[..], key.name.as_bytes()].concat());
-        let upstream = self.parse();
+        let upstream = self.parse(virtual_host);
         let uris = &self.definition["uri"];
 
         let labels = [
@@ -196,11 +199,11 @@ impl<'a> Selected<'a> {
         }
     }
 
-    fn parse(&self) -> Result<Upstream, Refusal> {
+    fn parse(&self, virtual_host: &str) -> Result<Upstream, Refusal> {
         let mut keys = self.definition.as_object().cloned().unwrap_or_default();
         keys.extend(self.overrides.clone().into_iter().filter(|(_, value)| !value.is_null()));
 
-        Upstream::parse(&Json::Object(keys))
+        Upstream::parse(&Json::Object(keys), virtual_host)
     }
 
     fn definition(&self, upstream: &Upstream, target: &Target, id: LinkId, local: AmqpUri) -> Definition {

@@ -22,6 +22,7 @@ fn queue(name: &str, upstreams: Upstreams) -> FederatedObject {
     FederatedObject {
         target: Target::Queue(QueueName::parse(name).unwrap(), Arguments::default()),
         upstreams,
+        chosen_by: None,
     }
 }
 
@@ -69,7 +70,7 @@ fn member_of_a_set_replaces_keys_and_is_paused_with_its_set() {
 #[test]
 fn link_keeps_its_identity_when_its_upstream_changes_or_becomes_unreadable() {
     let target = Target::Exchange(TopicName::parse(&"x".repeat(255)).unwrap(), ExchangeKind::Topic);
-    let objects = [FederatedObject { target, upstreams: Upstreams::All }];
+    let objects = [FederatedObject { target, upstreams: Upstreams::All, chosen_by: None }];
     let [first, changed, unreadable] = [
         json!({ "uri": "amqp://a" }),
         json!({ "uri": "amqp://b", "expires": 5 }),

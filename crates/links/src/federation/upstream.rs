@@ -42,7 +42,7 @@ pub(super) struct Member {
 
 /// Validates the row of an upstream.
 pub(crate) fn summarize_upstream(json: &Json) -> Result<LinkSummary, Refusal> {
-    let Upstream { uris, .. } = Upstream::parse(json)?;
+    let Upstream { uris, .. } = Upstream::parse(json, OWN_HOST)?;
     let local = uris.iter().filter(|uri| uri.remote.is_none());
 
     Ok(LinkSummary {
@@ -50,7 +50,7 @@ pub(crate) fn summarize_upstream(json: &Json) -> Result<LinkSummary, Refusal> {
         destination: "federated queues and exchanges".to_owned(),
         endpoints: uris.iter().filter_map(|uri| Some(uri.remote.as_ref()?.endpoint.clone())).collect(),
         uses_secrets: uris.iter().any(AmqpUri::uses_secrets),
-        vhosts: local.map(|uri| uri.virtual_host.clone()).collect(),
+        vhosts: local.map(|uri| uri.virtual_host.clone()).filter(|host| host != OWN_HOST).collect(),
         owns_queue: true,
         ..LinkSummary::default()
     })
@@ -75,11 +75,18 @@ pub(crate) fn summarize_set(json: &Json) -> Result<LinkSummary, Refusal> {
     })
 }
 
+/// Stands for the virtual host of an upstream where its name is unknown.
+pub(crate) const OWN_HOST: &str = "";
+
 impl Upstream {
-    pub(super) fn parse(json: &Json) -> Result<Self, Refusal> {
+    /// As in RabbitMQ, a URI without a path names the virtual host of the upstream, and not `/`.
+    pub(super) fn parse(json: &Json, virtual_host: &str) -> Result<Self, Refusal> {
         let mut fields = Fields::new(json)?;
 
-        Ok(Self { uris: AmqpUri::parse_list(&mut fields, "uri")?, options: Options::parse(fields)? })
+        Ok(Self {
+            uris: AmqpUri::parse_list_in(&mut fields, "uri", virtual_host)?,
+            options: Options::parse(fields)?,
+        })
     }
 
     /// A shovel from a queue of the upstream.

@@ -242,6 +242,7 @@ pub(super) fn policy() -> Policy {
         apply_to: "all".into(),
         priority: 3,
         definition: ["a", "b", "c"].map(str::to_owned).into_iter().zip(values).collect(),
+        chosen_by: None,
     }
 }
 

@@ -31,7 +31,12 @@ fn filter() -> TopicFilter {
 }
 
 fn will() -> MqttWill {
-    let mqtt = Some(MqttOptions { qos: Qos::ExactlyOnce, retained: RetainedChange::Replace, packet_id: 300 });
+    let mqtt = Some(MqttOptions {
+        qos: Qos::ExactlyOnce,
+        retained: RetainedChange::Replace,
+        packet_id: 300,
+        checksum: 400,
+    });
 
     MqttWill {
         topic: TopicPath::parse("lamp/status").unwrap(),
@@ -111,7 +116,7 @@ pub(super) fn examples() -> Vec<Example> {
         unscreened: Some(crate::Unscreened { messages: 3, bytes: 400 }),
         missed: 9,
         unknown_ids: crate::UnknownIds::ALL,
-        published: [1, 300].into(),
+        published: [(1, 2), (300, 400)].into(),
         received: [299].into(),
         ..Session::default()
     };

@@ -141,6 +141,7 @@ pub(super) fn declaration() -> Declaration {
         policy: Some("p".into()),
         operator_policy: None,
         definition: Settings::new().max_length(5),
+        chosen_by: UserName::parse("anna").ok(),
     };
     Declaration {
         policies,

@@ -13,6 +13,8 @@ pub struct MqttOptions {
     pub retained: RetainedChange,
     /// The publisher's identifier of a message with QoS 2. Otherwise 0.
     pub packet_id: u16,
+    /// A checksum of such a message. A restarted client may use an identifier again that it has not released.
+    pub checksum: u16,
 }
 
 /// The effect of a message on the retained message of its topic name.
@@ -33,11 +35,12 @@ impl MqttOptions {
         self.qos == Qos::AtMostOnce && self.retained == RetainedChange::None
     }
 
-    /// Appends the encoding: `[QoS u8][change u8][packet identifier u16]`.
+    /// Appends the encoding: `[QoS u8][change u8][packet identifier u16][checksum u16]`.
     pub(super) fn append(self, out: &mut Vec<u8>) {
         out.put_u8(self.qos.number());
         out.put_u8(self.retained as u8);
         out.put_u16_le(self.packet_id);
+        out.put_u16_le(self.checksum);
     }
 
     /// Decodes what [`Self::append`] wrote and advances `bytes` past it. Returns `None` if the bytes are malformed.
@@ -48,6 +51,7 @@ impl MqttOptions {
             qos: Qos::from_number(bytes.try_get_u8().ok()?)?,
             retained: *changes.get(usize::from(bytes.try_get_u8().ok()?))?,
             packet_id: bytes.try_get_u16_le().ok()?,
+            checksum: bytes.try_get_u16_le().ok()?,
         })
     }
 }

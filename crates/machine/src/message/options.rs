@@ -312,6 +312,7 @@ mod tests {
                     deliver_at,
                     delay_ms,
                     mqtt: Qos::from_number(priority).map(|qos| MqttOptions {
+                        checksum: 400,
                         qos,
                         retained: RetainedChange::Remove,
                         packet_id: 300,

@@ -28,6 +28,9 @@ const USER_NAME_BYTES_MAX: usize = 1 << 10;
 /// messages.
 const RECEIVE_MAXIMUM_DEFAULT: u16 = 1_000;
 
+/// The same for QoS 2, as in Mosquitto. Paho keeps such messages in memory until their `PUBREL`, and loses them if it stops.
+const QOS_2_MAXIMUM_DEFAULT: u16 = 20;
+
 /// A `CONNECT` that waits for its answer.
 #[derive(Debug)]
 pub(super) struct Handshake {
@@ -110,6 +113,7 @@ impl Connection {
                 .map(will_of)
                 .transpose()?,
             receive_maximum: RECEIVE_MAXIMUM_DEFAULT,
+            qos_2_maximum: QOS_2_MAXIMUM_DEFAULT,
             closes_on_refusal: packet.version == Version::V3,
         };
         self.apply_properties(&packet.properties, &mut connect)?;
@@ -169,7 +173,10 @@ impl Connection {
         for property in properties.iter() {
             match property {
                 Property::SessionExpiry(seconds) => connect.expiry_secs = seconds,
-                Property::ReceiveMaximum(count) => connect.receive_maximum = count,
+                Property::ReceiveMaximum(count) => {
+                    connect.receive_maximum = count;
+                    connect.qos_2_maximum = count;
+                }
                 Property::MaximumPacketSize(bytes) => self.output.limit.bytes_max = Some(bytes),
                 Property::RequestProblemInformation(is_wanted) => self.output.explains_acks = is_wanted,
                 Property::AuthenticationMethod(_) => has_method = true,

@@ -316,6 +316,8 @@ fn derive_dead_letters(values: &Values, needs_room: bool) -> DeadLetterLimits {
         age: values.time(table::DEAD_LETTER_AGE).unwrap_or(Duration::MAX),
         messages_max: messages_max.unwrap_or(u64::MAX),
         bytes_max: values.count(table::DEAD_LETTER_BYTES_MAX).unwrap_or(u64::MAX),
-        keeps_all: values.flag(table::KEEP_DEAD_LETTERS),
+        // A session cannot refuse a publish, so it would lose new messages for the sake of dead ones.
+        keeps_all: values.flag(table::KEEP_DEAD_LETTERS)
+            && QueueType::named(values.text(table::QUEUE_TYPE)) != Some(QueueType::MqttSession),
     }
 }

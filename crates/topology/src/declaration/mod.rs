@@ -37,7 +37,12 @@ impl Declaration {
     pub const NONE: Self = Self {
         first: Settings::new(),
         current: Settings::new(),
-        policies: AppliedPolicies { policy: None, operator_policy: None, definition: Settings::new() },
+        policies: AppliedPolicies {
+            policy: None,
+            operator_policy: None,
+            definition: Settings::new(),
+            chosen_by: None,
+        },
     };
 
     /// A declaration with these settings, which are not checked.

@@ -17,6 +17,7 @@ fn policy(definition: Settings) -> Policy {
         apply_to: "queues".into(),
         priority: 0,
         definition,
+        chosen_by: None,
     }
 }
 

@@ -16,6 +16,8 @@ pub struct Connect {
     pub will: Option<Will>,
     /// The most deliveries with QoS 1 and 2 that may be incomplete at a time, at least 1.
     pub receive_maximum: u16,
+    /// How many of them may have QoS 2.
+    pub qos_2_maximum: u16,
     /// Whether a refused message with QoS 1 or 2 ends the connection. MQTT 3.1.1 has no other way to report it. The messages
     /// behind it are then not stored, because the client will send them again.
     pub closes_on_refusal: bool,

@@ -55,7 +55,7 @@ impl TopicPath {
     }
 }
 
-/// Whether a receiver may close its connection for this character (MQTT 5 pub(super) fn check_text1.5.4), as libmosquitto does.
+/// Whether a receiver may close its connection for this character (MQTT 5 §1.5.4), as libmosquitto does.
 pub fn is_disallowed(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{FDD0}'..='\u{FDEF}')

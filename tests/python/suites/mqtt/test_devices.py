@@ -191,7 +191,10 @@ def test_used_up_quota_lets_a_session_resume(site):
     site.cluster.run("quota set --of-user=fleet --bytes-per-second=100")
     site.connect("camera", user="fleet").publish("~/image", bytes(100_000))
 
-    site.connect(user="fleet", will=Will(), **LASTING).disconnect()
+    lamp = site.connect(user="fleet", will=Will(), **LASTING)
+    lamp.write(lamp.encode_publish("~/state"))
+    lamp.listen(0.5)
+    lamp.ping()
 
 
 def test_forbidden_messages_evict_no_permitted_one(site):
@@ -225,3 +228,31 @@ def test_member_that_has_left_a_share_takes_no_further_message(site):
     leaving.unsubscribe("$share/workers/~/jobs")
     site.backend.publish_all([("~/jobs", number) for number in range(10)])
     assert len(staying.messages(10)) == 10
+
+
+def test_restarted_publisher_may_reuse_an_identifier(site):
+    site.backend.subscribe("~/a")
+    site.connect(**LASTING).publish("~/a", "old", qos=2, packet_id=1, release=False)
+    site.connect(**LASTING).publish("~/a", "new", qos=2, packet_id=1)
+
+    assert payloads(site.backend.messages(2)) == ["old", "new"]
+
+
+def test_few_deliveries_with_qos_2_are_incomplete(site):
+    device = site.connect()
+    device.subscribe("~/a", qos=2)
+    for number in range(30):
+        site.backend.publish("~/a", number, qos=2)
+
+    assert len(device.messages(20, ack=False)) == 20
+
+
+def test_shared_message_keeps_its_identifier(site):
+    worker = site.connect(**LASTING)
+    worker.subscribe("$share/workers/~/a")
+    site.backend.publish_all([("~/a", 0), ("~/a", 1)])
+    first, second = worker.messages(2, ack=False)
+    worker.ack(first)
+    worker.disconnect()
+
+    assert site.connect(**LASTING).message().packet_id == second.packet_id

@@ -34,6 +34,7 @@ pub(super) fn parse_policy(kind: PolicyKind, name: &str, fields: Fields<'_>) -> 
             .into_iter()
             .map(|(key, value)| (key, parse_value(&value)))
             .collect(),
+        chosen_by: None,
     };
 
     short_string(name)?;

@@ -8,6 +8,7 @@ use quorate_machine::{Answer, LinkChange, LinkKey, LinkKind, LinkPause, OpError,
 use quorate_topology::Upstreams;
 use quorate_types::Permission::Administer;
 use quorate_types::Refusal;
+use quorate_types::UserName;
 
 /// A change of a link needs the same permission as a change of a policy. A missing link is `LINK_NOT_FOUND`.
 impl Admin {
@@ -73,14 +74,15 @@ impl Admin {
     }
 
     /// Checks the upstreams of a policy. An upstream acts as its owner, and the policy chooses the names that it reads.
+    /// Returns [`quorate_topology::Policy::chosen_by`].
     pub(super) async fn check_may_use(
         &self,
         host: &VirtualHost,
         upstreams: Upstreams,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Option<UserName>, Refusal> {
         let administer = OnAllNames(Administer, host.name.as_str());
         let key = match upstreams {
-            _ if self.client.caller.may(administer) => return Ok(()),
+            _ if self.client.caller.may(administer) => return Ok(None),
             Upstreams::One(name) => Some(LinkKey::new(LinkKind::FederationUpstream, name)),
             Upstreams::Set(name) => Some(LinkKey::new(LinkKind::FederationUpstreamSet, name)),
             Upstreams::All => None,
@@ -99,7 +101,8 @@ impl Admin {
                 refusal.reason,
                 format!("{}, unless the policy names its own upstream or set", refusal.message),
             )
-        })
+        })?;
+        Ok(owner.cloned())
     }
 
     /// Refuses a link whose queue is missing and would not be declared. The client learns nothing about a queue that it may not see.

@@ -207,13 +207,14 @@ impl Admin {
         mode: ConfigureMode,
     ) -> Result<u64, Refusal> {
         self.check_may_change_policies(host.name.as_str(), kind)?;
-        if let Some(upstreams) = policy.and_then(|policy| Upstreams::of(&policy.definition)) {
-            self.check_may_use(host, upstreams).await?;
-        }
+        let chosen_by = match policy.and_then(|policy| Upstreams::of(&policy.definition)) {
+            Some(upstreams) => self.check_may_use(host, upstreams).await?,
+            None => None,
+        };
 
         let change = policy.map_or_else(
             || VhostSetting::NoPolicy(kind, name.to_owned()),
-            |policy| VhostSetting::Policy(policy.clone().into()),
+            |policy| VhostSetting::Policy(Policy { chosen_by, ..policy.clone() }.into()),
         );
         let catalog = self.catalog(host, Names::All, Names::All).await?;
         let old = self.host_settings(host).await?;
@@ -280,9 +281,17 @@ impl Admin {
 
         let users: Vec<_> = read_system(self.gateway(), |system| system.users().cloned().collect()).await?;
         let mut ops = Vec::new();
-        for user in users.iter().filter(|user| user.with(&change) != ***user) {
-            let change = AccessChange::ChangeUser { user: user.name.clone(), change: change.clone() };
-            ops.push(SystemOp::Access(change).into());
+        for user in &users {
+            let mut change = change.clone();
+            // The grants of a role outlive the virtual host, so their restrictions must too.
+            if !user.roles.is_empty() {
+                change.topic_permissions.clear();
+            }
+            if user.with(&change) != **user {
+                ops.push(
+                    SystemOp::Access(AccessChange::ChangeUser { user: user.name.clone(), change }).into(),
+                );
+            }
         }
 
         for reply in call_all(self.gateway(), GroupId::SYSTEM, &ops).await? {

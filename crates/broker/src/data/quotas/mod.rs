@@ -97,6 +97,17 @@ impl Quotas {
         rate.and_then(|rate| u32::try_from(rate / BATCHES_PER_SECOND).ok()).unwrap_or(u32::MAX).max(1)
     }
 
+    /// The refusal of a rate quota for which a publish would wait longer than `wait_max`.
+    pub(crate) fn overdrawn(&self, keys: &[QuotaTarget], wait_max: Duration) -> Option<Refusal> {
+        if !self.has_quotas() {
+            return None;
+        }
+        let state = self.inner.state.lock();
+        let mut exceeded = keys.iter().filter_map(|key| state.quotas.get(key)?.exceeded(key, Instant::now()));
+
+        Some(exceeded.find(|exceeded| exceeded.wait > wait_max)?.refusal)
+    }
+
     /// Waits until the quotas in `keys` allow a publish, and charges it to them.
     ///
     /// # Errors

@@ -23,6 +23,9 @@ impl MqttSession {
             self.sources.iter_mut().for_each(|source| source.is_blocked = false);
             self.ack_timer = None;
         }
+        if !acknowledged.receipts.is_empty() {
+            self.ack_timer = None;
+        }
 
         self.submit_acknowledged(acknowledged).await?;
         self.drop_left_shares();

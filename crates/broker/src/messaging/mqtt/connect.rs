@@ -178,7 +178,7 @@ impl ShardClient {
             read_ahead: 0,
 
             sources: VecDeque::from([Source::new(consumer, None)]),
-            in_flight: InFlight::new(connect.receive_maximum),
+            in_flight: InFlight::new(connect.receive_maximum, connect.qos_2_maximum),
             pending: VecDeque::new(),
             pending_changes: 0,
             room: None,

@@ -64,7 +64,7 @@ impl MqttSession {
         let Some(source) = self.sources.back_mut() else { return Ok(Vec::new()) };
 
         // A delivery with QoS 0 needs no room.
-        let messages_max = self.in_flight.room().max(self.read_ahead).max(1) as u64;
+        let messages_max = self.in_flight.expected_room().max(self.read_ahead).max(1) as u64;
         let runs = source.consumer.peek(ReadLimits { messages_max, bytes_max }).await?;
 
         let access_changed = self.shard.access_changed();
@@ -162,7 +162,10 @@ impl MqttSession {
                 delivery.packet_id = self.in_flight.begin(leased, qos)?;
                 delivery.is_duplicate = leased.attempt > 1;
             }
-            _ => delivery.packet_id = self.in_flight.begin_with_spare_id(leased),
+            _ => {
+                let share = self.sources.back()?.share.as_ref()?;
+                delivery.packet_id = self.in_flight.begin_with_spare_id(leased, share.filter.as_str());
+            }
         }
         batch.deliveries.push(delivery);
         Some(())

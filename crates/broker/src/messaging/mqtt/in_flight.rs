@@ -46,7 +46,11 @@ enum Awaited {
 pub(super) struct InFlight {
     deliveries: BTreeMap<u16, (Leased, Awaited)>,
     limit: u16,
-    last_spare_id: u16,
+    qos_2_limit: u16,
+    /// Number of `deliveries` with QoS 2.
+    qos_2_count: usize,
+    /// The QoS of the last delivery from the session.
+    last_qos: Qos,
     /// Number of incomplete deliveries of each consumer.
     counts: BTreeMap<ConsumerId, u32>,
     /// The highest position of the session that was considered for a delivery.
@@ -89,11 +93,13 @@ impl Acknowledged {
 }
 
 impl InFlight {
-    pub(super) fn new(receive_maximum: u16) -> Self {
+    pub(super) fn new(receive_maximum: u16, qos_2_limit: u16) -> Self {
         Self {
             deliveries: BTreeMap::new(),
             limit: receive_maximum.clamp(1, LIMIT_MAX),
-            last_spare_id: u16::MAX,
+            qos_2_limit,
+            qos_2_count: 0,
+            last_qos: Qos::AtLeastOnce,
             counts: BTreeMap::new(),
             newest: 0,
             withheld: BTreeMap::new(),
@@ -111,13 +117,24 @@ impl InFlight {
         usize::from(self.limit).saturating_sub(self.deliveries.len())
     }
 
+    /// The same if they have the QoS of the last one.
+    pub(super) fn expected_room(&self) -> usize {
+        self.room_for(self.last_qos)
+    }
+
+    fn room_for(&self, qos: Qos) -> usize {
+        let for_qos_2 = usize::from(self.qos_2_limit).saturating_sub(self.qos_2_count);
+
+        if qos == Qos::ExactlyOnce { self.room().min(for_qos_2) } else { self.room() }
+    }
+
     pub(super) fn count_of(&self, consumer: ConsumerId) -> u32 {
         self.counts.get(&consumer).copied().unwrap_or(0)
     }
 
     /// How long the client may keep further deliveries waiting. `is_blocked` says whether one of them could not begin.
     pub(super) fn ack_timeout(&self, is_blocked: bool) -> Duration {
-        if is_blocked && self.room() > 0 { SKIPPED_ACK_TIMEOUT } else { ACK_TIMEOUT }
+        if is_blocked && self.expected_room() > 0 { SKIPPED_ACK_TIMEOUT } else { ACK_TIMEOUT }
     }
 
     /// Whether the identifier of a position in the session is free.
@@ -127,10 +144,14 @@ impl InFlight {
     }
 
     /// Begins a delivery from the session's own queue, and returns its identifier. `None` if that is in use, and no other may
-    /// replace it.
+    /// replace it, or if there is no room.
     pub(super) fn begin(&mut self, leased: Leased, qos: Qos) -> Option<u16> {
+        self.last_qos = qos;
+        if self.room_for(qos) == 0 {
+            return None;
+        }
         if !self.is_free(leased.position) {
-            return (qos != Qos::ExactlyOnce).then(|| self.begin_with_spare_id(leased));
+            return (qos != Qos::ExactlyOnce).then(|| self.begin_with_spare_id(leased, ""));
         }
 
         let packet_id = session_packet_id(leased.position);
@@ -138,16 +159,20 @@ impl InFlight {
         Some(packet_id)
     }
 
-    /// Begins a delivery with QoS 1, and returns its identifier, which only this connection remembers.
-    pub(super) fn begin_with_spare_id(&mut self, leased: Leased) -> u16 {
-        loop {
-            self.last_spare_id = self.last_spare_id.checked_add(1).unwrap_or(SESSION_PACKET_IDS + 1);
+    /// Begins a delivery with QoS 1, and returns its identifier, which the shard does not remember.
+    ///
+    /// It follows from the filter of a shared subscription and the position. After a reconnect, a late acknowledgement could
+    /// otherwise remove another message.
+    pub(super) fn begin_with_spare_id(&mut self, leased: Leased, filter: &str) -> u16 {
+        let number = leased.position.wrapping_add(crc32c::crc32c(filter.as_bytes()).into());
+        let mut packet_id =
+            SESSION_PACKET_IDS + session_packet_id(number % u64::from(u16::MAX - SESSION_PACKET_IDS));
 
-            if !self.deliveries.contains_key(&self.last_spare_id) {
-                self.add(self.last_spare_id, leased, Awaited::Ack);
-                return self.last_spare_id;
-            }
+        while self.deliveries.contains_key(&packet_id) {
+            packet_id = packet_id.checked_add(1).unwrap_or(SESSION_PACKET_IDS + 1);
         }
+        self.add(packet_id, leased, Awaited::Ack);
+        packet_id
     }
 
     /// Records a delivery that the client has received on an earlier connection.
@@ -242,11 +267,13 @@ impl InFlight {
 
     fn add(&mut self, packet_id: u16, leased: Leased, awaited: Awaited) {
         self.deliveries.insert(packet_id, (leased, awaited));
+        self.qos_2_count += usize::from(awaited != Awaited::Ack);
         *self.counts.entry(leased.consumer).or_default() += 1;
     }
 
     fn remove(&mut self, packet_id: u16, leased: Leased) {
-        self.deliveries.remove(&packet_id);
+        let removed = self.deliveries.remove(&packet_id);
+        self.qos_2_count -= usize::from(removed.is_some_and(|(_, awaited)| awaited != Awaited::Ack));
         match self.counts.get_mut(&leased.consumer) {
             Some(count) if *count > 1 => *count -= 1,
             _ => _ = self.counts.remove(&leased.consumer),
@@ -270,7 +297,7 @@ mod tests {
 
     #[test]
     fn delivery_with_qos_2_takes_room_until_it_is_completed() {
-        let mut in_flight = InFlight::new(1);
+        let mut in_flight = InFlight::new(1, 1);
         let id = in_flight.begin(leased(40_000), Qos::ExactlyOnce).unwrap();
 
         let received =
@@ -288,7 +315,7 @@ mod tests {
 
     #[test]
     fn identifier_in_use_stops_only_a_delivery_with_qos_2() {
-        let mut in_flight = InFlight::new(10);
+        let mut in_flight = InFlight::new(10, 10);
         let id = in_flight.begin(leased(0), Qos::ExactlyOnce).unwrap();
         let later = leased(SESSION_PACKET_IDS.into());
 
@@ -301,16 +328,16 @@ mod tests {
 
     #[test]
     fn receipt_of_a_message_that_was_not_sent_again_yet_is_ignored() {
-        assert_eq!(acknowledge(&mut InFlight::new(10), &[Ack::Received(1)]), Acknowledged::default());
+        assert_eq!(acknowledge(&mut InFlight::new(10, 10), &[Ack::Received(1)]), Acknowledged::default());
     }
 
     #[test]
     fn shared_identifiers_skip_those_in_use_and_those_of_the_session() {
-        let mut in_flight = InFlight::new(10);
-        let held = in_flight.begin_with_spare_id(leased(0));
+        let mut in_flight = InFlight::new(10, 10);
+        let held = in_flight.begin_with_spare_id(leased(0), "");
 
         for position in 1..70_000 {
-            let id = in_flight.begin_with_spare_id(leased(position));
+            let id = in_flight.begin_with_spare_id(leased(position), "");
             assert!(id > SESSION_PACKET_IDS && id != held);
             acknowledge(&mut in_flight, &[Ack::Accepted(id)]);
         }
@@ -318,7 +345,7 @@ mod tests {
 
     #[test]
     fn identifier_of_a_withheld_message_is_released_before_its_next_use() {
-        let mut in_flight = InFlight::new(10);
+        let mut in_flight = InFlight::new(10, 10);
         let mut out = Acknowledged::default();
         let next =
             Leased { consumer: ConsumerId::default(), position: SESSION_PACKET_IDS.into(), attempt: 1 };

@@ -116,15 +116,20 @@ pub(super) fn encode(
         (true, false) => RetainedChange::Replace,
         (true, true) => RetainedChange::Remove,
     };
-    let packet_id = if *qos == Qos::ExactlyOnce { packet_id } else { 0 };
-    let mqtt = Some(MqttOptions { qos: *qos, retained, packet_id });
+    let mut mqtt = MqttOptions { qos: *qos, retained, ..MqttOptions::default() };
+    if *qos == Qos::ExactlyOnce {
+        let [low, high, ..] =
+            crc32c::crc32c_append(crc32c::crc32c(topic.as_str().as_bytes()), payload).to_le_bytes();
+        mqtt.checksum = u16::from_le_bytes([low, high]);
+        mqtt.packet_id = packet_id;
+    }
 
     // The routing key is the first field, after its key and its length.
     let start = 1 + prost::length_delimiter_len(stored.routing_key.len());
     Ok(StoredMessage {
         routing_key: start..start + stored.routing_key.len(),
         bytes: stored.encode_to_vec(),
-        options: MessageOptions { ttl_ms, mqtt, ..MessageOptions::default() },
+        options: MessageOptions { ttl_ms, mqtt: Some(mqtt), ..MessageOptions::default() },
     })
 }
 

@@ -93,8 +93,10 @@ impl Shard {
             publish.runs.into_iter().all(|run| run.options.mqtt.is_none_or(MqttOptions::can_share_publish));
         refuse_if!(publish.count() > 1 && !can_share, Invalid::MqttPublishInBatch);
 
-        let MqttOptions { qos, packet_id, .. } = options_of(publish);
-        if qos == Qos::ExactlyOnce && self.session_of_connection(consumer)?.published.contains(&packet_id) {
+        let MqttOptions { qos, packet_id, checksum, .. } = options_of(publish);
+        if qos == Qos::ExactlyOnce
+            && self.session_of_connection(consumer)?.published.get(&packet_id) == Some(&checksum)
+        {
             simulation::reached("repeated MQTT message recognized");
             // The session does not remember which entry has stored the original.
             return Ok(Appended { count: 1, duplicate_of: Some(ctx.id), ..Appended::default() });
@@ -113,7 +115,7 @@ impl Shard {
         if qos == Qos::ExactlyOnce
             && !simulation::bug_enabled("the identifier of a message with QoS 2 is forgotten")
         {
-            self.session_of_connection(consumer)?.published.insert(packet_id);
+            self.session_of_connection(consumer)?.published.insert(packet_id, checksum);
             ctx.touch(RowKey::Queue(id));
         }
         Ok(appended)

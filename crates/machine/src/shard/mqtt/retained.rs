@@ -14,10 +14,13 @@ use crate::rows::RowKey;
 use crate::shard::Source;
 use crate::shard::queue::search::clip;
 use crate::shard::timers::TimerTask;
-use crate::shard::{Admission, Block, Queue, ReadyRun, RoutingPlan, STEPS_PER_ROUTE, Shard, Topic};
+use crate::shard::{
+    Admission, Block, Queue, QueuedRun, ReadyRun, RoutingPlan, STEPS_PER_ROUTE, Shard, Topic,
+};
 use quorate_topology::TopicConfig;
 use quorate_types::mqtt::{Subscription, TopicFilter, TopicPath};
 use quorate_types::{QueueId, TopicId, TopicName};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The most retained messages of a shard. Enqueuing all of them takes about as many steps as one operation may.
@@ -26,7 +29,39 @@ pub(super) const RETAINED_MAX: u64 = 250_000;
 /// A subscription looks for waiting copies among this many versions of its filter. It adds a version only if it adds copies.
 const VERSIONS_MAX: usize = 32;
 
+/// The copies of retained messages in a session. They do not count towards its length limit, because a subscription would
+/// otherwise evict the backlog for which its client has returned.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RetainedCopies {
+    /// The topic that stores them. `None` before the first copy.
+    topic: Option<TopicId>,
+    waiting: u64,
+    leased: u64,
+}
+
 impl Queue {
+    /// Number of copies among the messages that a length limit would count.
+    pub(crate) fn retained_copies(&self) -> u64 {
+        let Some(session) = &self.mqtt else { return 0 };
+        let RetainedCopies { waiting, leased, .. } = session.retained_copies;
+
+        if self.config.backlog.excludes_leased { waiting } else { waiting.saturating_add(leased) }
+    }
+
+    /// Must be called for each run that is added or removed.
+    #[inline]
+    pub(crate) fn count_retained_copies(&mut self, queued: QueuedRun, is_added: bool, ctx: &mut Context) {
+        let Some(session) = &mut self.mqtt else { return };
+        let copies = &mut session.retained_copies;
+        let ReadyRun { topic, count, .. } = queued.messages();
+
+        if copies.topic == Some(topic) {
+            let counter = if queued.is_leased() { &mut copies.leased } else { &mut copies.waiting };
+            *counter = if is_added { counter.saturating_add(count) } else { counter.saturating_sub(count) };
+            ctx.touch(RowKey::Queue(self.id));
+        }
+    }
+
     /// The most steps of [`Self::waiting_copies`].
     pub(crate) fn steps_of_waiting_copies(&self, filter: &TopicFilter) -> u64 {
         let versions =
@@ -159,7 +194,11 @@ impl Shard {
 
             let now = ctx.now;
             let expires = expires_at.into_iter().chain(queue_expiry).min().unwrap_or_default();
-            let label = Label { expires, ..Label::default() };
+            // A copy takes no bytes of a limit either.
+            let label = Label { expires, payload_bytes: Some(0), ..Label::default() };
+            if let Some(session) = &mut queue.mqtt {
+                session.retained_copies.topic = Some(topic.id);
+            }
 
             topic.add_unsettled(topic.block_start(offset), 1, ctx);
             queue.enqueue(ReadyRun { topic: topic.id, offset, count: 1, attempts: 0, label }, now, ctx);

@@ -7,6 +7,7 @@
 use super::MqttState;
 use super::UnknownIds;
 use super::filters::Filters;
+use super::retained::RetainedCopies;
 use crate::Unscreened;
 use crate::context::Context;
 use crate::message::options::MessageOptions;
@@ -16,7 +17,7 @@ use crate::{Cause, MqttUser};
 use quorate_types::mqtt::{Qos, TopicPath};
 use quorate_types::{Millis, routing_keys};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The messages of a session use the packet identifiers from 1 to this one. A connection chooses freely among the others.
@@ -51,10 +52,12 @@ pub(crate) struct Session {
     /// Number of messages that were lost because the session was full, or far behind.
     pub(crate) missed: u64,
     /// The identifiers of the client's messages with QoS 2 that are stored, and that the client has not released.
-    pub(crate) published: BTreeSet<u16>,
+    /// Each has the checksum of its message.
+    pub(crate) published: BTreeMap<u16, u16>,
     /// The positions of the deliveries with QoS 2 that the client has received, and has not completed.
     pub(crate) received: BTreeSet<u64>,
     pub(crate) unknown_ids: UnknownIds,
+    pub(crate) retained_copies: RetainedCopies,
     /// Each filter has a row of its own. The connection shares them while it [matches messages](super::MqttFilters).
     #[serde(skip)]
     pub(crate) filters: Arc<Filters>,

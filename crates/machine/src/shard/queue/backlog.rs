@@ -96,7 +96,9 @@ impl Queue {
     pub(crate) fn counted_messages(&self) -> u64 {
         let excluded = if self.config.backlog.excludes_leased { self.counters.leased } else { 0 };
         let withheld = if self.only_withholds() { self.counters.ready } else { 0 };
-        (self.backlog() - excluded - withheld).saturating_sub(self.unscreened().map_or(0, |new| new.messages))
+        [self.retained_copies(), self.unscreened().map_or(0, |new| new.messages)]
+            .into_iter()
+            .fold(self.backlog() - excluded - withheld, u64::saturating_sub)
     }
 
     /// Size of the messages that count towards the limit, if it limits bytes.

@@ -33,6 +33,7 @@ impl Queue {
         }
 
         self.account_for(position, queued, true);
+        self.count_retained_copies(queued, true, ctx);
         if !queued.is_leased() {
             self.request_measurement(position, queued.messages().label, ctx);
         }
@@ -53,6 +54,7 @@ impl Queue {
         if let Some((start, _)) = previous.filter(|(_, previous)| previous.is_continued_by(&run)) {
             self.ready.update(start, ctx, |previous| previous.append(&run));
             self.counters.ready += run.count;
+            self.count_retained_copies(QueuedRun::Ready(run), true, ctx);
             return;
         }
 
@@ -128,6 +130,7 @@ impl Queue {
     /// relative to the start of the run.
     fn finish_removal(&mut self, position: u64, whole: QueuedRun, removed: Range<u64>, ctx: &mut Context) {
         self.account_for(position, whole, false);
+        self.count_retained_copies(whole, false, ctx);
 
         for kept in [0..removed.start, removed.end..whole.messages().count] {
             if !kept.is_empty() {

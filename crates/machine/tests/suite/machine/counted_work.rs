@@ -342,7 +342,12 @@ fn subscribe(consumer: ConsumerId, filter: &str, qos: Qos) -> MqttOp {
 }
 
 fn retain(consumer: ConsumerId, routing_key: &str) -> (MqttOp, Bytes) {
-    let mqtt = Some(MqttOptions { qos: Qos::AtLeastOnce, retained: RetainedChange::Replace, packet_id: 0 });
+    let mqtt = Some(MqttOptions {
+        qos: Qos::AtLeastOnce,
+        retained: RetainedChange::Replace,
+        packet_id: 0,
+        checksum: 0,
+    });
     let (publish, fragment) = common::publish_with(
         mqtt::TOPIC,
         &[(routing_key, 1, MessageOptions { mqtt, ..MessageOptions::default() })],

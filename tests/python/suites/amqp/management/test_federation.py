@@ -8,8 +8,8 @@ import pytest
 from pika import BasicProperties
 
 from suites.amqp.clients import drain, length, next_message, publish_numbers, wait_for_lengths
-from support.user import EVERYTHING
-from support.waiting import eventually
+from support.user import EVERYTHING, User
+from support.waiting import DEADLINE_S, eventually
 
 PASSWORD = "not-for-logs"
 
@@ -240,3 +240,61 @@ def test_worker_that_leaves_uses_up_no_attempts_at_the_upstream(admin, hosts, do
             down.connection.sleep(0.1)
             worker.basic_ack(delivery.delivery_tag)
     eventually(check_total)
+
+
+def test_policy_does_not_pass_to_the_upstream_of_another_user(cluster, admin, hosts, down):
+    admin.put("users/planner", {"password": cluster.password, "tags": "policymaker"})
+    admin.put(f"permissions/{hosts.near}/planner", EVERYTHING)
+    planner = User(cluster, "planner")
+    path = f"parameters/federation-upstream/{hosts.near}/other"
+
+    planner.put(path, {"value": {"uri": f"amqp:///{hosts.near}"}})
+    planner.put(f"policies/{hosts.near}/own", {"pattern": "^shared", "definition": {"federation-upstream": "other"}})
+    planner.call("DELETE", path)
+    admin.put(path, {"value": {"uri": f"amqp:///{hosts.far}"}})
+    subscribe(down, "secret")
+
+    assert "upstream of another user" in wait_for_links(admin, hosts.near, "error")[0]["error"]
+
+
+@pytest.mark.parametrize("limit", [{}, {"x-max-length": 20}, {"x-max-length-bytes": 40}, {"x-message-ttl": 600_000}], ids=str)
+def test_link_holds_nothing_that_it_would_return_when_its_worker_leaves(admin, hosts, down, up, limit):
+    up.queue_declare("shared", durable=True)
+    down.queue_declare("shared", durable=True, arguments=limit)
+    publish_numbers(up, "", "shared", 200)
+    admin.put(f"vhost-limits/{hosts.near}/max-queues", {"value": 1})
+    federate(admin, hosts.near, hosts.far, "queues", **{"prefetch-count": 50})
+
+    def check_total():
+        assert length(up, "shared") + length(down, "shared") == 189
+
+    down.basic_qos(prefetch_count=1)
+    for delivery, _, _ in itertools.islice(down.consume("shared", inactivity_timeout=DEADLINE_S), 10):
+        down.connection.sleep(0.1)
+        down.basic_ack(delivery.delivery_tag)
+    eventually(check_total)
+
+
+def test_upstream_without_a_path_is_in_the_own_virtual_host(admin, hosts, down):
+    subscribe(down, "#")
+    federate(admin, hosts.near, hosts.near, "exchanges", uri=uri_of(admin, "")[:-1], exchange="amq.topic")
+    wait_for_links(admin, hosts.near, "running")
+
+    publish_numbers(down, "amq.topic", "key", 3)
+    wait_for_lengths(down, {"inbox": 3})
+
+
+def test_slow_worker_gets_few_messages_that_expire(admin, hosts, down, up):
+    for channel in (up, down):
+        channel.queue_declare("shared", durable=True)
+    for _ in range(50):
+        up.basic_publish("", "shared", b"job", BasicProperties(expiration="200000"))
+    down.basic_qos(prefetch_count=1)
+    down.basic_consume("shared", lambda *_: None)
+
+    def check_filled():
+        assert length(down, "shared") > 10
+
+    federate(admin, hosts.near, hosts.far, "queues")
+    eventually(check_filled)
+    assert length(up, "shared") >= 20

@@ -89,3 +89,27 @@ def test_change_applies_to_an_open_channel(admin, open_channel):
 
     with raises_channel_error(403):
         eventually(publish)
+
+
+def test_restriction_outlives_its_virtual_host_as_the_role_does(cluster, admin, open_channel):
+    admin.put("vhosts/again")
+    cluster.run("role put senders publish@again")
+    cluster.run("user add sam --role=senders --new-password-file=/dev/stdin", stdin=cluster.password)
+    admin.put("topic-permissions/again/sam", RESTRICTION)
+
+    admin.call("DELETE", "vhosts/again")
+    admin.put("vhosts/again")
+    with raises_channel_error(403):
+        open_channel(User(cluster, "sam"), "again").basic_publish("amq.topic", "bob.a", "")
+
+
+def test_binding_from_a_hash_exchange_needs_all_keys(admin, open_channel):
+    admin.put("exchanges/keys/spread", {"type": "x-consistent-hash"})
+    user = add_user(admin, "hal")
+    admin.put("topic-permissions/keys/hal", {"exchange": "spread", "write": "", "read": "^1$"})
+    channel = open_channel(user, "keys")
+    channel.queue_declare("part")
+
+    assert "PERMISSION_DENIED" in user.try_command("queue create other spread 1 --vhost=keys").stderr
+    with raises_channel_error(403):
+        channel.queue_bind("part", "spread", "1")

@@ -155,3 +155,12 @@ fn the_session_of_a_restricted_user_takes_no_last_copy_of_a_dead_letter() {
 
     assert_eq!(expire_in_a_queue(&mut shard, &[1]), 1);
 }
+
+#[test]
+fn dead_letters_of_a_session_make_room_instead_of_refusing_new_messages() {
+    let mut shard = Fixture::new();
+    with_expired_message(&mut shard, keeping_dead_letters());
+
+    let session = shard.driver.state().queue_state(client_id("a").queue_name().as_str()).unwrap();
+    assert!(!session.config.dead_letters.keeps_all);
+}

@@ -321,14 +321,14 @@ pub(super) fn limit(messages: u64, overflow: &str) -> Settings {
 }
 
 pub(super) fn with_qos(qos: Qos, packet_id: u16) -> MessageOptions {
-    let mqtt = MqttOptions { qos, retained: RetainedChange::None, packet_id };
+    let mqtt = MqttOptions { qos, retained: RetainedChange::None, packet_id, checksum: 0 };
 
     MessageOptions { mqtt: Some(mqtt), ..MessageOptions::default() }
 }
 
 /// The options of a message with QoS 1 that has the retain flag.
 pub(super) fn retaining(retained: RetainedChange) -> MessageOptions {
-    let mqtt = MqttOptions { qos: Qos::AtLeastOnce, retained, packet_id: 0 };
+    let mqtt = MqttOptions { qos: Qos::AtLeastOnce, retained, packet_id: 0, checksum: 0 };
 
     MessageOptions { mqtt: Some(mqtt), ..MessageOptions::default() }
 }

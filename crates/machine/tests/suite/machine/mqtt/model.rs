@@ -3,7 +3,7 @@
 use super::fixture::{FOREVER, filter, path};
 use quorate_machine::RetainedChange;
 use quorate_types::mqtt::{Qos, RetainHandling};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// How many unacknowledged messages a connection holds.
 pub(super) const CREDIT: u32 = 2;
@@ -36,7 +36,7 @@ pub(super) struct Session {
     pub(super) filters: BTreeMap<&'static str, Qos>,
     pub(super) deliveries: Vec<Delivery>,
     /// The packet identifiers of the client's messages with QoS 2.
-    pub(super) published: BTreeSet<u16>,
+    pub(super) published: BTreeMap<u16, &'static str>,
     /// The positions that wait for `PUBCOMP`.
     pub(super) incomplete: Vec<u64>,
     /// With its delay.
@@ -57,17 +57,23 @@ impl Session {
         (self.absent_since.is_none() || granted.min(message.qos) > Qos::AtMostOnce).then_some(granted)
     }
 
-    fn capacity(&self) -> u64 {
-        WAITING_MAX + if self.absent_since.is_none() { u64::from(CREDIT) } else { 0 }
+    fn credit(&self) -> usize {
+        if self.absent_since.is_none() { CREDIT as usize } else { 0 }
+    }
+
+    /// The limit counts neither the messages of the connection, nor retained ones.
+    fn counted(&self) -> u64 {
+        self.deliveries.iter().skip(self.credit()).filter(|delivery| delivery.copied_for.is_none()).count()
+            as u64
     }
 
     fn refuses(&self) -> bool {
-        self.when_full == Some("reject-publish") && self.deliveries.len() as u64 >= self.capacity()
+        self.when_full == Some("reject-publish") && self.counted() >= WAITING_MAX
     }
 
     fn evict(&mut self) {
         while self.when_full == Some("drop-head")
-            && self.deliveries.len() as u64 > self.capacity()
+            && self.counted() > WAITING_MAX
             && let Some(oldest) = self.deliveries.iter().position(|delivery| !delivery.is_sent)
         {
             self.deliveries.remove(oldest);

@@ -174,11 +174,17 @@ impl Pair {
             shard.publish(connections[client], message.name, message.number, options(message, packet_id));
 
         let has_qos_2 = message.qos == Qos::ExactlyOnce;
-        let is_repeated = has_qos_2 && model.sessions[client].published.contains(&packet_id);
+        let is_repeated =
+            has_qos_2 && model.sessions[client].published.get(&packet_id) == Some(&message.name);
         reply.unwrap();
 
         if !is_repeated {
-            model.sessions.get_mut(client).unwrap().published.extend(has_qos_2.then_some(packet_id));
+            model
+                .sessions
+                .get_mut(client)
+                .unwrap()
+                .published
+                .extend(has_qos_2.then_some((packet_id, message.name)));
             model.publish(message);
         }
     }
@@ -233,7 +239,12 @@ fn options(message: Message, packet_id: u16) -> MessageOptions {
 
     MessageOptions {
         ttl_ms: ttl.unwrap_or(0) * 1_000,
-        mqtt: Some(MqttOptions { qos, retained, packet_id }),
+        mqtt: Some(MqttOptions {
+            qos,
+            retained,
+            packet_id,
+            checksum: message.name.bytes().map(u16::from).sum(),
+        }),
         ..MessageOptions::default()
     }
 }
