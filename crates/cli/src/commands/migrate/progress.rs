@@ -35,6 +35,9 @@ pub(super) struct QueueProgress {
     state: String,
     #[serde(skip)]
     stays_behind: bool,
+    /// Even an empty queue is then not done, because it could drop its next messages.
+    #[serde(skip)]
+    has_other_policy: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -80,9 +83,11 @@ impl HostProgress {
                 .filter_map(|queue| queue.messages)
                 .fold(snapshot.delayed, u64::saturating_add),
             delayed_in_exchanges: snapshot.delayed,
+            is_done: is_abandoned
+                && snapshot.is_empty()
+                && !queues.iter().any(|queue| queue.has_other_policy),
             queues,
             clients: clients.collect(),
-            is_done: is_abandoned && snapshot.is_empty(),
         }
     }
 
@@ -108,6 +113,7 @@ impl HostProgress {
 impl QueueProgress {
     pub(super) fn new(step: &Step<'_>) -> Self {
         let consumers = step.destination.map_or(0, |queue| queue.consumers);
+        let has_other_policy = step.treatment == Treatment::AwaitPolicy;
         let link_state = step.link.map(|link| link.state());
         let error = step.link.and_then(|link| link.error.as_ref()).map_or("", |error| &error.message);
 
@@ -132,7 +138,8 @@ impl QueueProgress {
             queue: step.queue.name.clone(),
             messages: step.queue.messages,
             consumers,
-            is_blocked: link_state == Some(LinkState::Blocked),
+            is_blocked: link_state == Some(LinkState::Blocked) || has_other_policy,
+            has_other_policy,
             state: state.to_owned(),
             stays_behind: step.queue.stays_behind(),
         }
