@@ -193,7 +193,7 @@ impl Provisioning {
 
         let (skipped, changed): (Vec<_>, Vec<_>) =
             report.objects.iter().partition(|object| is_skipped(object));
-        if report.missing_objects > 0 && !self.is_restart {
+        if report.missing_objects > 0 && (!self.is_restart || (self.is_founder && applied.is_empty())) {
             return Err(incomplete(&skipped));
         }
 

@@ -89,6 +89,11 @@ def test_definitions_are_imported_before_the_node_is_ready(container):
 
     file.write_text(json.dumps({"queues": [{"name": "jobs", "vhost": "mistyped"}]}))
     with container.started(variables):
+        eventually(lambda: assert_line_with(container.log.read_text(), "mistyped"))
+
+    # A restart does not excuse the mistake.
+    container.log.write_text("")
+    with container.started(variables):
         eventually(lambda: assert_line_with(container.log.read_text(), "the definitions have not been imported", "mistyped"))
         assert 0 not in container.health(), "the health checks before the import"
         with pytest.raises(pika.exceptions.AMQPConnectionError):
