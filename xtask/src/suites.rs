@@ -237,7 +237,7 @@ pub(crate) const SUITES: &[Suite] = &[
         name: "neighbours",
         checks: "A client keeps working while another virtual host is abused",
         due: Due::Release,
-        minutes: 4,
+        minutes: 7,
         tools: &[PYTHON, OPENSSL],
         program: Pytest(Build::Release, "suites/amqp/neighbours/test_abuses.py -m slow -s"),
     },

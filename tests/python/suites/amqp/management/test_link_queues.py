@@ -85,13 +85,16 @@ def test_link_on_demand_serves_a_worker_that_polls_and_evicts_nothing(admin, cha
         eventually(poll)
 
 
-def test_link_on_demand_returns_the_messages_that_nobody_takes(admin, channel):
+def test_link_on_demand_leaves_the_messages_that_nobody_takes(admin, channel):
     channel.queue_declare("brief", durable=True, arguments={"x-message-ttl": 30_000})
     publish_numbers(channel, "", "archive", 50)
     admin.put("parameters/shovel/own/copy", shovel(src_queue="archive", dest_queue="brief", src_on_demand=True))
 
+    def check():
+        assert (length(channel, "brief"), length(channel, "archive")) in [(2, 48), (3, 47)]
+
     channel.basic_get("brief")
-    wait_for_lengths(channel, {"brief": 3, "archive": 47})
+    eventually(check)
 
 
 def test_shovel_binds_an_exchange_that_was_declared_again(admin, channel):

@@ -22,6 +22,9 @@ SLOW_PATTERN = r"(?:(?=.{0,30}).|(?=.?).)*(?=!)"
 # Every combination of these matches the key a.b.c.d.e.f.g.h.i.j.
 WILDCARD_WORDS = [(word, "*", f"#.{word}") for word in "abcdefghij"]
 
+# A node closes a connection that has read nothing for this long.
+STALL_TIMEOUT_S = 180
+
 ABUSES = {}
 
 
@@ -38,8 +41,8 @@ def fill(tenant, queue, count, body):
     return channel
 
 
-def receive(channel, queue, count, **options):
-    for method, _, _ in itertools.islice(channel.consume(queue, inactivity_timeout=DEADLINE_S, **options), count):
+def receive(channel, queue, count, timeout_s=DEADLINE_S, **options):
+    for method, _, _ in itertools.islice(channel.consume(queue, inactivity_timeout=timeout_s, **options), count):
         assert method, "a message did not arrive"
 
 
@@ -70,8 +73,17 @@ def stuck_consumer(tenant):
 
     receive(channel, "work", 2_000, auto_ack=True)
     assert time.monotonic() - started_at < 20, "the stuck consumer has kept its messages"
-    receive(channel, "work", 1_000, auto_ack=True)
-    return f"another consumer has most messages at once, and all after {time.monotonic() - started_at:.0f} s"
+    return "another consumer has most messages at once"
+
+
+@abuse
+def frozen_consumer(tenant):
+    channel = fill(tenant, "work", 3_000, bytes(10_000))
+    frozen = tenant.raw_channel(spec.Basic.Consume(0, "work", "frozen"))
+    read_until(frozen, b"frozen")
+
+    receive(channel, "work", 3_000, timeout_s=STALL_TIMEOUT_S + DEADLINE_S, auto_ack=True)
+    return "it is closed, and another consumer has all messages"
 
 
 @abuse
