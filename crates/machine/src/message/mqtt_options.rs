@@ -14,6 +14,7 @@ pub struct MqttOptions {
     /// The publisher's identifier of a message with QoS 2. Otherwise 0.
     pub packet_id: u16,
     /// A checksum of such a message. A restarted client may use an identifier again that it has not released.
+    /// 0 for a message that is marked as a duplicate, which its identifier alone identifies.
     pub checksum: u16,
 }
 

@@ -79,7 +79,7 @@ impl Connection {
 
     fn publish(&mut self, packet: Publish, packet_bytes: usize) -> Result<(), Farewell> {
         let alias = alias_of(&packet)?;
-        let Publish { payload, qos, retain, packet_id, .. } = packet;
+        let Publish { payload, qos, retain, packet_id, dup, .. } = packet;
 
         let topic = if packet.topic.is_empty() {
             let known = alias.and_then(|alias| self.topic_aliases.get(&alias));
@@ -102,7 +102,7 @@ impl Connection {
         let properties = forwarded_properties(&packet.properties);
         let message = mqtt::Message { topic, payload, qos, retain, properties };
 
-        self.requests.push_publish(mqtt::Publish { message, packet_id }, packet_bytes);
+        self.requests.push_publish(mqtt::Publish { message, packet_id, is_duplicate: dup }, packet_bytes);
         self.unanswered.push_back(Unanswered::Publish { qos, packet_id });
         Ok(())
     }

@@ -39,6 +39,8 @@ pub struct Publish {
     pub message: Message,
     /// Identifies a message with QoS 2 until the client releases it. 0 for QoS 0.
     pub packet_id: u16,
+    /// The flag DUP: the client may have sent the message before.
+    pub is_duplicate: bool,
 }
 
 /// Adds a filter to a session, or replaces the options of the filter with the same text.

@@ -103,10 +103,13 @@ impl MqttSession {
         if let Some(refusal) = &self.closing_refusal {
             return Err(refusal.clone());
         }
-        let Publish { message, packet_id } = publish;
+        let Publish { message, packet_id, is_duplicate } = publish;
         let permitted = self.shard.check_routing_keys(TOPIC, message.topic.routing_key().as_str());
         let admitted = permitted.and_then(|()| {
-            let stored = stored::encode(message, *packet_id, &self.client_id)?;
+            let mut stored = stored::encode(message, *packet_id, &self.client_id)?;
+            if *is_duplicate && let Some(options) = &mut stored.options.mqtt {
+                options.checksum = 0;
+            }
             if message.retain && !message.payload.is_empty() {
                 reserved.push(self.shard.reserve_for_devices(|shard| {
                     shard.demand_of_retained(&message.topic, stored.bytes.len() as u64)

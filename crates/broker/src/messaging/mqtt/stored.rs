@@ -120,7 +120,7 @@ pub(super) fn encode(
     if *qos == Qos::ExactlyOnce {
         let [low, high, ..] =
             crc32c::crc32c_append(crc32c::crc32c(topic.as_str().as_bytes()), payload).to_le_bytes();
-        mqtt.checksum = u16::from_le_bytes([low, high]);
+        mqtt.checksum = u16::from_le_bytes([low, high]).max(1);
         mqtt.packet_id = packet_id;
     }
 

@@ -95,7 +95,11 @@ impl Shard {
 
         let MqttOptions { qos, packet_id, checksum, .. } = options_of(publish);
         if qos == Qos::ExactlyOnce
-            && self.session_of_connection(consumer)?.published.get(&packet_id) == Some(&checksum)
+            && self
+                .session_of_connection(consumer)?
+                .published
+                .get(&packet_id)
+                .is_some_and(|known| checksum == 0 || checksum == *known)
         {
             simulation::reached("repeated MQTT message recognized");
             // The session does not remember which entry has stored the original.
