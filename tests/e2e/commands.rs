@@ -152,14 +152,23 @@ async fn move_acks_only_stored_messages(cluster: &Cluster) -> Result<()> {
     client.create_queue("failed", Default::default(), &[("failed", "#")]).await?;
     run_json(cluster, &["publish", "books", "a book", "--message-id", "order-1"]).await?;
     run_json(cluster, &["consume", "shipping", "--count", "1", "--reject"]).await?;
-    let (code, json) = run_json(cluster, &["move", "failed", "--topic", "books", "--yes"]).await?;
-    assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("ALREADY_PUBLISHED")));
-    assert_eq!(cluster.counters("failed").await?.ready, 1);
+    wait_until("the dead letter", async || {
+        ensure!(cluster.counters("failed").await?.ready == 1);
+        Ok(())
+    })
+    .await?;
     let (_, json) = run_json(cluster, &["redrive", "failed", "--to-origin", "--yes"]).await?;
     assert_eq!(json[0]["redriven"], 1);
     let (_, consumed) = run_json(cluster, &["consume", "shipping", "--count", "1"]).await?;
     let shown = [&consumed[0]["payload"], &consumed[0]["topic"], &consumed[0]["headers"]];
     assert_eq!(shown, [&Value::from("a book"), &Value::from("books"), &Value::Null]);
+
+    // Only a dead letter would pass the window.
+    run_json(cluster, &["publish", "failed", "a book", "--message-id", "order-1"]).await?;
+    let (code, json) = run_json(cluster, &["move", "failed", "--topic", "books", "--yes"]).await?;
+    assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("ALREADY_PUBLISHED")));
+    assert_eq!(cluster.counters("failed").await?.ready, 1);
+
     Ok(())
 }
 
