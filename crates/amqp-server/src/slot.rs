@@ -219,7 +219,7 @@ impl Slot {
     }
 }
 
-/// The credit of a consumer. If its deliveries count as attempts, a crash must not use up those of a whole backlog.
+/// The credit of a consumer. If its deliveries count as attempts, a crash must not use up the attempts of a whole backlog.
 pub(crate) fn limit_credit(requested: u32, counts_deliveries: bool) -> u32 {
     /// As in a quorum queue of RabbitMQ.
     const PREFETCH_DEFAULT: u32 = 2_000;

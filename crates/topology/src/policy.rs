@@ -20,7 +20,7 @@ pub struct Policy {
     pub priority: i64,
     /// RabbitMQ's keys, and their values.
     pub definition: Settings,
-    /// The user who has chosen the upstreams, if that user may use only its own.
+    /// The author of a policy with upstreams, if that user may use only its own upstreams.
     pub chosen_by: Option<UserName>,
 }
 

@@ -32,8 +32,8 @@ const OUTPUT_BYTES_MAX: usize = 20 << 20;
 /// How often a blocked connection checks whether the shortage of disk space or memory has ended.
 const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long a client may read nothing while the node has room for its output. Some libraries first process all that they have
-/// received. RabbitMQ's larger buffers let them do so until they have missed two heartbeats.
+/// How long a client may read nothing while the node has room for its output. Some libraries first process their whole
+/// buffer. RabbitMQ's larger buffers let them do so until they have missed two heartbeats.
 const STALL_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The most slices of one vectored write.

@@ -8,7 +8,7 @@ use super::traffic::Traffic;
 use crate::definition::shovel::Shovel;
 use quorate_broker::LinkTerm;
 
-/// What the destination needs at one moment.
+/// The needs of the destination at one moment.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Demand {
     /// Whether the queue has a consumer, or a worker that polls.

@@ -1,4 +1,4 @@
-//! What a shovel has learnt about its messages, and about the workers at its destination.
+//! Measures a shovel's messages, and the workers at its destination.
 
 use super::source::Held;
 use quorate_amqp::codec::Properties;
