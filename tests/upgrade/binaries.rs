@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
 /// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "386f1ecbae6e7a30a68afcf1934f6c0b402ece97";
+pub(crate) const OLDER_COMMIT: &str = "20aa95a46e738f174a68b832cd7d5d8a4fbc6275";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]
