@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use quorate_consensus::{Group, Lag, Registry};
 use quorate_machine::{Machine, NodeRecord, Shard, System};
 use quorate_storage::Storage;
-use quorate_types::{GroupId, LAG_MAX, Millis, NodeId};
+use quorate_types::{GroupId, Millis, NodeId};
 use quorate_wire::ServerTls;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -145,6 +145,8 @@ impl NodeStatus {
             // The replica is being built or removed, and other nodes serve the group.
             return None;
         }
+        // Read first, so that the memberships are at least as new.
+        let applied = *group.applied().borrow();
         // Until the previous incarnation of this node is removed from the voters, its vote is missing. Stopping another
         // node because this one is ready could then lose the majority. A membership change takes effect when it is
         // appended (Raft §6) and is complete when it is applied, so check both.
@@ -177,8 +179,9 @@ impl NodeStatus {
             return Some(format!("the leader of group {id} does not reach this node at {address}"));
         }
 
-        let lag = liveness.leader_index(id).saturating_sub(*group.applied().borrow());
-        (lag > LAG_MAX).then(|| format!("this node is {lag} entries behind the leader of group {id}"))
+        let lag = liveness.leader_index(id).saturating_sub(applied);
+        (applied < liveness.required_index(id))
+            .then(|| format!("this node is {lag} entries behind the leader of group {id}"))
     }
 
     /// Answers count as well as heartbeats, because the others may not know this node's new address yet.

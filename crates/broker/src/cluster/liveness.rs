@@ -8,7 +8,7 @@
 
 use parking_lot::Mutex;
 use quorate_consensus::Group;
-use quorate_types::{GroupId, NodeId};
+use quorate_types::{GroupId, LAG_MAX, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +41,8 @@ struct Inner {
     resumed_at: BTreeMap<GroupId, Instant>,
     /// For each group: the leader's applied index in its last answer, and when the answered heartbeat was sent.
     leader_index: BTreeMap<GroupId, (u64, Instant)>,
+    /// For each group: the lowest of those indexes since this node started.
+    index_at_start: BTreeMap<GroupId, u64>,
     /// The last heartbeat received from each node. Used when this node leads a group.
     heartbeats: BTreeMap<NodeId, LastHeartbeat>,
     /// When this node, as a group's leader, last allowed another node to deliver.
@@ -154,7 +156,19 @@ impl Liveness {
 
     /// Records the applied index that the group's leader reported for a heartbeat that was sent at `sent_at`.
     pub(crate) fn record_leader_index(&self, group: GroupId, index: u64, sent_at: Instant) {
-        self.inner.lock().leader_index.insert(group, (index, sent_at));
+        let mut inner = self.inner.lock();
+        inner.leader_index.insert(group, (index, sent_at));
+
+        let at_start = inner.index_at_start.entry(group).or_insert(index);
+        *at_start = index.min(*at_start);
+    }
+
+    /// The index that a replica must have applied to count as caught up. It may lag by [`LAG_MAX`] entries, but needs all that
+    /// it has missed while the node was down: one of them may have taken its vote away.
+    pub(crate) fn required_index(&self, group: GroupId) -> u64 {
+        let at_start = self.inner.lock().index_at_start.get(&group).copied().unwrap_or_default();
+
+        at_start.max(self.leader_index(group).saturating_sub(LAG_MAX))
     }
 
     /// Returns the applied index that the group's leader last reported, or 0 if it never answered.
@@ -293,6 +307,16 @@ mod tests {
         tokio::time::advance(Duration::from_secs(3)).await;
         liveness.record_answer(GROUP, Instant::now());
         assert!(changed.has_changed().unwrap());
+    }
+
+    #[test]
+    fn replica_may_lag_only_behind_entries_since_its_start() {
+        let liveness = Liveness::new(Duration::from_secs(10));
+
+        for (reported, required) in [(40, 40), (90, 40), (LAG_MAX + 70, 70)] {
+            liveness.record_leader_index(GROUP, reported, Instant::now());
+            assert_eq!(liveness.required_index(GROUP), required);
+        }
     }
 
     #[test]
