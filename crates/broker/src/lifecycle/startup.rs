@@ -48,7 +48,7 @@ use quorate_consensus::{Registry, StartError as GroupStartError, spawn_supervise
 use quorate_journal::Journal;
 use quorate_machine::{NodeRecord, System};
 use quorate_storage::Storage;
-use quorate_types::ClusterId;
+use quorate_types::{ClusterId, GroupId};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -58,8 +58,8 @@ use tokio_util::sync::CancellationToken;
 /// A single node with an empty disk may belong to a cluster that has grown. Its other nodes get this time to call.
 const LONE_FOUNDER_WAIT: Duration = Duration::from_secs(3);
 
-/// How long logins wait for a changed definitions file. An operator may need to log in while the cluster has no majority.
-const IMPORT_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How long logins wait for the current users after a restart. An operator may need to log in while there is no majority.
+const USERS_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The implementation of [`Broker::start`].
 pub(super) async fn start(
@@ -413,6 +413,7 @@ impl Startup {
             return;
         }
 
+        let gateway = status.gateway.clone();
         let state = status.state.clone();
         let is_restart = self.pages.is_restart;
         let has_file = self.config.definitions_file.is_some();
@@ -431,14 +432,17 @@ impl Startup {
         let Some(access) = self.broker.access_control().cloned() else { return };
         let needs_first_user = self.config.auth.needs_first_user();
         spawn_supervised("users and roles", async move {
+            let deadline = Instant::now() + USERS_WAIT_MAX;
             // An application must find its queues when it can log in.
             let is_first_file =
                 has_file && state.read(|system| system.definitions().is_empty()) == Some(true);
             if !is_restart || is_first_file {
                 provisioned.await;
             } else if has_file {
-                tokio::time::timeout(IMPORT_WAIT_MAX, provisioned).await.ok();
+                tokio::time::timeout_at(deadline, provisioned).await.ok();
             }
+            // The disk may still have a deleted user, or an old password.
+            gateway.caught_up_replica(GroupId::SYSTEM, deadline).await.ok();
             follow_users(state, access, needs_first_user).await;
         });
     }
