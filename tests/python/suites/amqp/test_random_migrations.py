@@ -4,9 +4,13 @@ import contextlib
 import json
 import random
 import shutil
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from urllib.parse import quote
+from http.client import HTTPConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from types import SimpleNamespace
+from urllib.parse import quote, urlsplit
 
 import pika
 import pytest
@@ -30,7 +34,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("rabbitmq-server")]
 
 
 @pytest.fixture(scope="module")
-def migrations(start_cluster, tmp_path_factory):
+def migrations(request, start_cluster, tmp_path_factory):
+    selected = [test.callspec.params["seed"] for test in request.session.items if test.module is request.module]
     secrets = tmp_path_factory.mktemp("secrets")
 
     with (
@@ -39,12 +44,37 @@ def migrations(start_cluster, tmp_path_factory):
         ThreadPoolExecutor(PARALLEL) as pool,
     ):
         Source(reference).call("PUT", "users/admin", {"password": ADMIN_PASSWORD, "tags": "administrator"})
-        yield {seed: pool.submit(Migration(seed, cluster, reference, secrets).run) for seed in SEEDS}
+        yield {seed: pool.submit(Migration(seed, cluster, reference, secrets).run) for seed in selected}
 
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_every_confirmed_message_arrives(migrations, seed):
     print(migrations[seed].result())
+
+
+class TornExports(BaseHTTPRequestHandler):
+    """Forwards to RabbitMQ's API. A late queue is missing from the first export that has its bindings, as happens on a busy RabbitMQ."""
+
+    def forward(self):
+        migration = self.server.migration
+        sent = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        with contextlib.closing(HTTPConnection(urlsplit(migration.source.api_url).netloc)) as connection:
+            connection.request(self.command, self.path, sent, self.headers)
+            response = connection.getresponse()
+            body = response.read()
+
+        if self.path == "/api/definitions" and response.status == 200:
+            file = response.json()
+            file["queues"] = [queue for queue in file["queues"] if queue["name"] not in migration.late_queues]
+            migration.late_queues -= {binding["destination"] for binding in file["bindings"] if binding["vhost"] == migration.name}
+            body = json.dumps(file).encode()
+
+        with contextlib.suppress(ConnectionError):
+            self.send_response_only(response.status)
+            self.end_headers()
+            self.wfile.write(body)
+
+    do_GET = do_PUT = do_POST = do_DELETE = forward
 
 
 class Migration:
@@ -65,6 +95,7 @@ class Migration:
 
         self.exchanges = {f"e{number}": self.random.choice(["topic", "direct", "fanout"]) for number in range(3)}
         self.queues = []
+        self.late_queues = set()
         # An exchange, a key and the queue that must receive such messages.
         self.routes = set()
         self.shovels = []
@@ -121,8 +152,12 @@ class Migration:
         for _ in range(12):
             address = self.random.choice([self.old, self.new])
             match self.random.randrange(8):
-                case 0 | 1 as choice:
-                    self.add_queue() if choice else self.bind(self.random.choice(self.queues))
+                case 0:
+                    self.bind(self.random.choice(self.queues))
+                    eventually(self.check_has_bindings)
+                case 1:
+                    self.late_queues.add(f"q{len(self.queues)}")
+                    self.add_queue()
                     eventually(self.check_has_bindings)
                 case 2:
                     eventually(self.check_has_links)
@@ -228,8 +263,15 @@ class Migration:
     def exported(self):
         return json.loads(self.quorate("definitions export"))
 
+    @contextlib.contextmanager
     def command(self, *options):
-        return Command(self.cluster, self.source, self.name, [f"--amqp-url={self.url}", *options])
+        with ThreadingHTTPServer(("127.0.0.1", 0), TornExports) as proxy, contextlib.ExitStack() as stack:
+            proxy.migration = self
+            threading.Thread(target=proxy.serve_forever).start()
+            stack.callback(proxy.shutdown)
+
+            source = SimpleNamespace(api_url=f"http://127.0.0.1:{proxy.server_port}")
+            yield stack.enter_context(Command(self.cluster, source, self.name, [f"--amqp-url={self.url}", *options]))
 
     def quorate(self, words):
         return self.cluster.run(f"{words} -p {self.name}")

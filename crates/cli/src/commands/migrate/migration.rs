@@ -30,6 +30,8 @@ pub(super) struct Migration {
     hosts: Vec<Host>,
     /// The objects that RabbitMQ had at the last look. If Quorate lacks one, a user may have deleted it there.
     seen: Objects,
+    /// New objects that Quorate has not taken. RabbitMQ's export is not atomic, so a binding can appear before its queue.
+    skipped: Objects,
     client: Client,
     output: Output,
 }
@@ -56,7 +58,7 @@ impl Migration {
             let name = only.map(|name| format!(" {name:?}")).unwrap_or_default();
             return Err(Failure::Usage(format!("RabbitMQ has no virtual host{name}")));
         }
-        Ok(Self { source, only, hosts, seen: Objects::new(), client, output })
+        Ok(Self { source, only, hosts, seen: Objects::new(), skipped: Objects::new(), client, output })
     }
 
     /// Refuses the cluster's own URL, with which each link would return its messages to their queue forever.
@@ -219,6 +221,7 @@ impl Migration {
         let mut objects = leftovers::of_surplus(&self.seen, &current);
 
         if current.keys().any(|identity| !self.seen.contains_key(identity)) {
+            self.seen.retain(|identity, _| !self.skipped.contains_key(identity));
             let mut file = only_new(&self.client, without(everything.clone(), &self.seen)).await?;
             // The end of the migration names the policies that would remove messages.
             if import(&self.client, &file, true).await?.removed_messages > 0 {
@@ -227,6 +230,7 @@ impl Migration {
             }
 
             objects.extend(import(&self.client, &file, false).await?.objects);
+            self.skipped = objects_of(&only_new(&self.client, file).await?);
         }
 
         for (identity, (list, new)) in &current {
