@@ -115,13 +115,6 @@ impl Exception {
     /// The reply text is a short string.
     const TEXT_BYTES_MAX: usize = 255;
 
-    /// The exception for a feature of RabbitMQ that Quorate lacks. Ignoring the request would change what happens to
-    /// messages without a warning.
-    pub fn unsupported(feature: impl Display) -> Self {
-        ReplyCode::PreconditionFailed
-            .because(format_args!("this version of Quorate does not support {feature}"))
-    }
-
     /// Replaces the reason that is usual for the reply code.
     #[must_use]
     pub fn with_reason(self, reason: Reason) -> Self {
