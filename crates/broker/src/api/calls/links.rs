@@ -35,7 +35,7 @@ impl Admin {
             self.change_link(host, LinkChange::Put(row.into())).await? == Answer::Created { is_new: true };
 
         if !is_new && link.is_paused == Some(false) {
-            self.set_link_paused(host, &link.key, false).await?;
+            self.change_link(host, LinkChange::SetPaused(link.key.clone(), LinkPause::None)).await?;
         }
         Ok(is_new)
     }
@@ -43,18 +43,6 @@ impl Admin {
     /// Stops and deletes a link. The leader then deletes the queues that the link has declared for itself.
     pub async fn delete_link(&self, host: &VirtualHost, key: &LinkKey) -> Result<(), Refusal> {
         self.change_link(host, LinkChange::Delete(key.clone())).await.map(drop)
-    }
-
-    /// Pauses or resumes a link. Its counters are final when its status says that it is paused.
-    pub async fn set_link_paused(
-        &self,
-        host: &VirtualHost,
-        key: &LinkKey,
-        is_paused: bool,
-    ) -> Result<(), Refusal> {
-        self.change_link(host, LinkChange::SetPaused(key.clone(), LinkPause::requested_if(is_paused)))
-            .await
-            .map(drop)
     }
 
     /// Makes a link close its connections and start again.
