@@ -76,10 +76,7 @@ impl LeaderTasks {
                 return;
             }
             let deadline = Instant::now() + REPORT_TIMEOUT;
-            match gateway
-                .call_as_node(GroupId::SYSTEM, SystemOp::GroupMoved { group: id, to }, deadline)
-                .await
-            {
+            match gateway.call_as_node(SystemOp::GroupMoved { group: id, to }, deadline).await {
                 Ok(_) => tracing::info!(group = %id, "the group has moved"),
                 Err(refusal) => {
                     tracing::debug!(group = %id, %refusal, "the end of the move was not recorded: retrying")

@@ -199,7 +199,7 @@ impl Peers for PeersService {
         } else {
             Op::System(SystemOp::RegisterNode { node })
         };
-        local.gateway.call_as_node(GroupId::SYSTEM, op, deadline).await.map_err(|r| status_of(&r))?;
+        local.gateway.call_as_node(op, deadline).await.map_err(|r| status_of(&r))?;
         Ok(Response::new(peer::RegisterResponse {}))
     }
 

@@ -8,7 +8,7 @@ use crate::auth::Login;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_machine::{SignIn, SigningKey, SigningKeys, SystemOp};
-use quorate_types::{GroupId, Millis, Refusal};
+use quorate_types::{Millis, Refusal};
 use ring::digest::{SHA256, digest};
 use ring::hmac;
 use std::time::Duration;
@@ -106,9 +106,7 @@ impl SignIns {
         let Some((sign_in, _)) = self.open(cookie) else { return Ok(()) };
         let gateway = &self.broker.services()?.gateway;
 
-        gateway
-            .call_as_node(GroupId::SYSTEM, SystemOp::SignOut(sign_in), Instant::now() + CHANGE_TIMEOUT)
-            .await?;
+        gateway.call_as_node(SystemOp::SignOut(sign_in), Instant::now() + CHANGE_TIMEOUT).await?;
         read_system(gateway, |_| ()).await
     }
 
@@ -141,11 +139,7 @@ impl SignIns {
             {
                 let offer =
                     SystemOp::OfferSigningKey(keys.map_or(self.own_key, |_| random_key(&self.broker)));
-                services
-                    .gateway
-                    .call_as_node(GroupId::SYSTEM, offer, Instant::now() + CHANGE_TIMEOUT)
-                    .await
-                    .ok();
+                services.gateway.call_as_node(offer, Instant::now() + CHANGE_TIMEOUT).await.ok();
             }
             sleep(if keys.is_some() { RENEWAL_CHECK_INTERVAL } else { RETRY_INTERVAL }).await;
         }

@@ -106,7 +106,7 @@ impl ClusterService {
         caller_gone: &CancellationToken,
     ) -> Result<u32, Refusal> {
         let begin = Op::System(SystemOp::BeginDrain { node: self.local.me(), duration });
-        self.local.gateway.call_as_node(GroupId::SYSTEM, begin, deadline).await?;
+        self.local.gateway.call_as_node(begin, deadline).await?;
         simulation::reached("a node took the drain slot");
         let result = self.leave_groups(deadline, caller_gone).await;
         if result.is_err() {
@@ -230,5 +230,5 @@ impl ClusterService {
 /// # Errors
 /// Retryable, if group 0 does not answer.
 pub(crate) async fn end_drain(gateway: &Gateway, node: NodeId) -> Result<(), Refusal> {
-    gateway.call_as_node(GroupId::SYSTEM, SystemOp::EndDrain { node }, gateway.deadline()).await.map(drop)
+    gateway.call_as_node(SystemOp::EndDrain { node }, gateway.deadline()).await.map(drop)
 }

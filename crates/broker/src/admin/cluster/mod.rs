@@ -73,7 +73,7 @@ impl ClusterService {
             return Err(Refusal::new(Reason::QuorumAtRisk, text));
         }
         let gateway = &self.local.gateway;
-        gateway.call_as_node(GroupId::SYSTEM, SystemOp::RemoveNode { node }, gateway.deadline()).await?;
+        gateway.call_as_node(SystemOp::RemoveNode { node }, gateway.deadline()).await?;
         Ok(v1::RemoveNodeResponse {})
     }
 
@@ -91,9 +91,7 @@ impl ClusterService {
         }
 
         let gateway = &self.local.gateway;
-        gateway
-            .call_as_node(GroupId::SYSTEM, SystemOp::SetReplicas { vhost, count }, gateway.deadline())
-            .await?;
+        gateway.call_as_node(SystemOp::SetReplicas { vhost, count }, gateway.deadline()).await?;
         Ok(v1::SetReplicasResponse {})
     }
 

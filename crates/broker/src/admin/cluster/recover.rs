@@ -38,7 +38,7 @@ impl ClusterService {
             return Ok(response);
         }
 
-        gateway.call_as_node(GroupId::SYSTEM, SystemOp::RecoverGroup(source), gateway.deadline()).await?;
+        gateway.call_as_node(SystemOp::RecoverGroup(source), gateway.deadline()).await?;
         let system = gateway.caught_up_replica(GroupId::SYSTEM, gateway.deadline()).await?;
         let new_group = system.read(|machine| machine.system()?.recovered_as(group));
         response.new_group = new_group.ok_or_else(|| not_found(group))?.get();

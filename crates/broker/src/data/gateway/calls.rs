@@ -48,14 +48,13 @@ impl Gateway {
         })
     }
 
-    /// Like [`Self::call`], for the node's own operations on a local group. Also works while the node is draining.
+    /// Like [`Self::call`], for the node's own operations on the system group. Also works while the node is draining.
     pub(crate) fn call_as_node(
         &self,
-        group: GroupId,
         op: impl Into<Op>,
         deadline: Instant,
     ) -> impl Future<Output = Result<Answer, Refusal>> {
-        self.call_local(group, Envelope { origin: Origin::Unnumbered, op: op.into() }, deadline)
+        self.call_local(GroupId::SYSTEM, Envelope { origin: Origin::Unnumbered, op: op.into() }, deadline)
     }
 
     /// Submits one operation to a group that has a replica on this node.
