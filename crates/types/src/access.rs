@@ -60,8 +60,8 @@ impl fmt::Display for Permission {
     }
 }
 
-/// Long enough for any email address, and for the subject claim of an identity provider.
-const USER_BYTES_MAX: usize = 254;
+/// The maximum length of a user name. Enough for any email address, and for the subject claim of an identity provider.
+pub const USER_BYTES_MAX: usize = 254;
 
 /// The text is not a valid user name.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -27,7 +27,7 @@ mod time;
 mod traceparent;
 pub mod units;
 
-pub use access::{Permission, UserName, UserNameError};
+pub use access::{Permission, USER_BYTES_MAX, UserName, UserNameError};
 pub use failure_text::{FailureText, FailureTextError};
 pub use fair_shares::fair_shares;
 pub use filter::{

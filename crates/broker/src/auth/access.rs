@@ -16,7 +16,7 @@ use super::view::{AccessView, ViewChanges};
 use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
 use quorate_machine::{MqttUser, System, UserRecord};
 use quorate_types::mqtt::ClientId;
-use quorate_types::{Clock, Entropy, Reason, Refusal, RoleName};
+use quorate_types::{Clock, Entropy, Reason, Refusal, RoleName, USER_BYTES_MAX};
 use quorate_wire::{ConnectionInfo, LogLimit};
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -172,7 +172,7 @@ impl AccessControl {
     ) -> Result<Caller, Refusal> {
         drop(self.view()?);
         let remote = extensions.get::<ConnectionInfo>().map(|connection| connection.remote);
-        if user.len() > credentials::USER_BYTES_MAX || password.len() > credentials::BYTES_MAX {
+        if user.len() > USER_BYTES_MAX || password.len() > credentials::BYTES_MAX {
             return Err(self.refuse(remote, None, &"the credentials are too long"));
         }
 

@@ -2,12 +2,11 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use quorate_types::USER_BYTES_MAX;
 use quorate_wire::TOKEN_BYTES_MAX;
 
 /// The maximum length of the header.
 pub(super) const BYTES_MAX: usize = "Bearer ".len() + TOKEN_BYTES_MAX;
-/// The maximum length of a valid user name.
-pub(super) const USER_BYTES_MAX: usize = 254;
 
 /// Credentials that have not been checked yet. Not `Debug`, so that they cannot be logged.
 #[derive(PartialEq, Eq)]
