@@ -19,7 +19,7 @@ mod request;
 
 pub use connection::{Block, Connection, Failure, Outcomes, Settings};
 pub use exception::{Exception, ReplyCode};
-pub use publish_options::{EXPIRATION_MS_MAX, IncomingMessage, PublishOptions};
+pub use publish_options::{IncomingMessage, PublishOptions};
 pub use request::{
     AttachedConsumer, Call, ConsumeRequest, Credentials, Deliveries, KeyCheck, LinkConsumer, PublishTarget,
     Pulled, QueueStatus, Reply, Request, Secret,

@@ -5,7 +5,7 @@
 
 use crate::codec::{Properties, Table, TableBuilder, Value};
 use crate::exception::{Exception, ReplyCode};
-use crate::publish_options::{EXPIRATION_MS_MAX, PublishOptions};
+use crate::publish_options::PublishOptions;
 use crate::request::Deliveries;
 use crate::topology::STREAM_OFFSET;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -13,7 +13,7 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use quorate_machine::{AddedHeaders, Counter, Death};
 use quorate_topology::exchange_name;
 use quorate_types::DEFAULT_EXCHANGE;
-use quorate_types::message::BCC;
+use quorate_types::message::{BCC, EXPIRATION_MS_MAX};
 use quorate_types::message::{CORRELATION_ID_HEADER, KEY_HEADER, REPLY_TO_HEADER};
 use quorate_wire::{MessageView, headers};
 use std::fmt::Write;

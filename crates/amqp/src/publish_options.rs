@@ -5,14 +5,11 @@ use crate::exception::{Exception, ReplyCode};
 use quorate_machine::{KeyHash, MessageOptions};
 use quorate_topology::PublishRules;
 use quorate_types::ROUTING_KEY_LIST_BYTES_MAX;
-use quorate_types::message::{BCC, CC, DEATH_HEADER, append_further_routing_keys};
+use quorate_types::message::{BCC, CC, DEATH_HEADER, EXPIRATION_MS_MAX, append_further_routing_keys};
 use quorate_types::message::{
     DELAY_HEADER, ID_HEADER, ID_TTL_HEADER, KEY_HEADER, parse_delay_ms, parse_id_ttl_ms,
 };
 use std::borrow::Cow;
-
-/// The longest `expiration` that RabbitMQ accepts: ten years.
-pub const EXPIRATION_MS_MAX: u64 = 315_360_000_000;
 
 /// A message whose content header has arrived.
 pub struct IncomingMessage<'a> {

@@ -5,6 +5,9 @@ use super::table::{Table, Value};
 use bytes::BytesMut;
 use serde_json::{Map, Value as Json};
 
+/// The longest `expiration` that RabbitMQ accepts: ten years.
+pub const EXPIRATION_MS_MAX: u64 = 315_360_000_000;
+
 /// Defines [`Properties`] from the bit and the type of each property, in their encoded order.
 macro_rules! properties {
     ($($(#[$doc:meta])* $bit:literal $name:ident: $type:ty,)*) => {

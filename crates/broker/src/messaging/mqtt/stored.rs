@@ -7,7 +7,7 @@
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use quorate_machine::{MessageOptions, MqttOptions, RetainedChange};
-use quorate_types::message::CORRELATION_DATA_HEADER;
+use quorate_types::message::{CORRELATION_DATA_HEADER, EXPIRATION_MS_MAX};
 use quorate_types::message::{Properties as AmqpProperties, TableBuilder, Value, own_headers};
 use quorate_types::mqtt::is_disallowed;
 use quorate_types::mqtt::{ClientId, Message, Properties, Qos, TopicPath};
@@ -26,8 +26,6 @@ const FIELD_BYTES_MAX: usize = 256 << 10;
 const HEADER_BYTES_MAX: usize = 60_000;
 /// The length of a header's name, its type tag, and the length of its value.
 const HEADER_OVERHEAD_BYTES: usize = 6;
-/// The longest expiration that AMQP publishers may set: ten years.
-const EXPIRATION_MS_MAX: u64 = 315_360_000_000;
 /// MQTT counts expiry in seconds. A message with a shorter time to live is still sent if the shard has leased it in time.
 const TTL_MIN: Duration = Duration::from_secs(1);
 /// The delivery mode of a message that need not survive a restart.
