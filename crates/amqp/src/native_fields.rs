@@ -5,10 +5,7 @@ use crate::message::reply_properties;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_types::message::KEY_HEADER;
-use quorate_wire::v1;
-
-/// The most headers that gRPC accepts in a message.
-const HEADERS_MAX: usize = 1_000;
+use quorate_wire::{HEADERS_MAX, v1};
 
 /// The encoded headers and ID of a `quorate.v1.Message`. The key, the priority and the time to live are stored with the options of every
 /// message. `None` if these fields cannot hold the properties, for example because a link has added some.

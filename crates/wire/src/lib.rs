@@ -53,7 +53,7 @@ pub use headers::{add_headers, replace_routing_key};
 pub use in_process::InProcess;
 pub use known_addresses::KnownAddresses;
 pub use limits::{
-    CLIENT_BYTES_MAX, CONCURRENT_STREAMS_MAX, CONNECTION_WINDOW_BYTES, KEEP_ALIVE_INTERVAL,
+    CLIENT_BYTES_MAX, CONCURRENT_STREAMS_MAX, CONNECTION_WINDOW_BYTES, HEADERS_MAX, KEEP_ALIVE_INTERVAL,
     KEEP_ALIVE_TIMEOUT, PEER_BYTES_MAX, PEER_STREAMS_MAX, STREAM_WINDOW_BYTES, slow_transfer_time,
 };
 pub use links::local_uri;

@@ -10,6 +10,9 @@ pub const CLIENT_BYTES_MAX: usize = 20 << 20;
 /// ample headroom.
 pub const PEER_BYTES_MAX: usize = 64 << 20;
 
+/// Maximum number of headers of a message. 1 MiB could otherwise hold half a million headers.
+pub const HEADERS_MAX: usize = 1_000;
+
 /// Maximum total number of elements in the repeated fields of one request. The largest valid publish has 10,000
 /// messages, each in its own list for a topic, and 10,000 settlements, each in its own list for a consumer. The lists
 /// count as elements too.

@@ -11,12 +11,9 @@ use quorate_types::message::Properties;
 use quorate_types::message::amqp_properties;
 use quorate_types::message::append_further_routing_keys;
 use quorate_types::{Reason, Refusal, RoutingKey};
-use quorate_wire::{self as wire, MessageView, v1};
+use quorate_wire::{self as wire, HEADERS_MAX, MessageView, v1};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-
-/// Maximum number of headers of a message. 1 MiB could otherwise hold half a million headers.
-pub const HEADERS_MAX: usize = 1_000;
 
 /// The largest frame that the AMQP server offers.
 const FRAME_BYTES_MAX: usize = 128 << 10;

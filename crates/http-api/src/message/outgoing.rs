@@ -9,12 +9,12 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use quorate_amqp::IncomingMessage;
 use quorate_amqp::codec::{Properties, TableBuilder, Value};
-use quorate_broker::amqp_properties::{self, HEADERS_MAX};
+use quorate_broker::amqp_properties;
 use quorate_machine::{KeyHash, MessageOptions};
 use quorate_topology::PublishRules;
 use quorate_types::message::{EXPIRATION_MS_MAX, KEY_HEADER};
 use quorate_types::{NAME_BYTES_MAX, Refusal, RoutingKey, TopicName};
-use quorate_wire::{self as wire, v1};
+use quorate_wire::{self as wire, HEADERS_MAX, v1};
 use serde::Deserialize;
 use serde_json::Value as Json;
 

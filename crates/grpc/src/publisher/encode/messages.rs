@@ -3,11 +3,12 @@
 use super::Encoder;
 use super::request::{self, TopicPublish};
 use bytes::Bytes;
-use quorate_broker::amqp_properties::{self, HEADERS_MAX};
+use quorate_broker::amqp_properties;
 use quorate_broker::{PUBLISH_BYTES_MAX, publish_options};
 use quorate_machine::{PublishView, RunView, Runs, block};
 use quorate_types::{Reason, Refusal};
 use quorate_wire as wire;
+use quorate_wire::HEADERS_MAX;
 
 impl Encoder<'_> {
     /// Checks the whole request against the limits for the number and the size of its messages.
