@@ -45,7 +45,6 @@ impl Runner<'_> {
         };
         alongside(self.select_mode(&mut peer), source.run()).await.map_err(Failure::Destination)?;
 
-        let is_exactly_once = peer.is_quorate() && source.peer.is_quorate();
         let destination = if peer.is_quorate() {
             let opening = self.open_transactions(&mut peer, source.peer.is_quorate(), source.has_consumed);
             let transactions = alongside(opening, source.run()).await?;
@@ -54,7 +53,7 @@ impl Runner<'_> {
             OpenDestination::Confirms(peer, Confirms::default())
         };
 
-        self.start_source(source, is_exactly_once).await.map_err(Failure::Source)?;
+        self.start_source(source).await.map_err(Failure::Source)?;
         Ok((source, destination))
     }
 
@@ -154,7 +153,7 @@ impl Runner<'_> {
     }
 
     /// Forgets the positions that the source cannot deliver, and counts the messages that the shovel must move.
-    async fn start_source(&mut self, source: &mut OpenSource, is_exactly_once: bool) -> Result<(), Problem> {
+    async fn start_source(&mut self, source: &mut OpenSource) -> Result<(), Problem> {
         source.check()?;
         let report = source.inspect().await?;
         if self.would_circulate(report.origin) {
@@ -180,10 +179,7 @@ impl Runner<'_> {
         }
 
         self.has_started = true;
-        self.context.monitor.update(|status| {
-            status.is_exactly_once = is_exactly_once;
-            status.remaining = self.progress.remaining;
-        });
+        self.context.monitor.update(|status| status.remaining = self.progress.remaining);
         Ok(())
     }
 }

@@ -51,8 +51,6 @@ pub struct LinkStatus {
     pub pending: u64,
     /// Number of messages until the link deletes itself.
     pub remaining: Option<u64>,
-    /// Whether both ends are Quorate.
-    pub is_exactly_once: bool,
     /// Describes a link that has no row of its own.
     pub labels: BTreeMap<String, String>,
     /// The source and the destination, which remain known after the row is deleted.
