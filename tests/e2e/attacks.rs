@@ -12,7 +12,7 @@ use quorate_client::v1::publish_response::Outcome;
 use quorate_client::v1::publisher_client::PublisherClient;
 use quorate_client::v1::reader_client::ReaderClient;
 use quorate_client::v1::{self, backup_client::BackupClient};
-use quorate_client::{ConsumerOptions, Message, PublisherOptions, Reason};
+use quorate_client::{ConsumerOptions, Message, PublisherOptions, Reason, SeekTo, Settings};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -294,4 +294,16 @@ async fn final_code<T>(mut stream: Streaming<T>) -> Result<Code> {
             Err(status) => return Ok(status.code()),
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn seek_reads_no_forbidden_topic() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    let clerk = cluster.create_clerk(&[(&["configure", "consume"], "inbox")]).await?;
+    cluster.client(0)?.create_topic("pay", Settings::new()).await?;
+    cluster.client(0)?.create_queue("inbox", Settings::new(), &[("pay", "#")]).await?;
+
+    expect_refusal(Reason::PermissionDenied, clerk.seek_queue("inbox", SeekTo::Earliest).await)?;
+    clerk.seek_queue("inbox", SeekTo::Latest).await?;
+    cluster.finish().await
 }

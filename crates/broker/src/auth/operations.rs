@@ -175,6 +175,28 @@ impl<E> Rules<'_, E> {
         }
     }
 
+    /// Checks a name for a subscriber with these matching filters. An expression that spells out a wildcard, as `^cmd\.#$` does,
+    /// stands for the names of that filter.
+    pub(crate) fn receive_through<'f>(
+        &self,
+        name: &TopicPath,
+        filters: impl Iterator<Item = &'f TopicFilter>,
+    ) -> Result<(), E> {
+        /// Limits the time for a forbidden name, which thousands of filters can match.
+        const FILTERS_MAX: usize = 32;
+
+        self.on(Consume, TOPIC)?;
+        let Err(denial) = self.receive(Some(name)) else { return Ok(()) };
+
+        let is_spelled_out = filters.take(FILTERS_MAX).map(TopicFilter::binding).any(|binding| {
+            let without_wildcards = binding.as_str().replace(['*', '#'], "~");
+
+            self.need(OnRoutingKey(Consume, self.vhost, TOPIC, &without_wildcards)).is_err()
+                && self.need(OnPattern(self.vhost, TOPIC, binding.as_str())).is_ok()
+        });
+        if is_spelled_out { Ok(()) } else { Err(denial) }
+    }
+
     /// Checks an MQTT subscription. A session can leave out single names later. A member of a shared subscription takes its messages
     /// from the other members, so it needs all of them.
     pub(crate) fn subscription(&self, filter: &TopicFilter) -> Result<(), E> {
@@ -276,7 +298,8 @@ impl<E> Rules<'_, E> {
         self.select(from, selectors)
     }
 
-    fn select(&self, topic: &str, selectors: &[Selector]) -> Result<(), E> {
+    /// Checks that the messages which these selectors match may be read.
+    pub(crate) fn select(&self, topic: &str, selectors: &[Selector]) -> Result<(), E> {
         self.on(Consume, topic)?;
         selectors.iter().try_for_each(|selector| self.filter(topic, &selector.filter))
     }

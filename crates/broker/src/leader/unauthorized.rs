@@ -4,7 +4,7 @@
 //! once. A message that arrived before the last change of the permissions stays, because that change may be a mistake.
 
 use super::block_work::{LeaderTerm, Proposal, StepResult};
-use crate::auth::AccessControl;
+use crate::auth::{AccessControl, Caller};
 use crate::data::delivery::MessageReader;
 use quorate_machine::{MqttOp, NewArrivals, Shard, Unscreened};
 use quorate_types::mqtt::TopicPath;
@@ -122,17 +122,16 @@ impl Screening<'_> {
             && let Some(mut session) = sessions.pop_front()
         {
             let caller = self.access.device(&session.user, &session.client_id);
-            let may_read = |name: Option<&TopicPath>| {
-                caller.authorize(vhost.as_str(), |rules| rules.receive(name)).is_ok()
-            };
-            let is_restricted = !may_read(None);
+            let is_restricted = caller.authorize(vhost.as_str(), |rules| rules.receive(None)).is_err();
             if !is_restricted {
                 session.positions.start = session.positions.end;
             }
 
             let mut denied = Vec::new();
             for arrival in self.read(&mut reader, &mut session, &mut messages_left).await? {
-                denied.extend((!may_read(Some(&arrival.name))).then_some(arrival));
+                denied.extend(
+                    self.is_forbidden(&caller, vhost.as_str(), session.queue, &arrival).then_some(arrival),
+                );
                 consume_budget().await;
             }
 
@@ -158,6 +157,14 @@ impl Screening<'_> {
             .collect())
     }
 
+    fn is_forbidden(&self, caller: &Caller, vhost: &str, session: QueueId, arrival: &Arrival) -> bool {
+        let filters = self.term.group.read(|machine| machine.shard()?.mqtt_filters_of(session));
+        let matching =
+            || filters.iter().flat_map(|filters| filters.matching(arrival.position, &arrival.name));
+
+        caller.authorize(vhost, |rules| rules.receive_through(&arrival.name, matching())).is_err()
+    }
+
     /// A change that this node has learnt of since the check counts as newer than all messages, so they stay.
     fn removable(&self, vhost: &str, session: &NewArrivals, denied: &[Arrival]) -> Vec<u64> {
         let unchanged_for = self.access.last_change(Some(&session.user.name)).elapsed();
@@ -172,7 +179,7 @@ impl Screening<'_> {
 
         let certain = denied.iter().filter(|arrival| match arrival.stored_at {
             Some(at) => at > self.started_at && at.after(unchanged_for) > now,
-            None => caller.authorize(vhost, |rules| rules.receive(Some(&arrival.name))).is_err(),
+            None => self.is_forbidden(&caller, vhost, session.queue, arrival),
         });
         certain.map(|arrival| arrival.position).collect()
     }

@@ -10,8 +10,8 @@ use crate::data::gateway::{Gateway, ShardLocation, VhostShards};
 use crate::data::session;
 use futures::future::try_join_all;
 use quorate_machine::Entity;
-use quorate_machine::{Declare, Envelope, Op, OpError, Origin, ShardOp};
-use quorate_topology::{Reach, Routing, is_reserved};
+use quorate_machine::{Declare, Envelope, Op, OpError, Origin, SeekTo, ShardOp, Start};
+use quorate_topology::{Reach, Route, Routing, is_reserved};
 use quorate_types::{Permission, QueueName, Reason, Refusal, TopicName, UserName};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
 use quorate_wire::{Scope, change_shards, v1};
@@ -44,6 +44,7 @@ pub(crate) async fn change<Q: ShardChange>(
         caller.authorize(request.vhost(), |rules| rules.operation(op))?;
         Box::pin(check_redirect(gateway, &caller, request.vhost(), op)).await?;
         Box::pin(check_hash_bindings(gateway, &caller, request.vhost(), op)).await?;
+        Box::pin(check_replay(gateway, &caller, request.vhost(), op)).await?;
     }
     if let Some(name) = changed_queue(&op) {
         check_unowned(gateway, &caller, request.vhost(), name.as_str()).await?;
@@ -57,6 +58,38 @@ pub(crate) async fn change<Q: ShardChange>(
     // knew.
     let current = gateway.current_shards(request.vhost()).await?;
     if current == vhost { result } else { change_in(gateway, &current, request, context).await }
+}
+
+/// A seek into the past reads the bound topics, also from the time before their bindings.
+async fn check_replay(gateway: &Gateway, caller: &Caller, vhost: &str, op: &ShardOp) -> Result<(), Refusal> {
+    let ShardOp::Seek { queue, to } = op else { return Ok(()) };
+    let reads_all = caller.may(Requirement::OnAllNames(Permission::Consume, vhost))
+        && caller.may(Requirement::Unrestricted(vhost));
+    if reads_all || *to == SeekTo::Start(Start::Latest) {
+        return Ok(());
+    }
+
+    for location in gateway.shards(vhost).await?.all() {
+        let catalog = Catalog::fetch(gateway, vhost, location.place.shard, Names::All, Names::NONE).await?;
+
+        for (topic, entry) in catalog.topics {
+            let selectors = Vec::from_iter(entry.routes.into_iter().filter_map(|route| match route {
+                Route::ToQueue(name, selector) => (name == *queue).then_some(selector),
+                Route::ToTopic(..) => None,
+            }));
+
+            // The original refusal would name a topic that the caller may not see.
+            if !selectors.is_empty()
+                && caller.authorize(vhost, |rules| rules.select(topic.as_str(), &selectors)).is_err()
+            {
+                return Err(Refusal::new(
+                    Reason::PermissionDenied,
+                    "a seek into the past needs consume for each bound topic",
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// A topic that routes by hashes ignores the filters of its bindings, so they need all routing keys.

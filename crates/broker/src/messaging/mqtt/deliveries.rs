@@ -78,10 +78,14 @@ impl MqttSession {
             if let Some(decoded) =
                 candidate.decoded.as_ref().filter(|_| !may_read_all && candidate.matched.is_some())
             {
-                candidate.is_forbidden = self
-                    .shard
-                    .authorize("consume", |rules| rules.receive(Some(&decoded.message.topic)))
-                    .is_err();
+                let name = &decoded.message.topic;
+                let position = candidate.leased.position;
+                let matching = || {
+                    let own = filters.iter().flat_map(|filters| filters.matching(position, name));
+                    source.share.iter().map(|share| &share.filter).chain(own)
+                };
+                candidate.is_forbidden =
+                    self.shard.authorize("consume", |rules| rules.receive_through(name, matching())).is_err();
             }
 
             if Instant::now() > turn_ends {

@@ -5,7 +5,7 @@ use super::{Session, UnknownIds};
 use crate::MqttUser;
 use crate::shard::{Queue, Shard};
 use quorate_types::mqtt::{ClientId, Qos, SESSION_PREFIX, SubscriptionOptions, TopicFilter, TopicPath};
-use quorate_types::{ConsumerId, Millis, NodeId, QueueName, TopicId};
+use quorate_types::{ConsumerId, Millis, NodeId, QueueId, QueueName, TopicId};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,6 +101,15 @@ impl MqttMatch {
 pub struct MqttFilters(Arc<Filters>);
 
 impl MqttFilters {
+    /// The filters that match the message at a position of the session.
+    pub fn matching<'a>(
+        &'a self,
+        position: u64,
+        name: &'a TopicPath,
+    ) -> impl Iterator<Item = &'a TopicFilter> {
+        self.0.applying_to(name, position).map(|stored| &stored.filter)
+    }
+
     /// How the client receives the message at a position of its session. `is_own` says whether the client has published it.
     ///
     /// `None` if no filter asks for the message.
@@ -192,7 +201,12 @@ impl Shard {
 
     /// The filters of a connection's session. `None` if the connection has ended.
     pub fn mqtt_filters(&self, consumer: ConsumerId) -> Option<MqttFilters> {
-        let session = self.queues.get(&self.consumers.get(&consumer)?.queue)?.mqtt.as_ref()?;
+        self.mqtt_filters_of(self.consumers.get(&consumer)?.queue)
+    }
+
+    /// The filters of the session that has this queue.
+    pub fn mqtt_filters_of(&self, queue: QueueId) -> Option<MqttFilters> {
+        let session = self.queues.get(&queue)?.mqtt.as_ref()?;
 
         Some(MqttFilters(Arc::clone(&session.filters)))
     }
