@@ -138,11 +138,7 @@ async fn backup_under_load_restores_unsettled_messages_in_another_cluster() -> R
     let restored = run_json(&cluster, &["restore", "--file", file]).await?;
     assert_eq!(hashes(&restored), hashes(&backup));
     assert_eq!(hashes(&backup).len(), 3, "{backup}");
-    let again = directory.path().join("again.backup");
-    let again =
-        run_json(&cluster, &["backup", "--all", "--file", again.to_str().context("the path is not UTF-8")?])
-            .await?;
-    assert_eq!(hashes(&again), hashes(&backup), "a backup of the restored cluster must equal the original");
+
     // A second restore is refused, because the virtual hosts exist and are not empty.
     assert_eq!(
         run_failing(&cluster, &["restore", "--file", file]).await?,

@@ -322,3 +322,34 @@ async fn cluster_imports_lists_backs_up_and_restores_100_000_users() -> Result<(
     ensure!(publish(&mut device, "up/device-99999/x", false).await?);
     target.finish().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn expression_that_spells_out_a_filter_allows_its_names() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    create_devices(&cluster, "{client_id}", &["ann"]).await?;
+    let permission = v1::TopicPermission { read: r"^door\.#$".to_owned(), ..restriction("a") };
+    cluster.client(0)?.set_topic_permission("ann", permission).await?;
+
+    let mut device = connect(&cluster, "ann", "a", None).await?;
+    device.subscribe("door/#", Qos::AtLeastOnce).await?;
+    ensure!(publish(&mut connect(&cluster, "admin", "app", None).await?, "door/open", false).await?);
+    ensure!(receive(&mut device).await? == "door/open");
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restore_keeps_newer_queues_and_asks_about_different_users() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    create_devices(&cluster, "{client_id}", &["ann"]).await?;
+    let file = cluster.directory()?.join("backup").display().to_string();
+    command(&cluster, &["backup", "--all", "--file", &file]).await?;
+
+    cluster.client(0)?.set_topic_permission("ann", restriction("shared")).await?;
+    cluster.create_subscribed_topic("newer").await?;
+    ensure!(command(&cluster, &["restore", "--file", &file]).await.is_err());
+
+    command(&cluster, &["restore", "--keep-users", "--file", &file]).await?;
+    command(&cluster, &["publish", "newer", "text"]).await?;
+    ensure!(cluster.counters("newer").await?.ready == 1);
+    cluster.finish().await
+}

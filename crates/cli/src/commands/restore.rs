@@ -2,6 +2,7 @@
 
 use super::backup::shard_lines;
 use super::definitions::format_report;
+use super::migrate::definitions::{Definitions, Selection, import, only_new};
 use crate::connect::clients::ClientArgs;
 use crate::output::Output;
 use crate::output::failure::Failure;
@@ -10,7 +11,7 @@ use clap::Args;
 use quorate_client::{BackupItem, BackupReader, Client, RestoreError, VhostSummary, v1};
 use quorate_node::BackupCheck;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use tokio::io::AsyncRead;
 
@@ -40,6 +41,9 @@ pub(crate) struct RestoreArgs {
     /// Only check that the backup can be restored; needs no cluster.
     #[arg(long)]
     dry_run: bool,
+    /// Restore although existing users or roles differ from those of the backup.
+    #[arg(long)]
+    keep_users: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -71,6 +75,14 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
     }
 
     let mut backup = BackupReader::begin(input).await.map_err(RestoreError::from)?;
+    let access = backup.access().await.map_err(RestoreError::from)?.filter(|_| names.is_empty()).cloned();
+    let access_request =
+        access.map(|file| v1::ImportDefinitionsRequest { file, is_restore: true, ..Default::default() });
+    if let Some(request) = access_request.clone().filter(|_| !args.keep_users) {
+        check_users(&client, request).await?;
+    }
+    let declared = Definitions::export(&client).await;
+
     let spinner = output.spinner("restoring");
     let progress = |parts: u64| spinner.set_message(format!("{parts} parts restored"));
     let restored = client.restore(&mut backup, &names, progress).await?;
@@ -78,12 +90,19 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
 
     let mut lines: String = restored.iter().map(|r| shard_lines(&r.vhost, &r.source)).collect();
     let mut access = v1::ImportDefinitionsResponse::default();
-    if let Some(file) = backup.access().filter(|_| names.is_empty()).cloned() {
-        let request = v1::ImportDefinitionsRequest { file, is_restore: true, ..Default::default() };
+    if let Some(request) = access_request {
         let imported = client.import_definitions(request).await;
         access = imported.inspect_err(|_| {
             output.note("the virtual hosts are restored, but the users, roles and quotas are not")
         })?;
+    }
+
+    let targets = restored.iter().map(|target| target.vhost.as_str()).collect();
+    match async { declare_again(&client, &declared?, targets).await }.await {
+        Ok(objects) => access.objects.extend(objects),
+        Err(failure) => {
+            output.note(format!("declare the queues again that are newer than the backup: {failure}"))
+        }
     }
     if !access.objects.is_empty() {
         lines += &format!("\n\n{}", format_report(&access, false));
@@ -100,6 +119,38 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
         "access": access.objects,
     });
     output.result(format!("restored{lines}"), &document)
+}
+
+/// Fails if a user or role differs from the backup. The settings of a new cluster can bring a revoked password back.
+async fn check_users(client: &Client, request: v1::ImportDefinitionsRequest) -> Result<(), Failure> {
+    let own_user = client.who_am_i().await?.user;
+    let mut plan =
+        client.import_definitions(v1::ImportDefinitionsRequest { dry_run: true, ..request }).await?.objects;
+    plan.retain(|object| {
+        object.action == "skip"
+            && (object.kind == "role" || (object.kind == "user" && object.name != own_user))
+    });
+    if plan.is_empty() {
+        return Ok(());
+    }
+
+    let names =
+        Vec::from_iter(plan.iter().map(|object| format!("{} {}", object.kind, object.name))).join(", ");
+    Err(Failure::Usage(format!(
+        "these differ from the backup: {names}. Delete them to restore them, or pass --keep-users"
+    )))
+}
+
+/// Adds the exchanges, queues and bindings that only the replaced virtual hosts had. Their messages would otherwise find no route.
+async fn declare_again(
+    client: &Client,
+    declared: &Definitions,
+    virtual_hosts: BTreeSet<&str>,
+) -> Result<Vec<v1::ImportedObject>, Failure> {
+    let all = declared.select(&Selection { virtual_hosts, has_all_users: false, own_user: "" });
+    let file = json!({ "exchanges": all["exchanges"], "queues": all["queues"], "bindings": all["bindings"] });
+
+    Ok(import(client, &only_new(client, file).await?, false).await?.objects)
 }
 
 /// Returns the virtual hosts of a backup that `names` lists, or all if it is empty.

@@ -188,6 +188,8 @@ pub struct BackupReader<R> {
     shards_remaining: u32,
     is_in_shard: bool,
     access: Option<Bytes>,
+    /// The frame behind those of `access`, until it is used.
+    read_ahead: Option<(u8, Bytes)>,
 }
 
 impl<R: AsyncRead + Unpin> BackupReader<R> {
@@ -203,7 +205,15 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         if header.format != FORMAT {
             return Err(FormatError::Version { found: header.format, known: FORMAT });
         }
-        Ok(Self { frames, header, vhosts: Vec::new(), shards_remaining: 0, is_in_shard: false, access: None })
+        Ok(Self {
+            frames,
+            header,
+            vhosts: Vec::new(),
+            shards_remaining: 0,
+            is_in_shard: false,
+            access: None,
+            read_ahead: None,
+        })
     }
 
     /// ID of the cluster that was backed up.
@@ -218,18 +228,21 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         self.header.created_ms
     }
 
-    /// The users, roles and quotas of the backup, for [`crate::Client::import_definitions`]. `None` if it has none, or before the
-    /// first item is read.
-    #[must_use]
-    pub fn access(&self) -> Option<&Bytes> {
-        self.access.as_ref()
-    }
-
-    /// Reads the next item. Do not call it again after [`BackupItem::End`].
+    /// The definitions file with the users, roles and quotas, if the backup has one.
     ///
     /// # Errors
-    /// [`FormatError`] if the backup is truncated or damaged.
-    pub async fn next(&mut self) -> Result<BackupItem, FormatError> {
+    /// Those of [`Self::next`].
+    pub async fn access(&mut self) -> Result<Option<&Bytes>, FormatError> {
+        if self.vhosts.is_empty() {
+            self.read_ahead = Some(self.next_frame().await?);
+        }
+        Ok(self.access.as_ref())
+    }
+
+    async fn next_frame(&mut self) -> Result<(u8, Bytes), FormatError> {
+        if let Some(frame) = self.read_ahead.take() {
+            return Ok(frame);
+        }
         let (mut kind, mut body) = self.frames.next().await?;
 
         let mut access = Vec::new();
@@ -240,6 +253,15 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         if !access.is_empty() {
             self.access = Some(access.concat().into());
         }
+        Ok((kind, body))
+    }
+
+    /// Reads the next item. Do not call it again after [`BackupItem::End`].
+    ///
+    /// # Errors
+    /// [`FormatError`] if the backup is truncated or damaged.
+    pub async fn next(&mut self) -> Result<BackupItem, FormatError> {
+        let (kind, body) = self.next_frame().await?;
 
         match kind {
             VHOST if self.shards_remaining == 0 => {

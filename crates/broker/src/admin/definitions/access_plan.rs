@@ -243,10 +243,16 @@ impl Planner<'_> {
         let access_change = if current.is_none() {
             lines.push(object.created());
             AccessChange::CreateUser { user: new, only_if_first: false }
-        } else if new == old {
-            return None;
         } else if self.origin == Origin::Backup {
-            self.report.skip(object, KEPT);
+            // A permission that the backup lacks is a difference too.
+            let saved = UserRecord::new(name, None, Vec::new()).with(&change);
+            let size =
+                |user: &UserRecord| [user.roles.len(), user.grants.len(), user.topic_permissions.len()];
+            if new != old || size(&saved) != size(&old) {
+                self.report.skip(object, KEPT);
+            }
+            return None;
+        } else if new == old {
             return None;
         } else {
             let fields = [

@@ -11,15 +11,15 @@ use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// RabbitMQ's export of all virtual hosts. It contains password hashes and the passwords of shovels.
-pub(super) struct Definitions(pub(super) Json);
+pub(crate) struct Definitions(pub(super) Json);
 
 /// The objects that a new migration imports.
-pub(super) struct Selection<'a> {
-    pub(super) virtual_hosts: BTreeSet<&'a str>,
+pub(crate) struct Selection<'a> {
+    pub(crate) virtual_hosts: BTreeSet<&'a str>,
     /// Whether to include the users that have no permission in these virtual hosts.
-    pub(super) has_all_users: bool,
+    pub(crate) has_all_users: bool,
     /// The user as which the command is logged in to Quorate. A new password would lock the command out.
-    pub(super) own_user: &'a str,
+    pub(crate) own_user: &'a str,
 }
 
 impl Definitions {
@@ -28,7 +28,7 @@ impl Definitions {
     }
 
     /// The definitions of Quorate.
-    pub(super) async fn export(client: &Client) -> Result<Self, Failure> {
+    pub(crate) async fn export(client: &Client) -> Result<Self, Failure> {
         let file = client.export_definitions(Default::default()).await?;
 
         serde_json::from_slice(&file).map(Self).map_err(|error| Failure::Refused(Refusal::invalid(error)))
@@ -52,7 +52,7 @@ impl Definitions {
     }
 
     /// Leaves out the auto-delete queues, which their applications declare. A copy that nobody consumes would grow forever.
-    pub(super) fn select(&self, selection: &Selection<'_>) -> Json {
+    pub(crate) fn select(&self, selection: &Selection<'_>) -> Json {
         let is_selected = |item: &Json| selection.virtual_hosts.contains(field(item, "vhost"));
         let mut users = self.users(selection);
         users.remove(selection.own_user);
@@ -141,7 +141,7 @@ pub(super) fn without(mut file: Json, known: &Objects) -> Json {
 
 /// Removes the objects that Quorate already has from a file, so that an import overwrites nothing. A virtual host without queues
 /// counts as new.
-pub(super) async fn only_new(client: &Client, file: Json) -> Result<Json, Failure> {
+pub(crate) async fn only_new(client: &Client, file: Json) -> Result<Json, Failure> {
     let mut existing = Definitions::export(client).await?;
 
     let used = BTreeSet::from_iter(existing.list("queues").map(|queue| field(queue, "vhost")));
@@ -164,7 +164,7 @@ fn belongs_to_client(queue: &Json) -> bool {
 }
 
 /// Imports a selection. Its shovels and upstreams are paused, because RabbitMQ still runs them.
-pub(super) async fn import(
+pub(crate) async fn import(
     client: &Client,
     file: &Json,
     dry_run: bool,

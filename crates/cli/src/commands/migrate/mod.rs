@@ -5,7 +5,7 @@
 
 mod address;
 mod api;
-mod definitions;
+pub(super) mod definitions;
 mod delays;
 mod delivery_limits;
 mod host;
