@@ -174,7 +174,7 @@ impl Provisioning {
         applied: &AppliedDefinitions,
     ) -> Result<Vec<Fingerprint>, Refusal> {
         let request = v1::ImportDefinitionsRequest {
-            file: entries.changes_since(applied, &[]).into(),
+            file: entries.candidates(applied).into(),
             dry_run: true,
             ..Default::default()
         };

@@ -104,11 +104,25 @@ def test_queue_is_created_once_after_its_conflict_is_deleted(cluster):
         assert len(export(cluster)["queues"]) == count
 
 
-def test_auto_delete_queue_returns(cluster):
-    for _ in range(2):
-        restart(cluster.nodes[0], {"queues": [QUEUE | {"auto_delete": True}], "bindings": [BINDING | {"source": "amq.fanout"}]})
-        assert len(export(cluster)["bindings"]) == 1
-        cluster.run("queue delete mail --yes")
+@pytest.mark.parametrize(
+    "definitions",
+    [
+        {"queues": [QUEUE | {"auto_delete": True}]},
+        {"queues": [QUEUE], "policies": [{"vhost": "/", "name": "idle", "pattern": "^m", "definition": {"expires": 10**7}}]},
+    ],
+)
+def test_queue_that_deletes_itself_returns_only_if_it_is_missing(cluster, definitions):
+    definitions = definitions | {"bindings": [BINDING | {"source": "amq.fanout"}]}
+    restart(cluster.nodes[0], definitions)
+    cluster.run("queue configure mail --max-length 1000")
+    configured = export(cluster)["queues"]
+
+    restart(cluster.nodes[0], definitions)
+    assert export(cluster)["queues"] == configured
+
+    cluster.run("queue delete mail --yes")
+    restart(cluster.nodes[0], definitions)
+    assert len(export(cluster)["bindings"]) == 1
 
 
 def test_file_changes_the_password_of_a_user_who_was_given_a_role(cluster):

@@ -3,6 +3,7 @@
 use super::fields::{Fields, decode_json};
 use super::file::NATIVE;
 use crate::auth::Passwords;
+use fancy_regex::Regex;
 use quorate_machine::{AppliedDefinitions, Fingerprint};
 use quorate_types::Refusal;
 use quorate_wire::v1;
@@ -25,6 +26,8 @@ struct Entry {
     list: String,
     value: Json,
     fingerprint: Fingerprint,
+    /// Each start declares such an object if it is missing, as in RabbitMQ.
+    deletes_itself: bool,
 }
 
 impl Entries {
@@ -34,6 +37,7 @@ impl Entries {
         let mut outline = decode_json(text)?;
         outline.sort_all_objects();
 
+        let expiring = expiring_patterns(&outline);
         let mut lists = take_lists(&mut outline, "");
         lists.extend(take_lists(&mut outline, &format!("/{NATIVE}")));
 
@@ -48,6 +52,7 @@ impl Entries {
                 }
                 entries.push(Entry {
                     list: list.clone(),
+                    deletes_itself: deletes_itself(&list, &value, &expiring),
                     value,
                     fingerprint: fingerprint_of(text.as_bytes()),
                 });
@@ -73,10 +78,15 @@ impl Entries {
     }
 
     /// Forgets the skipped users, roles and permissions, because a later attempt could undo a revocation. Returns whether any
-    /// other entry is not applied.
+    /// other entry is not applied, or may have deleted itself.
     pub(crate) fn prepare_retry(&mut self, applied: &AppliedDefinitions) -> bool {
         self.entries.retain(|entry| applied.contains(entry.fingerprint) || !entry.is_access());
-        self.fingerprints().any(|entry| !applied.contains(entry))
+        self.entries.iter().any(|entry| entry.deletes_itself || !applied.contains(entry.fingerprint))
+    }
+
+    /// A file with the entries whose objects may be missing. Its dry run is the plan for [`Self::changes_since`].
+    pub(crate) fn candidates(&self, applied: &AppliedDefinitions) -> String {
+        self.file_with(|entry| entry.deletes_itself || !applied.contains(entry.fingerprint))
     }
 
     /// A file with only the entries that were not applied, and the entries that belong to an object which `plan` creates again.
@@ -85,11 +95,16 @@ impl Entries {
         let created = BTreeSet::from_iter(
             created.map(|object| [object.kind.as_str(), &object.virtual_host, &object.name]),
         );
+
+        self.file_with(|entry| {
+            !applied.contains(entry.fingerprint) || entry.owners().iter().any(|owner| created.contains(owner))
+        })
+    }
+
+    fn file_with(&self, is_wanted: impl Fn(&Entry) -> bool) -> String {
         let mut file = self.outline.clone();
 
-        for entry in self.entries.iter().filter(|entry| {
-            !applied.contains(entry.fingerprint) || entry.owners().iter().any(|owner| created.contains(owner))
-        }) {
+        for entry in self.entries.iter().filter(|entry| is_wanted(entry)) {
             if let Some(Json::Array(list)) = file.pointer_mut(&entry.list) {
                 list.push(entry.value.clone());
             }
@@ -109,7 +124,7 @@ impl Entries {
                 || !skipped.iter().any(|object| entry.may_be_skipped_as(object))
         });
 
-        applied.filter(|entry| !entry.deletes_itself()).map(|entry| entry.fingerprint).collect()
+        applied.map(|entry| entry.fingerprint).collect()
     }
 }
 
@@ -118,20 +133,16 @@ impl Entry {
         ["users", "roles", "permissions"].iter().any(|list| self.list.ends_with(list))
     }
 
-    /// Such an object never counts as applied, so that each start declares it again, as in RabbitMQ.
-    fn deletes_itself(&self) -> bool {
-        self.value["auto_delete"] == true || !self.value["arguments"]["x-expires"].is_null()
-    }
-
     /// The kind, the virtual host and the name of each object whose deletion also deletes this entry.
-    fn owners(&self) -> [[&str; 3]; 4] {
+    fn owners(&self) -> [[&str; 3]; 5] {
         let text = |key| self.value[key].as_str().unwrap_or_default();
 
         [
             ["virtual host", "", text("vhost")],
             ["user", "", text("user")],
             ["exchange", text("vhost"), text("source")],
-            [text("destination_type"), text("vhost"), text("destination")],
+            [self.value["destination_type"].as_str().unwrap_or("queue"), text("vhost"), text("destination")],
+            [self.list.trim_matches(['/', 's']), text("vhost"), text("name")],
         ]
     }
 
@@ -158,6 +169,29 @@ impl Entry {
             _ => has_name && self.list == "/parameters",
         }
     }
+}
+
+/// The patterns of the policies that make queues expire, each with its virtual host.
+fn expiring_patterns(file: &Json) -> Vec<(Json, Regex)> {
+    let policies = file["policies"].as_array().into_iter().flatten();
+
+    policies
+        .filter(|policy| !policy["definition"]["expires"].is_null())
+        .filter_map(|policy| Some((policy["vhost"].clone(), Regex::new(policy["pattern"].as_str()?).ok()?)))
+        .collect()
+}
+
+fn deletes_itself(list: &str, entry: &Json, expiring: &[(Json, Regex)]) -> bool {
+    let name = entry["name"].as_str().unwrap_or_default();
+    let applies = |(vhost, pattern): &(Json, Regex)| {
+        *vhost == entry["vhost"] && pattern.is_match(name).unwrap_or(false)
+    };
+    let is_set = |pointer| entry.pointer(pointer).is_some_and(|value| value.as_bool().unwrap_or(true));
+
+    ["/auto_delete", "/arguments/x-expires", "/settings/auto-delete", "/settings/expires"]
+        .into_iter()
+        .any(is_set)
+        || (list == "/queues" && expiring.iter().any(applies))
 }
 
 /// Empties the lists of the object at a JSON pointer, and returns their pointers and their entries.
