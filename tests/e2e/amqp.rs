@@ -12,8 +12,9 @@ use quorate_amqp::codec::method::{
 use quorate_amqp::codec::{Method, Properties, TableBuilder, Value};
 use quorate_client::{ConsumerOptions, Message, PublisherOptions, v1};
 use std::ops::Range;
+use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 const CHANNEL: u16 = 1;
 const ACCESS_REFUSED: u16 = 403;
@@ -364,4 +365,21 @@ fn grant(permission: &str, regex: &str) -> v1::Grant {
         name_regex: Some(regex.to_owned()),
         ..Default::default()
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by `cargo xtask check e2e`"]
+async fn single_node_keeps_its_consumers_after_a_pause() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let mut consumer = connect(&cluster, 0, ConnectOptions::default()).await?;
+    consumer.call(CHANNEL, queue("jobs")).await?;
+    consumer.consume(CHANNEL, "jobs").await?;
+
+    cluster.nodes[0].pause().await?;
+    sleep(Duration::from_secs(12)).await;
+    cluster.nodes[0].resume()?;
+    sleep(Duration::from_secs(2)).await;
+
+    consumer.call(CHANNEL, queue("jobs")).await?;
+    cluster.finish().await
 }

@@ -1,10 +1,13 @@
 //! Tests that a node which lost its disk rejoins the cluster as a new incarnation.
 
+use crate::access::{CLERK_PASSWORD, expect_refusal, no_extra_arguments, start_with_auth};
 use crate::harness::{Cluster, DEFAULT_GROUP, consume, group, numbered_payloads, publish, wait_until};
 use anyhow::{Context, Result, ensure};
 use quorate_client::v1::Role;
+use quorate_client::{Credentials, Reason};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rule_10_wiped_node_rejoins_as_learner_and_is_promoted() -> Result<()> {
@@ -77,6 +80,45 @@ async fn node_that_has_run_without_its_disk_rejoins_with_it() -> Result<()> {
 
     cluster.nodes[0].kill().await?;
     consume(&cluster.client(2)?, "orders", 100).await?.check(&[missed])?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn returning_node_refuses_a_user_that_was_deleted_in_its_absence() -> Result<()> {
+    let mut cluster = start_with_auth(3, no_extra_arguments).await?;
+    cluster.create_clerk(&[]).await?;
+    cluster.nodes[2].terminate(Duration::from_secs(60)).await?;
+    cluster.client(0)?.delete_user("clerk").await?;
+
+    let admin = cluster.options.credentials.replace(Credentials::password("clerk", CLERK_PASSWORD)?);
+    let clerk = cluster.client_of(2)?;
+    cluster.options.credentials = admin;
+
+    cluster.nodes[2].start()?;
+    expect_refusal(Reason::Unauthenticated, clerk.who_am_i().await)?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by `cargo xtask check e2e`"]
+async fn first_node_of_a_grown_cluster_rejoins_although_it_lists_no_peer() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    let early =
+        publish(&cluster.client(0)?, "orders", numbered_payloads("early", 100), &Arc::default()).await?;
+    for _ in 0..2 {
+        cluster.add_node()?.start()?;
+        cluster.wait_ready().await?;
+    }
+    cluster.wait_converged().await?;
+    cluster.wait_ready().await?;
+
+    cluster.nodes[0].kill().await?;
+    cluster.nodes[0].wipe()?;
+    cluster.nodes[0].start()?;
+    cluster.wait_ready().await?;
+
+    consume(&cluster.client_of(0)?, "orders", 100).await?.check(&[early])?;
     cluster.finish().await
 }
 

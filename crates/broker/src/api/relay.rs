@@ -129,6 +129,7 @@ pub(crate) async fn take_over(
     };
     let Ok(services) = broker.services() else { return };
     admission.note_request();
+    let details = Arc::clone(admission.details());
 
     let caller = broker
         .access_control()
@@ -136,9 +137,12 @@ pub(crate) async fn take_over(
     let remote = handover.client_address.parse().unwrap_or(connection.info().remote);
     let client = Client { remote, protocol: server.protocol(), ..Client::new(caller, admission) };
 
-    let serving = server.take_over(Connection::new(connection, remote), client, handover.state);
+    let mut serving = server.take_over(Connection::new(connection, remote), client, handover.state);
     let end = services.gateway.relays().open(NodeId::new(handover.relaying_node), handover.relay);
-    run_while_connected(&services.gateway, end, serving).await;
+    run_while_connected(&services.gateway, end, &mut serving).await;
+
+    // Before the consumers are dropped: their clients have not left if the other node is silent.
+    details.end_input();
 }
 
 /// Runs `work`, but drops it if the other node is silent or has lost its end.

@@ -221,7 +221,7 @@ impl ConnectionDetails {
     }
 
     /// Records the end of the input. If another node relays the connection, the client may not have left.
-    pub(super) fn end_input(&self) {
+    pub(crate) fn end_input(&self) {
         if self.opened_host().is_some_and(|host| host.relayed_for.is_some()) {
             self.consumers
                 .lock()

@@ -161,6 +161,8 @@ impl Replica for GroupReplica {
     }
 
     fn may_deliver(&self) -> bool {
+        // No other node can reassign the leases of an only voter, however long it was paused.
         self.liveness.may_deliver(self.group.id())
+            || (self.group.leading_term().is_some() && self.group.voting_nodes() == [self.me])
     }
 }
