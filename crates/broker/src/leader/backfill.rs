@@ -50,6 +50,8 @@ pub(super) async fn run(term: &LeaderTerm) {
 async fn step(term: &LeaderTerm, reader: &mut MessageReader, last_scan: &mut LastScan) -> StepResult {
     let scans = term.group.read(|m| m.shard().map(|shard| shard.scans(*last_scan, STEP_SCANS_MAX)));
     let (mut proposals, mut bytes_read) = (Vec::new(), 0);
+    let mut failure = None;
+
     for scan in scans.unwrap_or_default() {
         *last_scan = Some((scan.topic, scan.queue));
         if term.is_short_of_memory()
@@ -58,14 +60,20 @@ async fn step(term: &LeaderTerm, reader: &mut MessageReader, last_scan: &mut Las
             continue;
         }
 
-        let (op, bytes) = run_scan(&*term.messages, reader, scan).await?;
-        bytes_read += bytes;
-        proposals.push(Proposal { op, fragment: Rope::new() });
+        match run_scan(&*term.messages, reader, scan).await {
+            Ok((op, bytes)) => {
+                bytes_read += bytes;
+                proposals.push(Proposal { op, fragment: Rope::new() });
+            }
+            Err(refusal) => failure = Some(refusal),
+        }
         if bytes_read >= READ_BYTES_MAX {
             break;
         }
     }
-    Ok(proposals)
+
+    // An unreadable message must not stop the scans of other topics.
+    failure.filter(|_| proposals.is_empty()).map_or(Ok(proposals), Err)
 }
 
 /// Reads the next messages of a topic and selects the messages that match the queue. Returns the operation
