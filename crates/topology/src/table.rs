@@ -264,7 +264,7 @@ settings! {
     // Retries.
     DELIVERY_LIMIT, delivery_limit(i64) {
         key: "delivery-limit",
-        summary: "Redeliveries after which a failing message becomes a dead letter",
+        summary: "Redeliveries after which a failing message is dropped or dead-lettered",
         reach: Object,
         kind: Count(i64::MIN, i64::MAX),
         details: "A quorum queue keeps the messages that reach its default limit, even without \

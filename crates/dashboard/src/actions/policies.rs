@@ -32,7 +32,7 @@ pub(super) async fn set_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     .hint("One key on each line, such as max-length=1000, message-ttl=60000 or dead-letter-exchange=failed.");
     let priority = Field::new(visit, "priority", "Priority", &current.priority.to_string())
         .hint("Of the policies that match a name, only the one with the highest priority applies.");
-    let dialog = Dialog::new(visit, Tab::Policies, "Save")
+    let mut dialog = Dialog::new(visit, Tab::Policies, "Save")
         .asking(question, "It applies at once to the matching queues and exchanges, and to new ones.")
         .field(Field::new(visit, "name", "Name", "").hint("It replaces a policy with the same name."))
         .field(
@@ -48,6 +48,12 @@ pub(super) async fn set_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         && let Ok(policy) = policy_of(visit)
         && let Ok(removed @ 1..) = visit.client.put_policy(policy, ConfigureMode::DryRun).await
     {
+        // The viewer confirms exactly the values that the dry run has checked.
+        dialog.fields.clear();
+        for name in ["name", "pattern", "apply-to", "priority", "definition"] {
+            dialog.target = dialog.target.with(name, visit.params.get(name));
+            dialog = dialog.fact(name, visit.params.get(name));
+        }
         return Ok(with_warning(dialog, visit, removed, "Save and remove the messages"));
     }
     Ok(dialog.command(visit.command("policy set", "NAME").argument("PATTERN").argument("KEY=VALUE")))

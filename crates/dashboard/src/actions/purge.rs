@@ -76,6 +76,8 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
     dialog.target = visit
         .link_to("/actions/purge", name)
         .with("counted", count)
+        .with("held", leased)
+        .with("returned", counters().map(|part| part.redelivered).sum::<u64>())
         .with_all("before", ends.iter().map(|(shard, end)| format!("{shard}:{end}")));
     dialog.commands.extend(ends.iter().map(|(shard, end)| {
         visit
@@ -97,7 +99,11 @@ pub(super) async fn purge(visit: &Visit) -> Result<Done, Failure> {
     let ends = ends.filter(|ends| !ends.is_empty()).ok_or(Failure::Unconfirmed)?;
     let details = visit.client.describe_queue(name).await?;
     let parts = visit.parts_of(&details.queue.unwrap_or_default()).await?;
-    if waiting_before(&parts, &ends) > visit.params.number("counted").unwrap_or_default() {
+    let counters = || parts.iter().filter_map(|(_, part)| part.counters);
+    let shown = |name| visit.params.number::<u64>(name).unwrap_or_default();
+    let has_lost_holder = counters().map(|part| part.leased).sum::<u64>() < shown("held")
+        && counters().map(|part| part.redelivered).sum::<u64>() > shown("returned");
+    if has_lost_holder || waiting_before(&parts, &ends) > shown("counted") {
         return Err(Failure::invalid(
             "nothing was changed: consumers have returned messages that were not counted. Check the new number",
         ));

@@ -208,8 +208,12 @@ fn for_failing_messages(visit: &Visit, name: &str, config: &QueueConfig) -> Vec<
         "Messages with many attempts are failing. The consumer's log should say why.",
     );
     let limit = config.max_attempts.is_none().then(|| {
-        let advice =
-            Advice::new("Or limit the attempts.", "A message that keeps failing then becomes a dead letter.");
+        let outcome = if config.has_dead_letters() {
+            "A message that keeps failing then becomes a dead letter."
+        } else {
+            "Also set keep-dead-letters. Otherwise a message that keeps failing is deleted."
+        };
+        let advice = Advice::new("Or limit the attempts.", outcome);
         advice.button(visit.configure_button("Set a delivery limit", "/actions/configure-queue", name))
     });
     [Some(look), limit].into_iter().flatten().collect()
