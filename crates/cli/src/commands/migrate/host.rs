@@ -275,7 +275,7 @@ pub(super) fn link_name(queue: &str) -> String {
     }
 }
 
-/// Chooses the queues that get or keep a link. Messages to move count most, and then an existing link.
+/// Chooses the queues that get or keep a link. A link keeps a used queue from expiring. A worker that polls is not a consumer.
 pub(super) fn choose_linked<'s, 'a>(steps: &'s [Step<'a>], links_max: usize) -> Vec<&'s Step<'a>> {
     let keeps_link = |step: &Step<'_>| step.link.is_some() && !matches!(step.treatment, Treatment::Leave(_));
     let mut linked: Vec<_> =
@@ -285,7 +285,9 @@ pub(super) fn choose_linked<'s, 'a>(steps: &'s [Step<'a>], links_max: usize) -> 
         let has_consumers = step.destination.is_some_and(|queue| queue.consumers > 0);
         let has_work = step.queue.messages > Some(0) && (has_consumers || step.treatment == Treatment::Drain);
 
-        Reverse((has_work, step.link.is_some()))
+        let would_expire = has_consumers && step.queue.has("expires");
+
+        Reverse((has_work, would_expire, step.queue.messages > Some(0), has_consumers, step.link.is_some()))
     });
     linked.truncate(links_max);
 

@@ -1,6 +1,6 @@
 //! The phases of a migration: the plan, the import, the move of the messages, and the end.
 
-use super::definitions::{Definitions, Objects, Selection, import, objects_of, only_new, without};
+use super::definitions::{Definitions, Objects, Selection, field, import, objects_of, only_new, without};
 use super::delivery_limits;
 use super::host::{Host, LinkOptions, Source, link_definition, link_name};
 use super::leftovers;
@@ -254,7 +254,11 @@ impl Migration {
         let is_untouched = import(&self.client, old, true).await?.objects.is_empty();
         let preview = import(&self.client, new, true).await?;
 
-        if is_untouched && preview.removed_messages == 0 {
+        // An imported link has all permissions, so only the version that an administrator has resumed may run.
+        let component = field(&new["parameters"][0], "component");
+        let is_link = component == "shovel" || component.starts_with("federation");
+
+        if is_untouched && !is_link && preview.removed_messages == 0 {
             return Ok(import(&self.client, new, false).await?.objects);
         }
         Ok(preview.objects.into_iter().map(leftovers::of_definition).collect())
@@ -278,8 +282,32 @@ impl Migration {
             return self.finish().await;
         }
 
-        self.show(shown, remaining.join("\n"), &json!({ "progress": progress }))?;
+        let bindings = self.bindings_only_in_quorate(&snapshots).await?;
+        let text = remaining.join("\n") + &exceptions(&bindings).unwrap_or_default();
+        self.show(shown, text, &json!({ "progress": progress, "only_in_quorate": bindings }))?;
         Ok(false)
+    }
+
+    /// The bindings that miss the messages of the publishers on RabbitMQ.
+    async fn bindings_only_in_quorate(
+        &self,
+        snapshots: &[HostSnapshot],
+    ) -> Result<Vec<v1::ImportedObject>, Failure> {
+        let in_use =
+            self.hosts.iter().zip(snapshots).filter(|(_, snapshot)| !snapshot.applications.is_empty());
+        let virtual_hosts = in_use.map(|(host, _)| host.name.as_str()).collect();
+        let own = Definitions::export(&self.client).await?.select(&Selection {
+            virtual_hosts,
+            has_all_users: false,
+            own_user: "",
+        });
+
+        let mut bindings =
+            leftovers::of_surplus(&objects_of(&json!({ "bindings": own["bindings"] })), &self.seen);
+        for binding in &mut bindings {
+            binding.detail = "it misses the messages that are published on RabbitMQ: add it there".to_owned();
+        }
+        Ok(bindings)
     }
 
     /// Ends the migration, unless the live figures contradict the statistics. The next round then creates the links again.

@@ -38,6 +38,9 @@ pub(super) struct QueueProgress {
     /// Even an empty queue is then not done, because it could drop its next messages.
     #[serde(skip)]
     has_other_policy: bool,
+    /// Whether messages wait in Quorate, where the consumers on RabbitMQ cannot get them.
+    #[serde(skip)]
+    lacks_consumer: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -68,7 +71,9 @@ impl HostProgress {
         mut queues: Vec<QueueProgress>,
         is_abandoned: bool,
     ) -> Self {
-        queues.retain(|queue| !queue.stays_behind && (queue.is_blocked || queue.messages != Some(0)));
+        queues.retain(|queue| {
+            !queue.stays_behind && (queue.is_blocked || queue.lacks_consumer || queue.messages != Some(0))
+        });
         queues.sort_by_key(|queue| std::cmp::Reverse((queue.is_blocked, queue.messages)));
 
         let clients = snapshot.applications.iter().map(|(application, connections)| ClientProgress {
@@ -114,6 +119,9 @@ impl QueueProgress {
     pub(super) fn new(step: &Step<'_>) -> Self {
         let consumers = step.destination.map_or(0, |queue| queue.consumers);
         let has_other_policy = step.treatment == Treatment::AwaitPolicy;
+        let has_messages_here =
+            step.destination.and_then(|queue| queue.counters).is_some_and(|counters| counters.ready > 0);
+        let lacks_consumer = consumers == 0 && has_messages_here && step.treatment == Treatment::OnDemand;
         let link_state = step.link.map(|link| link.state());
         let error = step.link.and_then(|link| link.error.as_ref()).map_or("", |error| &error.message);
 
@@ -128,6 +136,7 @@ impl QueueProgress {
             (Treatment::AwaitStatistics, _) => "waiting for RabbitMQ's statistics",
             (Treatment::LiftLimit, _) => "lifting its delivery limit",
             (Treatment::AwaitExpiry, _) if consumers == 0 => "waiting until its messages expire",
+            _ if lacks_consumer => "messages wait in Quorate: move its consumers",
             (_, None) => "waiting for its link",
             (Treatment::Drain, _) => "draining",
             _ if consumers == 0 => "waiting for consumers here",
@@ -140,6 +149,7 @@ impl QueueProgress {
             consumers,
             is_blocked: link_state == Some(LinkState::Blocked) || has_other_policy,
             has_other_policy,
+            lacks_consumer,
             state: state.to_owned(),
             stays_behind: step.queue.stays_behind(),
         }

@@ -199,6 +199,9 @@ fn queues_with_work_take_the_links_of_idle_ones() {
         |max| choose_linked(&steps, max).iter().map(|step| step.queue.name.clone()).collect::<Vec<_>>();
     assert_eq!(names(9), ["full", "linked", "idle"]);
     assert_eq!(names(1), ["full"]);
+
+    let polled = [step(1, Treatment::OnDemand, Some(&link)), step(2, Treatment::OnDemand, None)];
+    assert_eq!(choose_linked(&polled, 1)[0].queue.name, "full");
 }
 
 #[test]
