@@ -2,6 +2,7 @@
 
 use crate::context::Node;
 use crate::task::Task;
+use tokio_util::sync::CancellationToken;
 
 use crate::federation::{self, FederatedObject, retirement};
 use crate::plan::Plan;
@@ -34,6 +35,7 @@ pub(crate) async fn run(node: Arc<Node>, term: LinkTerm) {
     let mut known = Arc::<Links>::default();
     let mut known_objects = Vec::new();
     let mut tasks = BTreeMap::new();
+    let mut deletions = BTreeMap::<LinkId, CancellationToken>::new();
 
     loop {
         applied.mark_unchanged();
@@ -58,13 +60,20 @@ pub(crate) async fn run(node: Arc<Node>, term: LinkTerm) {
             records.retain(|row| retiring.iter().all(|plan| plan.id != row.id));
             wanted.extend(retiring);
 
+            // A federated exchange that returns has the same queue as before.
+            wanted.iter().filter_map(|plan| deletions.get(&plan.id)).for_each(CancellationToken::cancel);
+            deletions.retain(|_, is_over| !is_over.is_cancelled());
+
             // These tasks start first, so that a new link with the same name replaces their status.
             let missed = missed_plans(&deleted, &links, &objects, &wanted, &tasks, &term);
             let mut removed: Vec<_> = missed.iter().map(|plan| Task::stopped(plan, &node, &term)).collect();
             removed.extend(follow(wanted, &mut tasks, &node, &term));
 
             term.spawn(delete(
-                removed,
+                removed
+                    .into_iter()
+                    .map(|task| (deletions.entry(task.plan.id).or_default().clone(), task))
+                    .collect(),
                 deleted.iter().chain(&records).map(|row| row.id).collect(),
                 term.clone(),
             ));
@@ -194,11 +203,11 @@ fn follow(
 }
 
 /// Stops the tasks and deletes their queues. It removes the rows last, so that the next leader can complete the work.
-async fn delete(tasks: Vec<Task>, rows: Vec<LinkId>, term: LinkTerm) {
-    let stopping = tasks.into_iter().map(|task| async move {
+async fn delete(tasks: Vec<(CancellationToken, Task)>, rows: Vec<LinkId>, term: LinkTerm) {
+    let stopping = tasks.into_iter().map(|(is_over, task)| async move {
         let monitor = task.context.monitor.clone();
         let has_row = task.plan.row.is_some();
-        task.delete().await;
+        task.delete(is_over).await;
         (has_row && monitor.state() == LinkState::Finished).then_some(monitor)
     });
     let finished = join_all(stopping).await;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 /// The time in which a link can finish its messages in flight. It loses none if it is dropped earlier.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -60,13 +61,14 @@ impl Task {
         Self { plan: Arc::clone(plan), context, handle: term.spawn(async {}), replaced: Arc::default() }
     }
 
-    /// Stops the link, and deletes its queues.
-    pub(crate) async fn delete(self) {
+    /// Stops the link, and deletes its queues unless `is_over` is cancelled. Cancels it at the end.
+    pub(crate) async fn delete(self, is_over: CancellationToken) {
         let context = self.context.clone();
         let plan = Arc::clone(&self.plan);
 
         self.stop().await;
-        clean_up(&plan, None, &context).await;
+        is_over.run_until_cancelled(clean_up(&plan, None, &context)).await;
+        is_over.cancel();
     }
 
     async fn stop(self) {

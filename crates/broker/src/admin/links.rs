@@ -236,7 +236,7 @@ pub(crate) async fn change(
 /// # Errors
 /// A retryable refusal.
 pub(crate) async fn fetch(gateway: &Gateway, group: GroupId, secrets: Secrets) -> Result<LinkList, Refusal> {
-    let ShardLinks { mut rows, reports } = Box::pin(gateway.query_links(group)).await?;
+    let ShardLinks { mut rows, reports, .. } = Box::pin(gateway.query_links(group)).await?;
     let mut statuses: BTreeMap<_, _> =
         reports.into_iter().map(|report| (report.key, report.status)).collect();
     rows.sort_by(|a, b| a.key.cmp(&b.key));

@@ -148,6 +148,8 @@ impl Member {
         entries
             .filter_map(|mut overrides| {
                 let upstream = overrides.remove("upstream")?.as_str()?.to_owned();
+                // The owner of a set must not choose where another owner's upstream connects.
+                overrides.remove("uri");
                 Some(Self { upstream, overrides })
             })
             .collect()

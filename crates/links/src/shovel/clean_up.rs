@@ -51,7 +51,9 @@ pub(crate) async fn clean_up(shovel: &Shovel, successor: Option<&Shovel>, contex
 pub(crate) async fn delete_queue(uris: &[AmqpUri], queue: &str, context: &LinkContext) {
     let delete = QueueDelete { queue: queue.as_bytes(), ..Default::default() };
 
-    remove(uris, queue, delete.into(), context).await;
+    // The queue would grow forever if the link's owner has lost its permissions.
+    let context = LinkContext { client: context.term.client_of(None), ..context.clone() };
+    remove(uris, queue, delete.into(), &context).await;
 }
 
 async fn remove(uris: &[AmqpUri], queue: &str, method: Method<'_>, context: &LinkContext) {

@@ -35,7 +35,7 @@ impl Runner<'_> {
             let transactions = self.open_transactions(&mut peer, true, false).await?;
 
             let source = kept.insert(OpenSource::new(peer, self.shovel, self.context));
-            self.start_source(source, true).await.map_err(Failure::Source)?;
+            self.start_source(source).await.map_err(Failure::Source)?;
             return Ok((source, OpenDestination::Atomic(transactions)));
         }
 

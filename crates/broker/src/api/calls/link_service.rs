@@ -3,7 +3,7 @@
 use super::{Admin, VirtualHost, calls, moves};
 use crate::admin::link_messages::{report_to_proto, row_to_proto, without_destination, without_ends};
 use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
-use crate::auth::Requirement::{AnyInVhost, ChangePolicies, OnAllNames};
+use crate::auth::Requirement::{AnyInVhost, ChangePolicies, Global, OnAllNames};
 use crate::auth::{hide_in_refusal, vhost_or_default};
 use quorate_machine::{LinkChange, LinkKey, LinkKind, LinkPause, OpError};
 use quorate_types::Permission::Administer;
@@ -163,6 +163,16 @@ async fn change(admin: &Admin, vhost: &str, key: &LinkKey, change: LinkChange) -
             Some(row) if is_own_move(admin, row) => {}
             None if key.kind == LinkKind::Move => return Err(OpError::LinkNotFound(key.clone()).into()),
             _ => return Err(refusal),
+        }
+    }
+
+    // A link without an owner has all permissions, and anybody may have written an imported one.
+    if let (LinkChange::SetPaused(_, LinkPause::None), Err(refusal)) =
+        (&change, admin.caller().check(Global(Administer)))
+    {
+        let rows = links::fetch(gateway, host.group, Secrets::Hidden).await?.links;
+        if key.kind != LinkKind::Move && rows.iter().any(|row| row.key == *key && row.owner.is_none()) {
+            return Err(refusal);
         }
     }
 

@@ -24,6 +24,9 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+/// How long the deletion of a virtual host waits for its links. Their other ends may be gone.
+const CLEAN_UP_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// The pause before a deletion is tried again, while the shard removes the messages of the deleted queues.
 const DELETE_RETRY_AFTER: Duration = Duration::from_millis(50);
 
@@ -258,6 +261,12 @@ impl Admin {
         for link in self.gateway().query_links(host.group).await?.rows {
             let delete = ShardOp::ChangeLink(LinkChange::Finish(link));
             self.gateway().call(host.group, delete, self.gateway().deadline()).await?;
+        }
+
+        // Only this shard can delete the queues that its links have elsewhere.
+        let deadline = Instant::now() + CLEAN_UP_WAIT_MAX;
+        while Instant::now() < deadline && self.gateway().query_links(host.group).await?.is_cleaning_up {
+            sleep(CLEAN_UP_WAIT_MAX / 100).await;
         }
 
         let catalog = self.catalog(host, Names::All, Names::All).await?;

@@ -162,8 +162,8 @@ impl Gateway {
     ) -> Result<peer::QueryResponse, Refusal> {
         if let Target::LinkStatuses(_) = target {
             return Ok(links_response(&ShardLinks {
-                rows: Vec::new(),
                 reports: self.links().reports_of(group),
+                ..ShardLinks::default()
             }));
         }
 
@@ -173,7 +173,10 @@ impl Gateway {
             let rows = links.unwrap_or_default().iter().cloned().collect();
             let reports = self.link_reports(&replica).await.unwrap_or_default();
 
-            return Ok(links_response(&ShardLinks { rows, reports }));
+            let is_cleaning_up = replica.read(|machine| {
+                machine.shard().is_some_and(|shard| shard.links().deleted().next().is_some())
+            });
+            return Ok(links_response(&ShardLinks { rows, reports, is_cleaning_up }));
         }
 
         replica.read(|machine| match machine.shard() {

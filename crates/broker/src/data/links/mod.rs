@@ -62,6 +62,8 @@ pub struct LinkSummary {
 pub(crate) struct ShardLinks {
     pub(crate) rows: Vec<Arc<Link>>,
     pub(crate) reports: Vec<LinkReport>,
+    /// Whether a deleted link may still have queues.
+    pub(crate) is_cleaning_up: bool,
 }
 
 /// The services for links on one node, and the statuses of the links that it runs.

@@ -6,6 +6,7 @@ import random
 import pytest
 
 from suites.amqp.clients import drain, length, publish_numbers, wait_for_lengths
+from support.user import EVERYTHING, User
 from support.waiting import eventually
 
 
@@ -120,3 +121,32 @@ def test_listed_definition_is_not_stored_without_its_secrets(cluster, admin, cha
     import_definitions(cluster, parameters=[shovel(src_queue="q", src_uri="amqp://ann:sesame@127.0.0.1:1")])
 
     assert "marked as hidden" in import_definitions(cluster, parameters=admin.get("parameters/shovel/own"))
+
+
+@pytest.fixture
+def policymaker(cluster, admin, channel, cleanup):
+    admin.put("users/ann", {"password": cluster.password, "tags": "policymaker"})
+    cleanup.callback(admin.call, "DELETE", "users/ann")
+    admin.put("permissions/own/ann", EVERYTHING)
+    return User(cluster, "ann")
+
+
+@pytest.mark.parametrize("deleted", [["users/ann", "parameters/shovel/tap/copy"], ["vhosts/tap"]])
+def test_deleted_shovel_leaves_no_queue(admin, policymaker, cleanup, deleted):
+    def check():
+        assert admin.names("queues/own") == ["archive"]
+
+    admin.put("vhosts/tap")
+    cleanup.callback(admin.call, "DELETE", "vhosts/tap")
+    admin.put("permissions/tap/ann", EVERYTHING)
+    policymaker.put("parameters/shovel/tap/copy", shovel(src_exchange="amq.fanout"))
+
+    for path in deleted:
+        admin.call("DELETE", path)
+    eventually(check)
+
+
+def test_policymaker_cannot_resume_an_imported_link(cluster, policymaker):
+    import_definitions(cluster, parameters=[shovel(src_queue="source")])
+
+    assert "PERMISSION_DENIED" in policymaker.try_command("link resume copy -p own").stderr
