@@ -72,6 +72,7 @@ impl ShardClient {
         let op = Op::from(op);
         self.gateway.pressure().admit(&self.local_group.group, &op)?;
 
+        self.gateway.wait_for_moves(self.location.group, &op, self.gateway.deadline()).await;
         let answer = self.submit(Operation::new(self.numbering(), op, Rope::new())).await?;
 
         self.wait_for_answer(answer, self.gateway.deadline()).await.reply

@@ -8,10 +8,13 @@ use super::Gateway;
 use crate::data::batcher::{Outcome, ReplyTo, Submission};
 use crate::data::forwarder::{Numbering, Operation};
 use futures::future::BoxFuture;
-use quorate_machine::{Answer, Envelope, Op, Origin, ShardOp};
+use quorate_machine::{Answer, Envelope, Machine, Op, Origin, ShardOp};
 use quorate_types::{GroupId, Reason, Refusal, Rope};
+use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
+
+const MOVE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Gateway {
     /// Submits one operation that has no client session, and waits for its answer until the deadline.
@@ -86,8 +89,29 @@ impl Gateway {
             }
             self.pressure().admit(&local_group.group, &op)?;
 
+            self.wait_for_moves(group, &op, Instant::now() + (deadline - Instant::now()) / 2).await;
             local_group.forwarder.call(Operation::new(numbering, op, Rope::new()), deadline).await?.reply
         })
+    }
+
+    /// Lets earlier dead letters pass a route before `op` removes it. They have left their queue, so a client takes them for moved.
+    pub(crate) async fn wait_for_moves(&self, group: GroupId, op: &Op, deadline: Instant) {
+        let Op::Shard(
+            ShardOp::DeleteTopic { topic, .. }
+            | ShardOp::Unbind { topic, .. }
+            | ShardOp::UnbindTopic { from: topic, .. },
+        ) = op
+        else {
+            return;
+        };
+        let Ok(replica) = self.caught_up_replica(group, deadline).await else { return };
+
+        let time = replica.read(Machine::now);
+        while Instant::now() < deadline
+            && replica.read(|machine| machine.shard().is_some_and(|shard| shard.is_moving_to(topic, time)))
+        {
+            sleep(MOVE_CHECK_INTERVAL).await;
+        }
     }
 
     /// Proposes one operation as the group's leader, without a session. Used by the leader's background tasks, for

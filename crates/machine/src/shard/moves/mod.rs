@@ -12,7 +12,7 @@ pub(crate) use retry::Retry;
 
 use crate::shard::sets::{set_member, wrapping_after};
 use crate::shard::{MoveState, Queue, Shard};
-use quorate_types::{QueueId, QueueName, TopicName};
+use quorate_types::{Millis, QueueId, QueueName, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Why dead letters cannot leave their queue.
@@ -83,6 +83,16 @@ impl Shard {
     /// Whether the leader has dead letters to move.
     pub fn has_pending_dead_letters(&self) -> bool {
         !self.moves.pending.is_empty() || !self.moves.with_room.is_empty()
+    }
+
+    /// Whether a message that has died by `time` is on its way to this topic. Takes time for each queue with pending dead letters.
+    pub fn is_moving_to(&self, topic: &TopicName, time: Millis) -> bool {
+        let sources = self.moves.pending.iter().filter_map(|id| self.queues.get(id));
+
+        sources.filter_map(|queue| queue.dead_letters.in_state(MoveState::Pending).next()).any(|(_, dead)| {
+            dead.dead_lettered_at <= time
+                && dead.destination.as_ref().is_some_and(|to| to.address.topic == *topic)
+        })
     }
 
     /// The queues whose dead letters cannot leave, each with one reason.
