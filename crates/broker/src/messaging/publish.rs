@@ -18,6 +18,9 @@ use tokio::time::{Instant, timeout};
 /// How long a publish waits for a rate quota if its client cannot be asked to send it again.
 const QUOTA_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 
+/// An MQTT connection answers no ping while a publish waits for its quota.
+const DEVICE_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// The messages of a client, in the form in which a shard stores them.
 #[derive(Debug)]
 pub struct EncodedPublish {
@@ -54,11 +57,12 @@ struct Demand {
     messages: u64,
     bytes: u64,
     is_settling: bool,
+    is_from_device: bool,
 }
 
 impl Demand {
     /// Using up a sequence number writes to the log, so it is not free. It must not stop a worker's session either.
-    const OF_REFUSED_REQUEST: Self = Self { messages: 1, bytes: 0, is_settling: true };
+    const OF_REFUSED_REQUEST: Self = Self { messages: 1, bytes: 0, is_settling: true, is_from_device: false };
 }
 
 impl EncodedPublish {
@@ -104,6 +108,7 @@ impl ShardClient {
                 messages: publishes.messages(),
                 bytes: publishes.fragment_bytes(),
                 is_settling: !settles.is_empty(),
+                is_from_device: matches!(request.op, ShardOp::Mqtt(_)),
             };
             self.client.admission.details().record_published(&self.vhost, publishes, demand.messages);
             Ok(request)
@@ -148,16 +153,13 @@ impl ShardClient {
 
     /// Like [`Self::shortage`], for an MQTT client. It also waits while the backlogs of its user are far beyond their budget.
     pub fn device_shortage(&self) -> Option<Refusal> {
-        /// A connection answers no ping while a publish waits for its quota.
-        const QUOTA_WAIT_MAX: Duration = Duration::from_secs(1);
-
         let of_user =
             || self.gateway.pressure().check_devices(self.location.group, self.client.caller.user()).err();
 
         self.shortage()
             .map(|shortage| shortage.refusal)
             .or_else(of_user)
-            .or_else(|| self.gateway.quotas().overdrawn(&self.quota_keys, QUOTA_WAIT_MAX))
+            .or_else(|| self.gateway.quotas().overdrawn(&self.quota_keys, DEVICE_WAIT_MAX))
     }
 
     /// A request that is refused for another reason takes nothing from the rate quotas.
@@ -180,11 +182,19 @@ impl ShardClient {
             return Ok(());
         }
 
-        let deadline = Instant::now() + self.quota_wait_max();
+        let Demand { messages, bytes, is_from_device, .. } = demand;
+        let deadline =
+            Instant::now() + if is_from_device { 2 * DEVICE_WAIT_MAX } else { self.quota_wait_max() };
         let draining = self.gateway.draining();
-        quotas
-            .wait_and_charge_publish(&self.quota_keys, demand.messages, demand.bytes, deadline, &draining)
-            .await
+
+        match quotas.wait_and_charge_publish(&self.quota_keys, messages, bytes, deadline, &draining).await {
+            // The device has waited for its turn, but another publisher was faster. The debt delays the next publishes.
+            Err(_) if is_from_device => {
+                quotas.charge_beyond_limit(&self.quota_keys, messages, bytes);
+                Ok(())
+            }
+            outcome => outcome,
+        }
     }
 
     fn quota_wait_max(&self) -> Duration {

@@ -256,3 +256,15 @@ def test_shared_message_keeps_its_identifier(site):
     worker.disconnect()
 
     assert site.connect(**LASTING).message().packet_id == second.packet_id
+
+
+def test_device_that_loses_the_race_for_a_quota_gets_its_pings_answered(site):
+    site.cluster.run(f"quota set --of-user={site.add_user('racers')} --bytes-per-second=1000")
+    cameras = [site.connect(name, user="racers") for name in "ab"]
+    cameras[0].publish("~/a", bytes(3_000))
+
+    for camera in cameras:
+        camera.write(camera.encode_publish("~/a", bytes(500_000)))
+    for camera in cameras:
+        camera.listen(3)
+        camera.ping()

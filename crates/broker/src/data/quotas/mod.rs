@@ -147,14 +147,13 @@ impl Quotas {
         if let Some(exceeded) = keys.iter().find_map(|key| state.quotas.get(key)?.exceeded(key, now)) {
             return Err(exceeded);
         }
-        for key in keys {
-            if let Some(usage) = state.quotas.get_mut(key) {
-                let Quota { messages_per_second, bytes_per_second, .. } = usage.quota;
-                messages_per_second.into_iter().for_each(|rate| usage.messages.take(messages, rate, now));
-                bytes_per_second.into_iter().for_each(|rate| usage.bytes.take(bytes, rate, now));
-            }
-        }
+        state.charge(keys, messages, bytes, now);
         Ok(())
+    }
+
+    /// Charges a publish even to quotas that are exceeded.
+    pub(crate) fn charge_beyond_limit(&self, keys: &[QuotaTarget], messages: u64, bytes: u64) {
+        self.inner.state.lock().charge(keys, messages, bytes, Instant::now());
     }
 
     /// Counts a stream towards the quotas in `keys` until the returned guard is dropped.
@@ -186,6 +185,16 @@ impl Quotas {
 }
 
 impl State {
+    fn charge(&mut self, keys: &[QuotaTarget], messages: u64, bytes: u64, now: Instant) {
+        for key in keys {
+            if let Some(usage) = self.quotas.get_mut(key) {
+                let Quota { messages_per_second, bytes_per_second, .. } = usage.quota;
+                messages_per_second.into_iter().for_each(|rate| usage.messages.take(messages, rate, now));
+                bytes_per_second.into_iter().for_each(|rate| usage.bytes.take(bytes, rate, now));
+            }
+        }
+    }
+
     fn check_room(&self, keys: &[QuotaTarget]) -> Result<(), Refusal> {
         for key in keys {
             let max = self.quotas.get(key).and_then(|usage| usage.quota.streams_max);
