@@ -18,6 +18,9 @@ const SHARES_MAX: usize = 100;
 /// A session settles almost all of its messages in order. So the search for unneeded filters ends after this many needed ones.
 const NEEDED_FILTERS_MAX: usize = 8;
 
+/// A session has room for this many versions of each filter: the current one, the last one, and one for a message that is stuck.
+const VERSIONS: usize = 3;
+
 impl Shard {
     /// Applies [`crate::MqttOp::Subscribe`].
     pub(crate) fn subscribe(
@@ -28,14 +31,22 @@ impl Shard {
     ) -> Reply {
         let Subscription { filter, options, retain_handling } = subscription;
         let id = self.queue_of_connection(consumer)?;
-        self.forget_settled_filters(id, ctx);
+        self.forget_settled_filters(id, NEEDED_FILTERS_MAX, ctx);
+
+        // One stuck message needs all filters of its time, so the search from the oldest ends before the later versions.
+        let versions = self.session_of_connection(consumer)?.filters.versions(filter);
+        let ended = versions.filter_map(|(number, stored)| stored.until.map(|_| number));
+        for number in Vec::from_iter(ended.take(VERSIONS)) {
+            self.forget_if_settled(id, number, ctx);
+        }
 
         let filters = &self.session_of_connection(consumer)?.filters;
         let former = filters.find(filter).map(|(number, stored)| (number, stored.clone()));
         let is_unchanged = former.as_ref().is_some_and(|(_, stored)| stored.options == *options);
         let max = ctx.limits.bindings_max;
         refuse_if!(
-            filters.count() - usize::from(former.is_some()) >= max as usize,
+            (former.is_none() && filters.current_count() >= max as usize)
+                || filters.count() >= VERSIONS * max as usize,
             Limit::MqttFilters { max }
         );
 
@@ -114,7 +125,7 @@ impl Shard {
     /// Prepares the filters of a session for a new connection. An operator or a policy may have deleted the queue of a shared
     /// subscription.
     pub(super) fn resume_filters(&mut self, id: QueueId, ctx: &mut Context) {
-        self.forget_settled_filters(id, ctx);
+        self.forget_settled_filters(id, usize::MAX, ctx);
 
         let session = self.queues.get(&id).and_then(|queue| queue.mqtt.as_ref());
         for filter in
@@ -197,26 +208,27 @@ impl Shard {
     }
 
     /// Removes the ended filters that apply to no unsettled message, oldest first.
-    fn forget_settled_filters(&mut self, id: QueueId, ctx: &mut Context) {
-        let mut needed = 0;
+    fn forget_settled_filters(&mut self, id: QueueId, needed_max: usize, ctx: &mut Context) {
+        let Some(queue) = self.queues.get(&id) else { return };
+        let mut settled = Vec::new();
 
-        while needed < NEEDED_FILTERS_MAX
-            && let Some(number) = self
-                .queues
-                .get(&id)
-                .and_then(|queue| Some(queue.mqtt.as_ref()?.filters.ended().nth(needed)?.0))
+        for (visited, (number, stored)) in
+            queue.mqtt.iter().flat_map(|session| session.filters.ended()).enumerate()
         {
-            if self.forget_if_settled(id, number, ctx) {
-                ctx.count_steps(STEPS_PER_BINDING);
-            } else {
-                needed += 1;
+            if visited - settled.len() == needed_max {
+                break;
             }
+            settled.extend((!queue.has_unsettled_in(stored.positions())).then_some(number));
+        }
+
+        for number in settled {
+            self.forget_if_settled(id, number, ctx);
+            ctx.count_steps(STEPS_PER_BINDING);
         }
     }
 
-    /// Returns whether the ended filter was removed.
-    fn forget_if_settled(&mut self, id: QueueId, number: u64, ctx: &mut Context) -> bool {
-        let Some(queue) = self.queues.get_mut(&id).expected() else { return false };
+    fn forget_if_settled(&mut self, id: QueueId, number: u64, ctx: &mut Context) {
+        let Some(queue) = self.queues.get_mut(&id).expected() else { return };
         let stored = queue.mqtt.as_ref().and_then(|session| session.filters.get(number));
         let is_settled = stored.is_some_and(|stored| {
             stored.filter.group().is_some() || !queue.has_unsettled_in(stored.positions())
@@ -226,7 +238,6 @@ impl Shard {
             session.filters_mut().remove(number);
             ctx.touch(RowKey::MqttFilter(id, number));
         }
-        is_settled
     }
 
     fn next_position_of(&self, id: QueueId) -> u64 {

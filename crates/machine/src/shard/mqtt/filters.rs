@@ -103,7 +103,7 @@ impl Filters {
     }
 
     /// The current and the ended filters with this text, and their numbers. The newest is first.
-    pub(super) fn versions(&self, filter: &TopicFilter) -> impl Iterator<Item = (u64, &SessionFilter)> {
+    pub(crate) fn versions(&self, filter: &TopicFilter) -> impl Iterator<Item = (u64, &SessionFilter)> {
         let ended = self.ended_texts.0.get(filter).into_iter().flatten().rev();
 
         self.find(filter)

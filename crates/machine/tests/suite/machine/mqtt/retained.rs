@@ -110,3 +110,28 @@ fn reconnects_add_no_copy_that_still_waits() {
     let connections = [(); 5].map(|()| shard.subscriber("a", "t/#"));
     assert_eq!(shard.receive(connections[4]), Vec::from_iter(0..150));
 }
+
+#[test]
+fn stuck_message_keeps_only_the_filters_of_its_time() {
+    let mut shard = Fixture::new();
+    let publisher = shard.connect("publisher");
+    let device = shard.connect("device");
+    let names = Vec::from_iter((0..10).map(|number| format!("t/{number}")));
+    for name in &names {
+        shard.subscribe(device, name, Qos::AtLeastOnce, RetainHandling::Always);
+    }
+    for name in &names {
+        shard.publish(publisher, name, 1, retaining(RetainedChange::Replace)).unwrap();
+    }
+
+    let rows = [(); 5].map(|()| {
+        for name in &names {
+            shard.subscribe(device, name, Qos::AtLeastOnce, RetainHandling::Always);
+        }
+        for held in shard.held(device).iter().skip(1) {
+            shard.ack(device, held);
+        }
+        Vec::from_iter(shard.driver.machine.image()).len()
+    });
+    assert!(rows[4] < rows[2] + names.len(), "{rows:?}");
+}
