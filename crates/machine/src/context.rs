@@ -30,7 +30,7 @@ const TRANSITIONS_MIN: u32 = 3;
 /// [`GRANTS_MAX`].
 const FULL_CONSUMERS_PER_ENTRY: u32 = 10;
 
-/// The most leases that one entry creates: about as many as the settlements of a full entry can end.
+/// The most leases that one entry creates for older messages: about as many as the settlements of a full entry can end.
 const GRANTS_MAX: u32 = 100_000;
 
 /// Everything except the state itself that operations read or change while one log entry is applied.
@@ -262,6 +262,11 @@ impl Budget {
         let is_available = self.left > 0;
         self.left = self.left.saturating_sub(1);
         is_available
+    }
+
+    pub(crate) fn add_unit(&mut self) {
+        self.left = self.left.saturating_add(1);
+        self.max = self.max.saturating_add(1);
     }
 
     pub(crate) fn is_exhausted(self) -> bool {

@@ -197,7 +197,9 @@ impl Shard {
         projection.forbids_eviction = pending.iter().any(|one| self.is_mover(one.consumer));
 
         if self.config_counts.limited > 0 {
-            for &PendingSettlement { consumer, settlement, .. } in pending {
+            for &PendingSettlement { consumer, settlement, .. } in
+                pending.iter().filter(|one| !self.settles_last(one))
+            {
                 self.project_settlement(consumer, settlement, &mut projection);
             }
         }

@@ -355,6 +355,10 @@ impl Queue {
             simulation::reached("message scheduled");
             self.put(position, QueuedRun::Delayed(DelayedRun { run, due }), ctx);
         } else {
+            // A message for a waiting consumer must not expire or fill the queue because its lease comes an entry later.
+            if self.with_credit.top_priority_count() > 0 {
+                ctx.grant_budget.add_unit();
+            }
             self.put_ready(position, run, ctx);
         }
         ctx.touch_queue(self.id);

@@ -55,6 +55,8 @@ impl Shard {
 
             for reader in Vec::from_iter(topic.bindings.keys().copied()) {
                 if self.is_stream_reader(reader) {
+                    // One entry can bring more than the stream retains.
+                    self.grant(reader, ctx);
                     self.skip_to(reader, id, end, ctx);
                 }
             }

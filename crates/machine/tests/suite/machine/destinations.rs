@@ -348,6 +348,11 @@ fn stream_keeps_its_limits_and_its_newest_messages_despite_a_stalled_reader() {
 
     host.publish(1, MessageOptions::default(), BODY);
     assert_eq!(host.driver.topic_view("amq.stream.s").messages, 1);
+
+    // A waiting reader gets even a burst beyond the limit.
+    host.driver.attach(host.session, 1, "reader", 1_000);
+    host.driver.publish(host.session, "t", &[("s", 50), ("other", 1), ("s", 50)]);
+    assert_eq!(host.driver.queue("reader").counters.leased, 101);
 }
 
 #[test]

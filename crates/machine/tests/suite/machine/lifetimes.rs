@@ -340,3 +340,21 @@ fn durable_queue_waits_five_minutes_for_a_consumer_that_the_broker_has_lost() {
         assert_eq!(seconds, Some(300));
     }
 }
+
+#[test]
+fn burst_reaches_all_waiting_consumers_before_it_expires() {
+    let (mut driver, session) = shard_with(Limits { credit_max: 2, ..Limits::default() });
+    for number in 1..=30 {
+        let name = format!("q{number}");
+        driver.run_ok(
+            session,
+            create_queue(&name, QueueConfig { ttl: Some(Duration::from_millis(1)), ..Default::default() }),
+        );
+        driver.run_ok(session, bind("t", &name, "#"));
+        driver.attach(session, number, &name, 1);
+    }
+
+    driver.publish(session, "t", &[("s", 1)]);
+    driver.advance(5);
+    assert_eq!(driver.queue("q30").counters.leased, 1);
+}
