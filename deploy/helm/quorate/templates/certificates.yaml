@@ -24,7 +24,7 @@ spec:
   secretName: {{ $name }}-ca
   duration: 87600h
   renewBefore: 8760h
-  privateKey: { algorithm: ECDSA, size: 256 }
+  privateKey: { algorithm: ECDSA, size: 256, rotationPolicy: Never }
   issuerRef: { kind: Issuer, name: {{ $name }}-self-signed }
 ---
 {{- end }}
