@@ -14,12 +14,12 @@ impl MqttSession {
     /// identifiers are ignored.
     pub async fn acknowledge(&mut self, acks: &[Ack]) -> Result<(), Refusal> {
         let mut acknowledged = Acknowledged::default();
-        let room = self.in_flight.room();
+        let incomplete = self.in_flight.count();
         for ack in acks {
             self.in_flight.acknowledge(*ack, &mut acknowledged);
         }
 
-        if self.in_flight.room() > room || acknowledged.frees_old_id {
+        if self.in_flight.count() < incomplete || acknowledged.frees_old_id {
             self.sources.iter_mut().for_each(|source| source.is_blocked = false);
             self.ack_timer = None;
         }

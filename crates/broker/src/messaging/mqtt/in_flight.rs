@@ -1,5 +1,6 @@
 //! The deliveries with QoS 1 and 2 that a client has not completed, by their packet identifiers.
 
+use super::pace::Pace;
 use quorate_machine::{
     HandshakeStep, SESSION_PACKET_IDS, Settlement, UnknownIds, Verdict, session_packet_id,
 };
@@ -47,6 +48,7 @@ pub(super) struct InFlight {
     deliveries: BTreeMap<u16, (Leased, Awaited)>,
     limit: u16,
     qos_2_limit: u16,
+    pace: Pace,
     /// Number of `deliveries` with QoS 2.
     qos_2_count: usize,
     /// The QoS of the last delivery from the session.
@@ -98,6 +100,7 @@ impl InFlight {
             deliveries: BTreeMap::new(),
             limit: receive_maximum.clamp(1, LIMIT_MAX),
             qos_2_limit,
+            pace: Pace::new(qos_2_limit),
             qos_2_count: 0,
             last_qos: Qos::AtLeastOnce,
             counts: BTreeMap::new(),
@@ -114,7 +117,11 @@ impl InFlight {
 
     /// Number of further deliveries that may begin.
     pub(super) fn room(&self) -> usize {
-        usize::from(self.limit).saturating_sub(self.deliveries.len())
+        usize::from(self.limit).saturating_sub(self.count()).min(self.pace.room())
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.deliveries.len()
     }
 
     /// The same if they have the QoS of the last one.
@@ -267,12 +274,14 @@ impl InFlight {
 
     fn add(&mut self, packet_id: u16, leased: Leased, awaited: Awaited) {
         self.deliveries.insert(packet_id, (leased, awaited));
+        self.pace.record_delivery(packet_id);
         self.qos_2_count += usize::from(awaited != Awaited::Ack);
         *self.counts.entry(leased.consumer).or_default() += 1;
     }
 
     fn remove(&mut self, packet_id: u16, leased: Leased) {
         let removed = self.deliveries.remove(&packet_id);
+        self.pace.record_ack(packet_id);
         self.qos_2_count -= usize::from(removed.is_some_and(|(_, awaited)| awaited != Awaited::Ack));
         match self.counts.get_mut(&leased.consumer) {
             Some(count) if *count > 1 => *count -= 1,

@@ -8,6 +8,7 @@ mod acks;
 mod connect;
 mod deliveries;
 mod in_flight;
+mod pace;
 mod publish;
 mod session;
 pub(crate) mod stored;
