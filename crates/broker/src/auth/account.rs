@@ -50,8 +50,7 @@ impl Account<'_> {
             }
             Requirement::Unrestricted(vhost) => self.is_unrestricted(vhost),
             _ => {
-                let is_tagged =
-                    |user: &Arc<UserRecord>| tags::permit(&user.tags, required, |need| self.is_granted(need));
+                let is_tagged = |user: &Arc<UserRecord>| tags::permit(user, required);
 
                 (self.is_granted(required) || self.user.as_ref().is_some_and(is_tagged))
                     && !self.would_bypass(required)

@@ -1,6 +1,7 @@
 //! RabbitMQ's user tags, and the grants that they stand for (<https://www.rabbitmq.com/docs/management#permissions>).
 
 use super::caller::{Caller, Requirement};
+use super::vhost_or_default;
 use quorate_machine::{Grant, UserRecord};
 use quorate_types::{NamePattern, Permission, RoleName};
 use std::collections::BTreeSet;
@@ -40,18 +41,19 @@ pub(super) fn grants_of_tags(user: &UserRecord) -> Vec<Grant> {
     grants
 }
 
-/// Whether a tag meets a requirement that no grant stands for. `is_granted` checks the user's grants.
-pub(super) fn permit<'a>(
-    tags: &[String],
-    required: Requirement<'a>,
-    is_granted: impl Fn(Requirement<'a>) -> bool,
-) -> bool {
-    let has_tag = |wanted| tags.iter().any(|tag| tag == wanted);
+/// Whether a tag meets a requirement that no grant stands for.
+pub(super) fn permit(user: &UserRecord, required: Requirement<'_>) -> bool {
+    let has_tag = |wanted| user.tags.iter().any(|tag| tag == wanted);
 
     match required {
         Requirement::Impersonate => has_tag(IMPERSONATOR),
         Requirement::ChangePolicies(vhost) => {
-            has_tag(POLICYMAKER) && is_granted(Requirement::MessagingIn(vhost))
+            let applies = |grant: &Grant| {
+                Permission::MESSAGING
+                    .iter()
+                    .any(|permission| grant.applies_in(*permission, vhost_or_default(vhost)))
+            };
+            has_tag(POLICYMAKER) && user.grants.iter().any(applies)
         }
         Requirement::UseManagementApi => has_tag(MANAGEMENT) || has_tag(POLICYMAKER),
         _ => false,

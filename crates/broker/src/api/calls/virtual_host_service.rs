@@ -116,7 +116,12 @@ async fn delete(admin: &Admin, request: &v1::DeleteVhostRequest) -> Result<v1::D
     let (view, is_restoring) = admin.gateway().vhost_including_restoring(&request.vhost).await?;
     if !request.with_contents || is_restoring || view.groups.len() > 1 {
         if !request.dry_run {
-            close_and_delete_vhost(admin.gateway(), view.name).await?;
+            close_and_delete_vhost(admin.gateway(), view.name.clone()).await?;
+
+            // A later virtual host with this name may have another owner.
+            if request.with_contents && !is_restoring {
+                admin.revoke_all(&view.name).await?;
+            }
         }
         return Ok(v1::DeleteVhostResponse::default());
     }

@@ -281,7 +281,7 @@ impl Admin {
         Box::pin(close_and_delete_vhost(self.gateway(), host.name.clone())).await.map(drop)
     }
 
-    async fn revoke_all(&self, vhost: &VhostName) -> Result<(), Refusal> {
+    pub(super) async fn revoke_all(&self, vhost: &VhostName) -> Result<(), Refusal> {
         let change = UserChange {
             revoked: [vhost.clone()].into(),
             topic_permissions: vec![TopicPermissionChange::Remove { vhost: vhost.clone(), topic: None }],
