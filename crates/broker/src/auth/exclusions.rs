@@ -14,7 +14,23 @@ pub(super) fn allows_pattern(regex: &str, pattern: &str, matches: impl Fn(&str) 
     let Some(wildcard) = pattern.find(['*', '#']) else { return matches(pattern) };
 
     let mut look_aheads = regex.match_indices("(?!").map(|(start, _)| start);
-    let example = |character: char| pattern.replace('#', "*.*").replace('*', &character.to_string());
+    let is_spelled_out = |index: usize| {
+        (regex.contains('#') || regex.contains(r"\*"))
+            && ["~", "x"]
+                .iter()
+                .all(|other| !matches(&[&pattern[..index], other, &pattern[index + 1..]].concat()))
+    };
+
+    // A wildcard that the expression demands stays in the examples. The others become placeholders.
+    let template = String::from_iter(pattern.char_indices().map(|(index, character)| match character {
+        '*' if !is_spelled_out(index) => "\0",
+        '#' if !is_spelled_out(index) => "\0.\0",
+        _ => &pattern[index..index + character.len_utf8()],
+    }));
+    if !template.contains('\0') {
+        return matches(pattern);
+    }
+    let example = |character: char| template.replace('\0', &character.to_string());
     let mut examples = (' '..='~').filter(|character| *character != '.').map(example);
 
     let has_negated_class = ["[^", r"\D", r"\W", r"\S", r"\P"].iter().any(|class| regex.contains(class));
@@ -76,6 +92,8 @@ mod tests {
             (r"(?<!\.secret)$", "public.news", "public.*"),
             (r"^a\.[^.]+$", "a.*", "a.#"),
             (r"^[^s]", "a.#", "*.a"),
+            (r"^(cmd\.#|news\.(?!internal).*)$", "cmd.#", "news.#"),
+            (r"^[^s][^.]*\.#$", "a.#", "*.#"),
             (r"^a\.\D+$", "a.b", "a.*"),
             (r"^a\..{1,3}$", "a.b", "a.*"),
         ] {
