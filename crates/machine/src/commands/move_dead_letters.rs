@@ -172,8 +172,7 @@ impl Shard {
         queues
             .filter(|queue| queue.config.queue_type != QueueType::Delay && !plan.block.is_cycle(&queue.name))
             .filter(move |queue| {
-                !queue.config.queue_type.is_mqtt()
-                    || (queue.unscreened().is_none() && self.mqtt.needs_ack(queue, routing_key, options))
+                !queue.config.queue_type.is_mqtt() || self.mqtt.stores(queue, routing_key, options)
             })
     }
 

@@ -29,37 +29,50 @@ pub(super) const RETAINED_MAX: u64 = 250_000;
 /// A subscription looks for waiting copies among this many versions of its filter. It adds a version only if it adds copies.
 const VERSIONS_MAX: usize = 32;
 
-/// The copies of retained messages in a session. They do not count towards its length limit, because a subscription would
-/// otherwise evict the backlog for which its client has returned.
+/// The messages of a session that do not count towards its length limit. Copies of retained messages would evict the backlog for
+/// which the client has returned. Messages that may have been sent cannot be evicted, so they would evict every new one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RetainedCopies {
-    /// The topic that stores them. `None` before the first copy.
+pub(crate) struct Exempt {
+    /// The topic that stores the retained messages. `None` before the first copy.
     topic: Option<TopicId>,
-    waiting: u64,
-    leased: u64,
+    waiting_copies: u64,
+    leased_copies: u64,
+    /// The other waiting messages that may have been sent.
+    sent: u64,
+    sent_bytes: u64,
 }
 
 impl Queue {
-    /// Number of copies among the messages that a length limit would count.
-    pub(crate) fn retained_copies(&self) -> u64 {
-        let Some(session) = &self.mqtt else { return 0 };
-        let RetainedCopies { waiting, leased, .. } = session.retained_copies;
+    /// The number and the size of the exempt messages among those that a length limit would count.
+    pub(crate) fn exempt_from_limit(&self) -> (u64, u64) {
+        let Some(session) = &self.mqtt else { return (0, 0) };
+        let Exempt { waiting_copies, leased_copies, sent, sent_bytes, .. } = session.exempt;
 
-        if self.config.backlog.excludes_leased { waiting } else { waiting.saturating_add(leased) }
+        if self.config.backlog.excludes_leased {
+            (waiting_copies.saturating_add(sent), sent_bytes)
+        } else {
+            (waiting_copies.saturating_add(leased_copies), 0)
+        }
     }
 
     /// Must be called for each run that is added or removed.
     #[inline]
-    pub(crate) fn count_retained_copies(&mut self, queued: QueuedRun, is_added: bool, ctx: &mut Context) {
+    pub(crate) fn count_exempt(&mut self, queued: QueuedRun, is_added: bool, ctx: &mut Context) {
         let Some(session) = &mut self.mqtt else { return };
-        let copies = &mut session.retained_copies;
-        let ReadyRun { topic, count, .. } = queued.messages();
+        let exempt = &mut session.exempt;
+        let ReadyRun { topic, count, attempts, label, .. } = queued.messages();
+        let change = if is_added { u64::saturating_add } else { u64::saturating_sub };
 
-        if copies.topic == Some(topic) {
-            let counter = if queued.is_leased() { &mut copies.leased } else { &mut copies.waiting };
-            *counter = if is_added { counter.saturating_add(count) } else { counter.saturating_sub(count) };
-            ctx.touch(RowKey::Queue(self.id));
+        match (exempt.topic == Some(topic), queued.is_leased()) {
+            (true, true) => exempt.leased_copies = change(exempt.leased_copies, count),
+            (true, false) => exempt.waiting_copies = change(exempt.waiting_copies, count),
+            (false, false) if attempts > 0 => {
+                exempt.sent = change(exempt.sent, count);
+                exempt.sent_bytes = change(exempt.sent_bytes, label.bytes_of(count));
+            }
+            (false, _) => return,
         }
+        ctx.touch(RowKey::Queue(self.id));
     }
 
     /// The most steps of [`Self::waiting_copies`].
@@ -197,7 +210,7 @@ impl Shard {
             // A copy takes no bytes of a limit either.
             let label = Label { expires, payload_bytes: Some(0), ..Label::default() };
             if let Some(session) = &mut queue.mqtt {
-                session.retained_copies.topic = Some(topic.id);
+                session.exempt.topic = Some(topic.id);
             }
 
             topic.add_unsettled(topic.block_start(offset), 1, ctx);

@@ -7,7 +7,7 @@
 use super::MqttState;
 use super::UnknownIds;
 use super::filters::Filters;
-use super::retained::RetainedCopies;
+use super::retained::Exempt;
 use crate::Unscreened;
 use crate::context::Context;
 use crate::message::options::MessageOptions;
@@ -57,7 +57,7 @@ pub(crate) struct Session {
     /// The positions of the deliveries with QoS 2 that the client has received, and has not completed.
     pub(crate) received: BTreeSet<u64>,
     pub(crate) unknown_ids: UnknownIds,
-    pub(crate) retained_copies: RetainedCopies,
+    pub(crate) exempt: Exempt,
     /// Each filter has a row of its own. The connection shares them while it [matches messages](super::MqttFilters).
     #[serde(skip)]
     pub(crate) filters: Arc<Filters>,
@@ -84,6 +84,11 @@ impl Session {
 }
 
 impl MqttState {
+    /// Whether a subscription would keep a new message until its ack. Its user must certainly be allowed to read it.
+    pub(crate) fn stores(&self, queue: &Queue, routing_key_list: &str, options: MessageOptions) -> bool {
+        queue.unscreened().is_none() && self.needs_ack(queue, routing_key_list, options)
+    }
+
     /// Whether a session or a shared subscription would send a new message with QoS 1 or 2.
     pub(crate) fn needs_ack(&self, queue: &Queue, routing_key_list: &str, options: MessageOptions) -> bool {
         if options.mqtt.is_some_and(|mqtt| mqtt.qos == Qos::AtMostOnce) {

@@ -8,7 +8,7 @@
 //! The messages that *count* towards the limit are all unsettled ones, or only the waiting ones.
 
 use super::packed_runs::BYTES;
-use super::search::clip;
+use super::search::{PENDING_RUNS_MAX, clip};
 use crate::PendingRun;
 use crate::context::Context;
 use crate::message::options::Label;
@@ -96,7 +96,7 @@ impl Queue {
     pub(crate) fn counted_messages(&self) -> u64 {
         let excluded = if self.config.backlog.excludes_leased { self.counters.leased } else { 0 };
         let withheld = if self.only_withholds() { self.counters.ready } else { 0 };
-        [self.retained_copies(), self.unscreened().map_or(0, |new| new.messages)]
+        [self.exempt_from_limit().0, self.unscreened().map_or(0, |new| new.messages)]
             .into_iter()
             .fold(self.backlog() - excluded - withheld, u64::saturating_sub)
     }
@@ -105,7 +105,7 @@ impl Queue {
     pub(crate) fn counted_bytes(&self) -> u64 {
         let excluded = if self.config.backlog.excludes_leased { self.leased_bytes } else { 0 };
         let withheld = if self.only_withholds() { self.ready.total(BYTES) } else { 0 };
-        [excluded, withheld, self.unscreened().map_or(0, |new| new.bytes)]
+        [excluded, withheld, self.exempt_from_limit().1, self.unscreened().map_or(0, |new| new.bytes)]
             .into_iter()
             .fold(self.backlog_bytes(), u64::saturating_sub)
     }
@@ -161,6 +161,13 @@ impl Queue {
     /// queue rejects publishes instead, or if it is deleted and drops all messages anyway.
     pub(crate) fn excess(&self) -> Option<(u64, u64)> {
         if self.deleting || !self.config.backlog.evicts_oldest() {
+            return None;
+        }
+
+        // A dead letter takes far more memory than a waiting message, so a large eviction waits for the leader's moves.
+        if self.dead_letters.pending.runs >= PENDING_RUNS_MAX
+            && self.makes_dead_letter(DeathReason::BacklogFull)
+        {
             return None;
         }
 

@@ -33,7 +33,7 @@ impl Queue {
         }
 
         self.account_for(position, queued, true);
-        self.count_retained_copies(queued, true, ctx);
+        self.count_exempt(queued, true, ctx);
         if !queued.is_leased() {
             self.request_measurement(position, queued.messages().label, ctx);
         }
@@ -54,7 +54,7 @@ impl Queue {
         if let Some((start, _)) = previous.filter(|(_, previous)| previous.is_continued_by(&run)) {
             self.ready.update(start, ctx, |previous| previous.append(&run));
             self.counters.ready += run.count;
-            self.count_retained_copies(QueuedRun::Ready(run), true, ctx);
+            self.count_exempt(QueuedRun::Ready(run), true, ctx);
             return;
         }
 
@@ -130,7 +130,7 @@ impl Queue {
     /// relative to the start of the run.
     fn finish_removal(&mut self, position: u64, whole: QueuedRun, removed: Range<u64>, ctx: &mut Context) {
         self.account_for(position, whole, false);
-        self.count_retained_copies(whole, false, ctx);
+        self.count_exempt(whole, false, ctx);
 
         for kept in [0..removed.start, removed.end..whole.messages().count] {
             if !kept.is_empty() {

@@ -9,7 +9,7 @@ use quorate_types::{Millis, TopicId, simulation};
 use std::ops::Range;
 
 /// Expiry pauses at this many runs of pending dead letters. The leader moves up to as many in one operation.
-const PENDING_RUNS_MAX: u64 = 10_000;
+pub(super) const PENDING_RUNS_MAX: u64 = 10_000;
 
 /// A run with its first position.
 pub(crate) type PlacedRun = (u64, QueuedRun);
@@ -72,7 +72,15 @@ impl Queue {
     /// Like [`Self::next_expiry`], but `None` while too many dead letters wait for the leader. A large backlog would otherwise
     /// expire faster than it can be moved, and a dead letter takes more memory than a waiting message.
     pub(crate) fn next_removable_expiry(&self) -> Option<Deadline> {
-        self.next_expiry().filter(|_| self.dead_letters.pending.runs < PENDING_RUNS_MAX)
+        // Expired messages hold up deliveries and the queue's own expiry, so only a queue without either can wait for long.
+        let is_stalled = || {
+            self.dead_letters.run_count() as u64 >= PENDING_RUNS_MAX
+                && self.dead_letters_block_publishes()
+                && self.attached_count() == 0
+                && self.expires_at.is_none()
+        };
+
+        self.next_expiry().filter(|_| self.dead_letters.pending.runs < PENDING_RUNS_MAX && !is_stalled())
     }
 
     /// The delayed run that becomes ready first.

@@ -207,6 +207,7 @@ impl Shard {
     /// The messages of a publish that at least one topic retains: for retention, as the newest of their
     /// key, or for a queue.
     fn retained_messages(&self, routing: &RoutingPlan, runs: Runs<'_>) -> Vec<MessageRange> {
+        let numbered = NumberedRuns::new(runs);
         let mut retained = Vec::new();
         for reached in &routing.topics {
             let Some(topic) = self.topics.get(&reached.topic).expected() else { continue };
@@ -215,12 +216,23 @@ impl Shard {
                 retained.extend_from_slice(received);
                 continue;
             }
-            retained.extend(reached.routes.iter().map(|route| route.messages));
+            let certain = reached.routes.iter().filter(|route| self.is_certain(route, &numbered));
+            retained.extend(certain.map(|route| route.messages));
             if topic.is_compacted() {
                 retained.extend(intersection(received, &union(keyed_ranges(runs))));
             }
         }
         union(retained)
+    }
+
+    /// Whether the queue of a route cannot miss its messages.
+    fn is_certain(&self, route: &Route, runs: &NumberedRuns<'_>) -> bool {
+        self.queues.get(&route.queue).filter(|queue| queue.config.queue_type.is_mqtt()).is_none_or(|queue| {
+            !queue.config.backlog.rejects_publishes()
+                && runs
+                    .in_range(route.messages)
+                    .all(|(_, run)| self.mqtt.stores(queue, run.routing_key, run.options))
+        })
     }
 
     /// Whether routing these dead letters to the queue would form a dead-letter cycle.

@@ -840,3 +840,19 @@ proptest! {
         prop_assert_eq!(host.driver.queue("source").counters.dead, 0);
     }
 }
+
+#[test]
+fn large_eviction_waits_for_its_moves() {
+    let mut host = Host::new(TopicConfig::default());
+    let mut config =
+        QueueConfig { dead_letter_topic: Some(topic("dead")), dead_letter_expired: true, ..limited(1) };
+    config.backlog.when_full = quorate_topology::WhenFull::DeadLetterOldest;
+    host.run(common::create_queue("source", config));
+    host.run(common::bind("t", "source", "a"));
+
+    for _ in 0..3 {
+        host.driver.publish(host.session, "t", &[("a", 1), ("b", 1)].repeat(5_000));
+    }
+    host.driver.advance(1);
+    assert_eq!(host.driver.queue("source").counters.dead, 10_000);
+}

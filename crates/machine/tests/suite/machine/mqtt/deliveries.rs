@@ -2,7 +2,9 @@
 
 use super::fixture::{Fixture, client_id, limit, with_qos};
 use crate::common::{self, Step, reason};
-use quorate_machine::{Answer, HandshakeStep, MessageOptions, MqttOp, SESSION_PACKET_IDS, ShardOp, Verdict};
+use quorate_machine::{
+    Answer, HandshakeStep, MessageOptions, MqttOp, Op, SESSION_PACKET_IDS, ShardOp, Verdict,
+};
 use quorate_types::mqtt::{Qos, RetainHandling, TOPIC};
 use quorate_types::{ConsumerId, Reason};
 use std::time::Duration;
@@ -53,7 +55,7 @@ fn a_message_that_may_have_been_sent_outlasts_every_policy() {
 
     shard.set_policy("a", strict);
     shard.send(publisher, "t", 4);
-    assert_eq!(shard.session("a").unwrap().waiting, 2);
+    assert_eq!(shard.session("a").unwrap().waiting, 3);
 
     shard.driver.advance(2_000);
     let consumer = shard.connect("a");
@@ -287,4 +289,21 @@ fn a_backlog_counts_once_in_the_budget_however_many_sessions_share_it() {
         ],
         [2, 2]
     );
+}
+
+#[test]
+fn a_session_that_could_miss_a_message_is_no_destination_for_a_move() {
+    for (qos, expected) in [(Qos::AtLeastOnce, None), (Qos::AtMostOnce, Some(Reason::Unroutable))] {
+        let mut shard = Fixture::new();
+        let consumer = shard.connect("a");
+        shard.subscribe(consumer, "t", qos, RetainHandling::Never);
+
+        let (mut op, fragment) =
+            common::commit(Vec::new(), [common::publish(TOPIC, &[("t", 1)])].into_iter());
+        if let Op::Shard(ShardOp::Commit(commit)) = &mut op {
+            commit.must_store = true;
+        }
+        let step = Step { fragment, ..shard.driver.step(consumer.session, op) };
+        assert_eq!(reason(&shard.driver.run_step(&step).0), expected);
+    }
 }

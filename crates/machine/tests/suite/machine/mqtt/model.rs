@@ -61,10 +61,13 @@ impl Session {
         if self.absent_since.is_none() { CREDIT as usize } else { 0 }
     }
 
-    /// The limit counts neither the messages of the connection, nor retained ones.
+    /// The limit counts neither sent messages nor retained ones.
     fn counted(&self) -> u64 {
-        self.deliveries.iter().skip(self.credit()).filter(|delivery| delivery.copied_for.is_none()).count()
-            as u64
+        self.deliveries
+            .iter()
+            .skip(self.credit())
+            .filter(|delivery| delivery.copied_for.is_none() && !delivery.is_sent)
+            .count() as u64
     }
 
     fn refuses(&self) -> bool {
