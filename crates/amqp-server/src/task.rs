@@ -364,6 +364,10 @@ impl ConnectionTask {
     }
 
     fn release(&mut self) {
+        if self.protocol.is_forced() {
+            self.client.admission.details().lose_consumers();
+        }
+
         // Some errors are audited through the virtual host.
         self.report_errors();
 

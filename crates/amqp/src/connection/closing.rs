@@ -69,10 +69,16 @@ impl Connection {
             class_id: exception.method.class,
             method_id: exception.method.method,
         };
+        self.is_forced = exception.code == ReplyCode::ConnectionForced;
         self.context.send(0, close);
         self.context.report(&exception);
 
         self.wait_for_client();
+    }
+
+    /// Whether the server has closed the connection for a reason of its own, and not for a fault of the client.
+    pub fn is_forced(&self) -> bool {
+        self.is_forced
     }
 
     /// Answers [`Request::Release`].

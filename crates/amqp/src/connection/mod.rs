@@ -54,6 +54,7 @@ const CHANNEL_BYTES_MAX: usize = 64 << 20;
 /// 4. Wait for the next event, at most until [`Self::next_deadline`]. Read only while [`Self::wants_input`].
 pub struct Connection {
     state: State,
+    is_forced: bool,
     context: Context,
     timers: Timers,
     channel_max: u16,
@@ -87,6 +88,7 @@ impl Connection {
         timers.set_limit(Some(HANDSHAKE_TIMEOUT));
 
         Self {
+            is_forced: false,
             state: State::Handshake(Step::ProtocolHeader),
             context: Context::new(settings),
             timers,

@@ -223,11 +223,13 @@ impl ConnectionDetails {
     /// Records the end of the input. If another node relays the connection, the client may not have left.
     pub(crate) fn end_input(&self) {
         if self.opened_host().is_some_and(|host| host.relayed_for.is_some()) {
-            self.consumers
-                .lock()
-                .values()
-                .for_each(|consumer| consumer.is_lost.store(true, Ordering::Relaxed));
+            self.lose_consumers();
         }
+    }
+
+    /// Records that the broker, and not the client, ends the connection. Durable auto-delete queues then wait for their consumers.
+    pub fn lose_consumers(&self) {
+        self.consumers.lock().values().for_each(|consumer| consumer.is_lost.store(true, Ordering::Relaxed));
     }
 
     /// Lists a consumer under this connection until the returned guard is dropped.

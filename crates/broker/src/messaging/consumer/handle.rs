@@ -17,6 +17,7 @@ use quorate_machine::{LeaseRun, Op, ShardOp, Verdict};
 use quorate_types::{ConsumerId, QueueName, Reason, Refusal};
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -348,7 +349,8 @@ impl Consumer {
             && let Some(run) = self.runs.pop_leased(&*replica, id)
         {
             let count = run.count.min(limits.messages_max - messages);
-            let read = reader.read(run.topic, run.offset, count, bytes_max - bytes).await?;
+            let read = reader.read(run.topic, run.offset, count, bytes_max - bytes).await;
+            let read = read.inspect_err(|_| self.channel.is_lost.store(true, Ordering::Relaxed))?;
 
             // Only the read reveals the size, and other consumers may have taken the room during the read.
             if !self.has_room() && read.runs.iter().any(|run| run.bytes > SMALL_READ_BYTES) {
