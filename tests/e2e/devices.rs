@@ -346,10 +346,12 @@ async fn restore_keeps_newer_queues_and_asks_about_different_users() -> Result<(
 
     cluster.client(0)?.set_topic_permission("ann", restriction("shared")).await?;
     cluster.create_subscribed_topic("newer").await?;
+    command(&cluster, &["policy", "set", "cap", "^newer$", "max-length=9"]).await?;
     ensure!(command(&cluster, &["restore", "--file", &file]).await.is_err());
 
     command(&cluster, &["restore", "--keep-users", "--file", &file]).await?;
     command(&cluster, &["publish", "newer", "text"]).await?;
     ensure!(cluster.counters("newer").await?.ready == 1);
+    ensure!(command(&cluster, &["policy", "list"]).await?.to_string().contains("cap"));
     cluster.finish().await
 }

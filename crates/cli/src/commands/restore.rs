@@ -85,8 +85,15 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
 
     let spinner = output.spinner("restoring");
     let progress = |parts: u64| spinner.set_message(format!("{parts} parts restored"));
-    let restored = client.restore(&mut backup, &names, progress).await?;
+    let restored = client.restore(&mut backup, &names, progress).await;
     spinner.finish_and_clear();
+
+    if let (Err(_), Ok(declared)) = (&restored, &declared)
+        && let Err(failure) = refill_emptied_hosts(&client, declared).await
+    {
+        output.note(format!("import your definitions again: {failure}"));
+    }
+    let restored = restored?;
 
     let mut lines: String = restored.iter().map(|r| shard_lines(&r.vhost, &r.source)).collect();
     let mut access = v1::ImportDefinitionsResponse::default();
@@ -101,7 +108,7 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
     match async { declare_again(&client, &declared?, targets).await }.await {
         Ok(objects) => access.objects.extend(objects),
         Err(failure) => {
-            output.note(format!("declare the queues again that are newer than the backup: {failure}"))
+            output.note(format!("import the definitions again that are newer than the backup: {failure}"))
         }
     }
     if !access.objects.is_empty() {
@@ -141,16 +148,31 @@ async fn check_users(client: &Client, request: v1::ImportDefinitionsRequest) -> 
     )))
 }
 
-/// Adds the exchanges, queues and bindings that only the replaced virtual hosts had. Their messages would otherwise find no route.
+/// A failed restore leaves its target without definitions.
+async fn refill_emptied_hosts(client: &Client, declared: &Definitions) -> Result<(), Failure> {
+    let current = Definitions::export(client).await?;
+
+    declare_again(client, declared, &declared.hosts_with_queues() - &current.hosts_with_queues())
+        .await
+        .map(drop)
+}
+
+/// Adds the definitions that only the replaced virtual hosts had. Their messages would otherwise find no route.
 async fn declare_again(
     client: &Client,
     declared: &Definitions,
     virtual_hosts: BTreeSet<&str>,
 ) -> Result<Vec<v1::ImportedObject>, Failure> {
     let all = declared.select(&Selection { virtual_hosts, has_all_users: false, own_user: "" });
-    let file = json!({ "exchanges": all["exchanges"], "queues": all["queues"], "bindings": all["bindings"] });
+    let topology =
+        json!({ "exchanges": all["exchanges"], "queues": all["queues"], "bindings": all["bindings"] });
 
-    Ok(import(client, &only_new(client, file).await?, false).await?.objects)
+    // A policy that would remove restored messages is refused, which must not hold the queues back.
+    let mut objects = Vec::new();
+    for file in [topology, json!({ "policies": all["policies"], "parameters": all["parameters"] })] {
+        objects.extend(import(client, &only_new(client, file).await?, false).await?.objects);
+    }
+    Ok(objects)
 }
 
 /// Returns the virtual hosts of a backup that `names` lists, or all if it is empty.

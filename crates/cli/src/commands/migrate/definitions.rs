@@ -38,6 +38,10 @@ impl Definitions {
         self.list("vhosts").map(|host| field(host, "name")).collect()
     }
 
+    pub(crate) fn hosts_with_queues(&self) -> BTreeSet<&str> {
+        self.list("queues").map(|queue| field(queue, "vhost")).collect()
+    }
+
     /// Whether RabbitMQ stores the user, and lets it read no queue of the virtual host.
     pub(super) fn denies_reading(&self, user: &str, virtual_host: &str) -> bool {
         let mut permissions = self.list("permissions").filter(|item| item["user"] == user);
@@ -144,7 +148,7 @@ pub(super) fn without(mut file: Json, known: &Objects) -> Json {
 pub(crate) async fn only_new(client: &Client, file: Json) -> Result<Json, Failure> {
     let mut existing = Definitions::export(client).await?;
 
-    let used = BTreeSet::from_iter(existing.list("queues").map(|queue| field(queue, "vhost")));
+    let used = existing.hosts_with_queues();
     existing.0["vhosts"] = json!(existing.filter("vhosts", |host| used.contains(field(host, "name"))));
     Ok(without(file, &objects_of(&existing.0)))
 }
