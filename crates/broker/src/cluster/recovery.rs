@@ -263,7 +263,7 @@ impl Recovery {
         }
 
         let count = self.missing().len();
-        if self.forgets_others(options) && count > 0 && !options.start_empty {
+        if count > 0 && !options.start_empty {
             return Err(RecoveryError::MissingGroups { count });
         }
         Ok(())
@@ -297,7 +297,8 @@ impl Recovery {
     pub fn forgets_others(&self, options: RecoveryOptions) -> bool {
         let is_repetition = !self.identity.former_clusters.is_empty() && self.system.nodes().len() == 1;
 
-        options.forget_others || self.is_promotion() || is_repetition
+        // The nodes of a missing group would otherwise wait for it forever.
+        options.forget_others || self.is_promotion() || is_repetition || !self.missing().is_empty()
     }
 
     /// Tries for a few seconds to connect to each other node.
