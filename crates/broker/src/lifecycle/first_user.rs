@@ -1,7 +1,7 @@
 //! Creates the first user of a cluster. Only an administrator can create users, so the node creates the first one itself.
 
 use crate::admin::access::AccessService;
-use crate::admin::definitions::fields::Fields;
+use crate::admin::definitions::fields::{Fields, decode_json};
 use crate::admin::definitions::users::add_permissions;
 use crate::admin::read_system;
 use crate::admin::topology::vhosts::create_and_open_vhost;
@@ -14,14 +14,33 @@ use serde_json::json;
 use std::path::Path;
 
 /// Creates the user that `config` describes, if any, unless the cluster already has users. If several nodes try, only one succeeds.
-pub(super) async fn create_first_user(service: &AccessService, config: &AuthConfig) -> Result<(), Refusal> {
+pub(super) async fn create_first_user(
+    service: &AccessService,
+    config: &AuthConfig,
+    definitions: Option<&Path>,
+) -> Result<(), Refusal> {
     if read_system(&service.gateway, System::has_users).await? {
         return Ok(());
     }
 
     let user = match (&config.admin_password_file, &config.default_user) {
         (Some(file), _) if config.enabled => admin(service, file).await?,
-        (_, Some(user)) => prepare_default_user(service, user).await?,
+        (_, Some(user)) => match listed_users(definitions).await? {
+            listed if listed.is_empty() => prepare_default_user(service, user).await?,
+            // As in RabbitMQ, the file decides the access. Its import accepts `guest` only if that user exists.
+            listed if listed.contains(&user.name) => {
+                let password = service.passwords.hash_imported_password(&user.password, None).await?;
+                UserRecord::new(
+                    UserName::parse(&user.name).map_err(Refusal::invalid)?,
+                    Some(password),
+                    Vec::new(),
+                )
+            }
+            _ => {
+                tracing::warn!("RABBITMQ_DEFAULT_USER is ignored, because the definitions file has users");
+                return Ok(());
+            }
+        },
         (_, None) => return Ok(()),
     };
     let name = user.name.clone();
@@ -49,6 +68,15 @@ pub(super) async fn follow_users(state: ClusterState, access: AccessControl, nee
             },
         )
         .await;
+}
+
+async fn listed_users(definitions: Option<&Path>) -> Result<Vec<String>, Refusal> {
+    let Some(file) = definitions else { return Ok(Vec::new()) };
+    let unreadable = |error| Refusal::invalid(format!("cannot read {}: {error}", file.display()));
+    let json = decode_json(&tokio::fs::read(file).await.map_err(unreadable)?)?;
+
+    let users = json["users"].as_array().into_iter().flatten();
+    Ok(users.filter_map(|user| Some(user["name"].as_str()?.to_owned())).collect())
 }
 
 async fn admin(service: &AccessService, file: &Path) -> Result<UserRecord, Refusal> {

@@ -4,7 +4,7 @@ use super::failure::{Failure, FailureSignal};
 use super::first_user::create_first_user;
 use crate::admin::access::AccessService;
 use crate::admin::definitions::{Entries, Origin};
-use crate::admin::node_status::NodeStatus;
+use crate::admin::node_status::{NodeStatus, placed_groups};
 use crate::admin::{definitions, read_system};
 use crate::auth::Caller;
 use crate::config::Config;
@@ -22,6 +22,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The pause grows with the time already spent, so it adds at most a tenth to that time.
 const PAUSE_DIVISOR: u32 = 10;
+
+/// A shard without a majority must not keep the file from being imported.
+const SESSION_WAIT_MAX: Duration = Duration::from_secs(5);
 
 const NO_USERS: &str = "there are no users, so no client could log in: set the environment variables RABBITMQ_DEFAULT_USER and RABBITMQ_DEFAULT_PASS, or auth.admin_password_file, or import users with QUORATE_DEFINITIONS_FILE";
 
@@ -52,8 +55,10 @@ impl Provisioning {
         let needs_user = auth.default_user.is_some() || (auth.enabled && auth.needs_first_user());
 
         if needs_user && !self.has_users_locally() {
-            self.repeat("the first user has not been created", || create_first_user(&self.service, auth))
-                .await;
+            self.repeat("the first user has not been created", || {
+                create_first_user(&self.service, auth, self.config.definitions_file.as_deref())
+            })
+            .await;
         } else if auth.default_user.is_some() {
             tracing::info!("users already exist, so RABBITMQ_DEFAULT_USER, _PASS and _VHOST change nothing");
         }
@@ -132,6 +137,9 @@ impl Provisioning {
 
         let applied = read_system(&self.service.gateway, |system| system.definitions().clone()).await?;
         let is_first = self.is_founder && applied.is_empty();
+        if self.is_restart {
+            self.wait_for_sessions().await;
+        }
 
         match self.import_changes(path, &applied).await {
             Err(refusal) if !is_first && !refusal.is_retryable() => {
@@ -139,6 +147,21 @@ impl Provisioning {
                 Ok(())
             }
             outcome => outcome,
+        }
+    }
+
+    /// A new session ends that of a crashed process, and with it the auto-delete queues that the file must declare again.
+    async fn wait_for_sessions(&self) {
+        let gateway = &self.service.gateway;
+        let groups =
+            self.status.state.read(|system| placed_groups(system, self.config.node)).unwrap_or_default();
+        let is_open = |id: &GroupId| {
+            gateway.local_group(*id).is_ok_and(|local| local.forwarder.session().borrow().is_some())
+        };
+
+        let deadline = Instant::now() + SESSION_WAIT_MAX;
+        while !groups.iter().all(is_open) && Instant::now() < deadline {
+            sleep(PAUSE_MIN).await;
         }
     }
 
@@ -162,6 +185,12 @@ impl Provisioning {
         } else {
             entries.fingerprints().filter(|entry| applied.contains(*entry)).collect()
         };
+
+        // Without users, the operator must correct the settings. The next start then applies the whole file.
+        let auth = &self.config.auth;
+        if auth.enabled && auth.needs_first_user() && !read_system(gateway, System::has_users).await? {
+            return Ok(());
+        }
         let op = SystemOp::RecordDefinitions { node, file, entries };
         gateway.call(GroupId::SYSTEM, Op::System(op), gateway.deadline()).await.map(drop)
     }

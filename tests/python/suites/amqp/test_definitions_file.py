@@ -136,6 +136,12 @@ def test_file_changes_the_password_of_a_user_who_was_given_a_role(cluster):
     assert len(hashes) == 2
 
 
+def test_entry_applies_when_its_override_is_removed(cluster):
+    restart(cluster.nodes[0], {"policies": FIRST["policies"] + policies(one=9)["policies"]})
+    restart(cluster.nodes[0], FIRST)
+    assert limits(cluster) == [1, 2]
+
+
 def file_of(node):
     return node.log.with_suffix(".json")
 

@@ -211,3 +211,19 @@ class Container:
                 return response.status
         except urllib.error.HTTPError as error:
             return error.code
+
+
+def test_file_decides_the_access_of_the_default_user(container):
+    file = container.log.with_suffix(".json")
+    permissions = [{"user": "guest", "vhost": "shop", **EVERYTHING}]
+    users = [{"name": "guest", "password": "guest"}]
+    file.write_text(json.dumps({"vhosts": [{"name": "shop"}], "users": users, "permissions": permissions}))
+    variables = {"QUORATE_DEFINITIONS_FILE": str(file)}
+
+    with container.started(variables) as node:
+        assert node.wait() != 0
+
+    with container.ready(variables | {"RABBITMQ_DEFAULT_PASS": "guest"}):
+        container.connect("guest", "guest", "shop").close()
+        with pytest.raises(pika.exceptions.AMQPConnectionError):
+            container.connect("guest", "guest")

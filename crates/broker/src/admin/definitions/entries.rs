@@ -43,7 +43,7 @@ impl Entries {
 
         let mut entries = Vec::new();
         for (list, values) in lists {
-            for value in values {
+            for value in without_overridden(&list, values) {
                 let mut text = format!("{list} {value}");
 
                 // A fast hash on disk would let a thief guess the password.
@@ -169,6 +169,22 @@ impl Entry {
             _ => has_name && self.list == "/parameters",
         }
     }
+}
+
+/// Of two entries for one object, the last applies.
+fn without_overridden(list: &str, mut values: Vec<Json>) -> Vec<Json> {
+    if ["users", "roles", "permissions", "policies", "parameters", "quotas"]
+        .iter()
+        .any(|end| list.ends_with(end))
+    {
+        let mut seen = BTreeSet::new();
+        values.reverse();
+        values.retain(|value| {
+            seen.insert(["vhost", "name", "user", "exchange", "component"].map(|key| value[key].to_string()))
+        });
+        values.reverse();
+    }
+    values
 }
 
 /// The patterns of the policies that make queues expire, each with its virtual host.
