@@ -513,7 +513,7 @@ async fn token_is_checked_for_signature_audience_and_expiry() -> Result<()> {
             "ops",
             "--audience",
             audience,
-            "--routing-key",
+            "--subject",
             "ann@example.com",
             "--role",
             role,

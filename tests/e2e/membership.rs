@@ -83,7 +83,7 @@ async fn change_sharded_vhost(cluster: &Cluster) -> Result<()> {
     shop.create_queue("idle", Default::default(), &[]).await?;
     shop.create_queue("sorting", Default::default(), &[("parcels", "#")]).await?;
     shop.publisher(Default::default()).publish("parcels", Message::new("a book")).await?;
-    let order = v1::QueueOrder::Oldest.into();
+    let order = v1::QueueOrder::Unsettled.into();
     let page = shop.list_queues(v1::ListQueuesRequest { order, limit: 1, ..Default::default() }).await?;
     let first = page.queues.first().context("the page is empty")?;
     ensure!(
