@@ -47,7 +47,10 @@ pub(super) async fn drain_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     Ok(dialog
         .asking(format!("Drain node {node}?"), consequence)
         .fact("Moved", format!("the leadership of {led}, and {}", connections.counted_exactly("connection")))
-        .fact("Kept", "all messages, and the node's dashboard")
+        .fact(
+            "Kept",
+            "all messages, except in queues that end with their connection, and the node's dashboard",
+        )
         .fact("Undo", "Undrain the node, or restart it. The drain also ends after 10 minutes.")
         .dangerous(visit, "ID of the node", "Drain the node")
         .command(Command::new("cluster drain").argument(node)))

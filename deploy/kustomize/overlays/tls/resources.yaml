@@ -18,6 +18,7 @@ spec:
   privateKey:
     algorithm: ECDSA
     size: 256
+    rotationPolicy: Never
   issuerRef:
     kind: Issuer
     name: quorate-self-signed

@@ -113,7 +113,7 @@ fn node_problems(node: &Node) -> Vec<Problem> {
     }
     for vhost in &node.vhosts_over_share {
         let text = format!("virtual host {vhost} has used up its share of the memory of node {id}");
-        let advice = "consume or purge its messages, delete queues or bindings, or give the node more memory; until then, its publishes through this node are refused";
+        let advice = "consume or purge its messages, redrive or discard its dead letters, delete queues or bindings, or give the node more memory; until then, its publishes through this node are refused";
         problems.push(problem(Severity::Critical, "SHARE_USED_UP", text, advice));
     }
     problems
