@@ -60,6 +60,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         encode_content(channel, properties, body, self.frame_max, &mut self.transport.output);
     }
 
+    /// The size of the largest encoded properties. They share one frame with 8 bytes of framing and 12 of the content header (section 4.2.6).
+    pub fn properties_bytes_max(&self) -> usize {
+        self.frame_max - 20
+    }
+
     /// Buffers the ack of one delivery.
     pub fn ack(&mut self, delivery: &Delivery) {
         self.send(delivery.channel, BasicAck { delivery_tag: delivery.tag, multiple: false });

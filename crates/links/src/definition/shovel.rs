@@ -44,6 +44,8 @@ pub(crate) struct Source {
     pub(crate) queue_arguments: Map<String, Json>,
     /// Whether the link must not declare a missing queue.
     pub(crate) is_predeclared: bool,
+    /// Whether a missing queue is declared without the flag `durable`.
+    pub(crate) is_transient: bool,
     pub(crate) consumer_arguments: Map<String, Json>,
     pub(crate) consumer_name: Option<String>,
     /// The most unacked messages.
@@ -204,6 +206,7 @@ impl Source {
             kind,
             queue_arguments: Map::new(),
             is_predeclared: false,
+            is_transient: false,
             consumer_arguments: Map::new(),
             consumer_name: None,
             prefetch: None,

@@ -133,8 +133,16 @@ impl<'a> BindingCopier<'a> {
         let exchange = collector.as_bytes();
         let durable = ExchangeDeclare { durable: true, ..Default::default() };
 
-        // As in RabbitMQ, a missing exchange is created with the type of the local one.
-        let upstream = ExchangeDeclare { exchange: source, kind: ends.kind.name().as_bytes(), ..durable };
+        // As in RabbitMQ, a missing exchange is created like the local one.
+        let arguments = TableBuilder::from_json(&ends.shape.arguments);
+        let upstream = ExchangeDeclare {
+            exchange: source,
+            kind: ends.shape.kind.as_bytes(),
+            durable: ends.shape.is_durable,
+            auto_delete: ends.shape.is_auto_delete,
+            arguments: arguments.table(),
+            ..Default::default()
+        };
         match self.peer.call(ExchangeDeclare { passive: true, ..upstream }).await.map(drop) {
             Err(problem) if problem.reply_code() == Some(NOT_FOUND) => {
                 self.peer.call(ChannelOpen::default()).await?;

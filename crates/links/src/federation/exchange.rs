@@ -2,6 +2,7 @@
 
 use super::NAME_PREFIX;
 use super::bindings::BindingCopier;
+use super::objects::Shape;
 use super::upstream::Upstream;
 use crate::context::{Ending, LinkContext};
 use crate::definition::shovel::{Destination, DestinationKind, Shovel};
@@ -10,7 +11,6 @@ use crate::shovel;
 use crate::shovel::peer::QueueCounts;
 use crate::shovel::problem::Problem;
 use quorate_broker::LinkState;
-use quorate_topology::ExchangeKind;
 use quorate_types::TopicName;
 use serde_json::{Map, Value as Json};
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub(super) struct Ends {
     /// The link's own virtual host.
     pub(super) local: AmqpUri,
     pub(super) name: TopicName,
-    pub(super) kind: ExchangeKind,
+    pub(super) shape: Shape,
     pub(super) remote_name: String,
 }
 

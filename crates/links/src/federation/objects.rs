@@ -5,7 +5,7 @@ use crate::context::Node;
 use quorate_amqp::client::{Client, ConnectOptions};
 use quorate_broker::LinkTerm;
 use quorate_machine::{LinkKind, Shard};
-use quorate_topology::{Arguments, ExchangeKind, Family, QueueType, Upstreams, is_reserved};
+use quorate_topology::{Arguments, Declaration, Family, QueueType, Upstreams, is_reserved};
 use quorate_types::{QueueId, QueueName, TopicName, UserName};
 use std::sync::Arc;
 
@@ -21,8 +21,31 @@ pub(crate) struct FederatedObject {
 /// The local object, and how the link declares it at an upstream that lacks it.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Target {
-    Queue(QueueName, Arguments),
-    Exchange(TopicName, ExchangeKind),
+    Queue(QueueName, Shape),
+    Exchange(TopicName, Shape),
+}
+
+/// The parts of a declaration that must be equal if an application at the upstream repeats it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Shape {
+    pub(super) kind: String,
+    pub(super) is_durable: bool,
+    pub(super) is_auto_delete: bool,
+    pub(super) arguments: Arguments,
+}
+
+impl Shape {
+    pub(super) fn of(declaration: &Declaration, family: Family) -> Self {
+        // The upstream can be RabbitMQ, which knows neither the type of a standard queue nor its defaults.
+        let is_standard = family == Family::Queue && declaration.queue_type() == QueueType::Standard;
+
+        Self {
+            kind: declaration.type_name(family).to_owned(),
+            is_durable: declaration.is_durable(),
+            is_auto_delete: declaration.is_auto_delete(),
+            arguments: if is_standard { Arguments::new() } else { declaration.first.to_arguments(family) },
+        }
+    }
 }
 
 impl FederatedObject {
@@ -40,12 +63,13 @@ impl FederatedObject {
 
     /// A link cannot publish to an internal exchange.
     fn exchange(shard: &Shard, name: &TopicName) -> Option<Self> {
-        let policies = &shard.topic_declaration(name.as_str())?.policies;
+        let declaration = shard.topic_declaration(name.as_str())?;
+        let policies = &declaration.policies;
         let upstreams = policies.upstreams()?;
         let config = shard.topic_config(name.as_str())?;
 
         (!config.is_internal).then(|| Self {
-            target: Target::Exchange(name.clone(), config.kind),
+            target: Target::Exchange(name.clone(), Shape::of(declaration, Family::Topic)),
             upstreams,
             chosen_by: policies.chosen_by.clone(),
         })
@@ -57,18 +81,14 @@ impl FederatedObject {
         let upstreams = declaration.policies.upstreams()?;
 
         let lifetime = &shard.queue_state(name.as_str())?.config.lifetime;
-        if lifetime.owner.is_some() || lifetime.delete_when_unused {
+        if lifetime.owner.is_some() || lifetime.delete_when_unused || declaration.queue_type().is_mqtt() {
             return None;
         }
         if is_reserved(name.as_str()) || name.as_str().starts_with(NAME_PREFIX) {
             return None;
         }
-        // The upstream can be RabbitMQ, which knows neither the type of a standard queue nor its defaults.
-        let is_standard = declaration.queue_type() == QueueType::Standard;
-        let arguments =
-            if is_standard { Arguments::new() } else { declaration.first.to_arguments(Family::Queue) };
         Some(Self {
-            target: Target::Queue(name.clone(), arguments),
+            target: Target::Queue(name.clone(), Shape::of(declaration, Family::Queue)),
             upstreams,
             chosen_by: declaration.policies.chosen_by.clone(),
         })

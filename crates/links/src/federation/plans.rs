@@ -1,7 +1,7 @@
 //! Derives a link from each pair of a federated object and one of its upstreams.
 
 use super::exchange::{Ends, FederatedExchange};
-use super::objects::{FederatedObject, Target};
+use super::objects::{FederatedObject, Shape, Target};
 use super::retirement;
 use super::upstream::{Member, Upstream};
 use crate::definition::shovel::{Destination, DestinationKind};
@@ -10,7 +10,7 @@ use crate::definition::{Definition, redact};
 use crate::plan::Plan;
 use quorate_broker::{LinkTerm, LinkVersion};
 use quorate_machine::{Link, LinkId, LinkKey, LinkKind, LinkPause, Links};
-use quorate_topology::Upstreams;
+use quorate_topology::{Family, Upstreams};
 use quorate_types::{Refusal, TopicName, UserName};
 use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value as Json};
@@ -77,13 +77,13 @@ pub(crate) fn plans(
 pub(crate) fn retiring_plan(former: &Link, links: &Links, term: &LinkTerm) -> Option<Plan> {
     let [upstream, name, remote_name] = retirement::names_in(former)?;
     let row = links.get(&LinkKey::new(LinkKind::FederationUpstream, upstream))?;
-    let kind = term.read(|shard| Some(shard.topic_config(&name)?.kind))??;
+    let shape = term.read(|shard| Some(Shape::of(shard.topic_declaration(&name)?, Family::Topic)))??;
 
     let overrides = Map::from_iter([("exchange".to_owned(), remote_name.as_str().into())]);
     let upstream = Selected { overrides, chosen_by: former.owner.as_ref(), ..Selected::new(row) };
     let mut plan = upstream.plan(
         former.key.clone(),
-        &Target::Exchange(TopicName::parse(&name).ok()?, kind),
+        &Target::Exchange(TopicName::parse(&name).ok()?, shape),
         term.vhost().as_str(),
     );
 
@@ -210,17 +210,18 @@ impl<'a> Selected<'a> {
         let remote_name = self.remote_name(target).to_owned();
 
         match target {
-            Target::Queue(name, arguments) => {
+            Target::Queue(name, shape) => {
                 let destination = Destination::new(vec![local], DestinationKind::Queue(name.to_string()));
                 let mut shovel =
                     upstream.shovel(remote_name, Destination { keeps_address: true, ..destination });
                 shovel.source.on_demand = true;
-                shovel.source.queue_arguments.clone_from(arguments);
+                shovel.source.queue_arguments.clone_from(&shape.arguments);
+                shovel.source.is_transient = !shape.is_durable;
 
                 Definition::Shovel(shovel.into())
             }
-            Target::Exchange(name, kind) => {
-                let ends = Ends { local, name: name.clone(), kind: *kind, remote_name };
+            Target::Exchange(name, shape) => {
+                let ends = Ends { local, name: name.clone(), shape: shape.clone(), remote_name };
 
                 Definition::FederatedExchange(FederatedExchange::new(upstream, ends, hash(&id)).into())
             }

@@ -6,7 +6,7 @@ use super::{summarize_set, summarize_upstream};
 use crate::definition::Definition;
 use crate::plan::Plan;
 use quorate_machine::{Link, LinkKey, LinkKind, LinkPause};
-use quorate_topology::{Arguments, ExchangeKind, Upstreams};
+use quorate_topology::Upstreams;
 use quorate_types::{QueueName, TopicName};
 use serde_json::{Value as Json, json};
 
@@ -20,7 +20,7 @@ fn row(name: &str, definition: Json) -> Link {
 
 fn queue(name: &str, upstreams: Upstreams) -> FederatedObject {
     FederatedObject {
-        target: Target::Queue(QueueName::parse(name).unwrap(), Arguments::default()),
+        target: Target::Queue(QueueName::parse(name).unwrap(), Default::default()),
         upstreams,
         chosen_by: None,
     }
@@ -69,7 +69,7 @@ fn member_of_a_set_replaces_keys_and_is_paused_with_its_set() {
 
 #[test]
 fn link_keeps_its_identity_when_its_upstream_changes_or_becomes_unreadable() {
-    let target = Target::Exchange(TopicName::parse(&"x".repeat(255)).unwrap(), ExchangeKind::Topic);
+    let target = Target::Exchange(TopicName::parse(&"x".repeat(255)).unwrap(), Default::default());
     let objects = [FederatedObject { target, upstreams: Upstreams::All, chosen_by: None }];
     let [first, changed, unreadable] = [
         json!({ "uri": "amqp://a" }),

@@ -57,8 +57,11 @@ impl<'a> Copier<'a> {
             || destination.adds_timestamp_header
             || destination.received_from.is_some()
             || !destination.properties.is_empty();
-        let changed =
-            is_changed.then(|| self.changed_properties(&message.properties, removes_cc)).transpose()?;
+        let changed = is_changed
+            .then(|| {
+                self.changed_properties(&message.properties, removes_cc, peer.client.properties_bytes_max())
+            })
+            .transpose()?;
 
         if message.is_native && peer.is_quorate() {
             peer.send(LinkNative {});
@@ -78,7 +81,12 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    fn changed_properties(&self, encoded: &[u8], removes_cc: bool) -> Result<BytesMut, Problem> {
+    fn changed_properties(
+        &self,
+        encoded: &[u8],
+        removes_cc: bool,
+        bytes_max: usize,
+    ) -> Result<BytesMut, Problem> {
         let destination = &self.shovel.destination;
         let original = Properties::decode(encoded).map_err(|_| Problem::MalformedProperties)?;
         let headers = self.changed_headers(original.headers.unwrap_or_default(), removes_cc);
@@ -93,6 +101,16 @@ impl<'a> Copier<'a> {
 
         let mut changed = BytesMut::new();
         properties.encode(&mut changed);
+
+        // The destination would refuse the message forever, and all later ones would wait.
+        if changed.len() > bytes_max {
+            tracing::warn!(link = %self.context.key, "removed the last headers of a message, because they did not fit into a frame");
+            let fewer = original.headers.unwrap_or_default().shortened_by(changed.len() - bytes_max);
+            let fewer = self.changed_headers(fewer, removes_cc);
+
+            changed.clear();
+            Properties { headers: Some(fewer.table()), ..properties }.encode(&mut changed);
+        }
         Ok(changed)
     }
 

@@ -52,6 +52,8 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
 const NACK_DELAY_MAX: Duration = Duration::from_secs(300);
 /// A shovel is blocked after this many failures in a row. Fewer are normal during an election, or while it finds the batch that fits.
 const FAILURES_UNTIL_BLOCKED: u32 = 4;
+/// The time within which a shovel notices that one of its queues can expire.
+const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// The state of a shovel that outlasts its connections.
 struct Runner<'a> {
@@ -71,6 +73,42 @@ struct Runner<'a> {
 
 /// Runs a shovel until it is asked to stop, or has finished.
 pub(crate) async fn run(shovel: &Shovel, context: &LinkContext) -> Ending {
+    alongside(Box::pin(move_messages(shovel, context)), Box::pin(keep_queues(shovel, context))).await
+}
+
+/// Keeps local queues from expiring with messages: a source while the shovel is blocked, and a destination that must store them.
+async fn keep_queues(shovel: &Shovel, context: &LinkContext) -> Infallible {
+    let Shovel { source, destination, .. } = shovel;
+    let source_queue = source::queue_name(source, context);
+    let ends = [
+        (&source.uris, (!source.on_demand).then_some(&*source_queue)),
+        (&destination.uris, destination.queue().filter(|_| destination.must_store)),
+    ];
+
+    loop {
+        let mut pause = RENEWAL_INTERVAL_MAX;
+
+        for (uris, queue) in ends {
+            let Some(queue) = queue.filter(|_| uris.iter().all(|uri| uri.is_in(context.term.vhost()))) else {
+                continue;
+            };
+            let expiry = context.term.read(|shard| {
+                let state = shard.queue_state(queue)?;
+                Some((state.config.lifetime.expires_after?, state.ready > 0 && state.consumers == 0))
+            });
+            let Some((expires_after, is_at_risk)) = expiry.flatten() else { continue };
+
+            pause = pause.min(expires_after / 3);
+            if is_at_risk && let Ok(mut peer) = peer::Peer::connect(uris, context).await {
+                peer.count_queue(queue).await.ok();
+                peer.close().await;
+            }
+        }
+        sleep(pause.max(RETRY_DELAY_MIN)).await;
+    }
+}
+
+async fn move_messages(shovel: &Shovel, context: &LinkContext) -> Ending {
     let mut runner = Runner {
         shovel,
         context,

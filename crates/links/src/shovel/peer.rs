@@ -174,7 +174,16 @@ impl Peer {
         name: &str,
         arguments: &Map<String, Json>,
     ) -> Result<(), Problem> {
-        let method = QueueDeclare { queue: name.as_bytes(), durable: true, ..QueueDeclare::default() };
+        self.declare_if_missing(name, arguments, true).await
+    }
+
+    pub(super) async fn declare_if_missing(
+        &mut self,
+        name: &str,
+        arguments: &Map<String, Json>,
+        durable: bool,
+    ) -> Result<(), Problem> {
+        let method = QueueDeclare { queue: name.as_bytes(), durable, ..QueueDeclare::default() };
         let Err(problem) = self.call(QueueDeclare { passive: true, ..method }).await else { return Ok(()) };
 
         // A user can publish to a queue without the permission to look at it.

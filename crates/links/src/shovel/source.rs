@@ -121,7 +121,9 @@ pub(super) async fn declare(peer: &mut Peer, source: &Source, context: &LinkCont
 
     match &source.kind {
         SourceKind::Queue(_) if source.is_predeclared => Ok(()),
-        SourceKind::Queue(_) => peer.ensure_queue(&queue, &source.queue_arguments).await,
+        SourceKind::Queue(_) => {
+            peer.declare_if_missing(&queue, &source.queue_arguments, !source.is_transient).await
+        }
         SourceKind::Exchange { name, key } => {
             peer.ensure_queue(&queue, &source.queue_arguments).await?;
 

@@ -83,6 +83,18 @@ impl<'a> Table<'a> {
         std::iter::from_fn(move || read_entry(&mut reader).ok())
     }
 
+    /// Leaves out the last entries, so that the encoding is at least `bytes` shorter, or empty.
+    #[must_use]
+    pub fn shortened_by(self, bytes: usize) -> Self {
+        let mut reader = Reader::new(self.0);
+        let mut end = 0;
+
+        while read_entry(&mut reader).is_ok() && reader.len() >= bytes {
+            end = self.0.len() - reader.len();
+        }
+        Self(&self.0[..end])
+    }
+
     /// The first entry with this name.
     pub fn entry(self, name: &str) -> Option<Entry<'a>> {
         self.entries().find(|entry| entry.name == name.as_bytes())

@@ -298,3 +298,24 @@ def test_slow_worker_gets_few_messages_that_expire(admin, hosts, down, up):
     federate(admin, hosts.near, hosts.far, "queues")
     eventually(check_filled)
     assert length(up, "shared") >= 20
+
+
+def test_application_can_declare_what_a_link_has_created(admin, hosts, down, up):
+    def declare(channel):
+        channel.exchange_declare("shared", "topic", auto_delete=True, arguments={"alternate-exchange": "amq.fanout"})
+        channel.queue_declare("shared")
+
+    declare(down)
+    federate(admin, hosts.near, hosts.far, "all")
+    wait_for_links(admin, hosts.near, "running", "running")
+    declare(up)
+
+
+def test_message_whose_headers_fill_a_frame_blocks_no_link(admin, hosts, down, up):
+    subscribe(down, "#")
+    federate(admin, hosts.near, hosts.far, "exchanges")
+    wait_for_upstream_keys(admin, hosts.far, "#")
+
+    up.basic_publish("shared", "k", "large", BasicProperties(headers={"h": "x" * 131_000}))
+    up.basic_publish("shared", "k", "next")
+    wait_for_lengths(down, {"inbox": 2})

@@ -150,3 +150,28 @@ def test_policymaker_cannot_resume_an_imported_link(cluster, policymaker):
     import_definitions(cluster, parameters=[shovel(src_queue="source")])
 
     assert "PERMISSION_DENIED" in policymaker.try_command("link resume copy -p own").stderr
+
+
+def test_queue_does_not_expire_with_the_messages_that_a_link_must_store(admin, channel):
+    publish_numbers(channel, "", "archive", 5)
+    channel.queue_declare("brief", durable=True, arguments={"x-expires": 15_000})
+    admin.put("parameters/shovel/own/copy", shovel(src_queue="archive", dest_queue="brief", dest_must_store=True))
+    wait_for_lengths(channel, {"brief": 5})
+
+    channel.connection.sleep(17)
+    assert length(channel, "brief") == 5
+
+
+def test_policymaker_has_no_policies_through_a_role(cluster, policymaker):
+    cluster.run("role put readers consume@*")
+    cluster.run("user roles ann readers")
+
+    assert "PERMISSION_DENIED" in policymaker.try_command("policy set cap ^none$ max-length=1").stderr
+
+
+def test_deletion_of_a_sharded_virtual_host_revokes_its_permissions(cluster, admin, policymaker):
+    cluster.run("vhost create wide --shards 2")
+    admin.put("permissions/wide/ann", EVERYTHING)
+    cluster.run("vhost delete wide --yes")
+
+    assert [permission["vhost"] for permission in admin.get("users/ann/permissions")] == ["own"]
