@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
 /// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "20aa95a46e738f174a68b832cd7d5d8a4fbc6275";
+pub(crate) const OLDER_COMMIT: &str = "00e7f0e4aaddf53a00333582d09b969f79d4808e";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]
