@@ -58,7 +58,7 @@ fn a_redriven_message_follows_the_others_of_its_session() {
 fn a_redrive_does_not_overfill_a_session() {
     let mut shard = Fixture::new();
     with_expired_message(&mut shard, keeping_dead_letters());
-    shard.set_policy("a", limit(2, "drop-head").keep_dead_letters(true));
+    shard.set_policy("a", limit(1, "drop-head").keep_dead_letters(true));
 
     let refused = shard.run(common::redrive(client_id("a").queue_name(), vec![ALL]));
 

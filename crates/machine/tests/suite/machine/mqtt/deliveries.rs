@@ -49,13 +49,13 @@ fn a_message_that_may_have_been_sent_does_not_expire() {
 
 #[test]
 fn a_message_that_may_have_been_sent_outlasts_every_policy() {
-    let strict = limit(2, "drop-head").delivery_limit(0).message_ttl(Duration::from_secs(1));
+    let strict = limit(1, "drop-head").delivery_limit(0).message_ttl(Duration::from_secs(1));
     let mut shard = Fixture::new();
     let publisher = with_one_sent_message(&mut shard, with_qos(Qos::AtLeastOnce, 0));
 
     shard.set_policy("a", strict);
     shard.send(publisher, "t", 4);
-    assert_eq!(shard.session("a").unwrap().waiting, 3);
+    assert_eq!(shard.session("a").unwrap().waiting, 2);
 
     shard.driver.advance(2_000);
     let consumer = shard.connect("a");
