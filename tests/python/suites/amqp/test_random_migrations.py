@@ -53,7 +53,10 @@ def test_every_confirmed_message_arrives(migrations, seed):
 
 
 class TornExports(BaseHTTPRequestHandler):
-    """Forwards to RabbitMQ's API. A late queue is missing from the first export that has its bindings, as happens on a busy RabbitMQ."""
+    """Forwards to RabbitMQ's API. A late queue is missing from the first export that has its bindings.
+
+    RabbitMQ's export is not atomic: a new exchange can be missing in the same way.
+    """
 
     def forward(self):
         migration = self.server.migration

@@ -30,7 +30,7 @@ pub(super) struct Migration {
     hosts: Vec<Host>,
     /// The objects that RabbitMQ had at the last look. If Quorate lacks one, a user may have deleted it there.
     seen: Objects,
-    /// New objects that Quorate has not taken. RabbitMQ's export is not atomic, so a binding can appear before its queue.
+    /// New objects that Quorate has not taken. RabbitMQ's export is not atomic, so a binding can appear before its exchange.
     skipped: Objects,
     client: Client,
     output: Output,
