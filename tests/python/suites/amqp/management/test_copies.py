@@ -87,7 +87,7 @@ def test_applications_continue_after_a_restore(start_cluster, admin, open_channe
         copy_admin = User(copy)
         copy_admin.put("users/tug", {"password": "newer", "tags": "monitoring"})
         existing_users = copy_admin.get("users")
-        copy_admin.command("restore --file", backup)
+        copy_admin.command("restore --keep-users --file", backup)
 
         assert [copy_admin.get("users/admin"), copy_admin.get("users/tug")] == existing_users
         assert copy_admin.get("users/tug/permissions") == []

@@ -126,7 +126,7 @@ def test_listed_definition_is_not_stored_without_its_secrets(cluster, admin, cha
 @pytest.fixture
 def policymaker(cluster, admin, channel, cleanup):
     admin.put("users/ann", {"password": cluster.password, "tags": "policymaker"})
-    cleanup.callback(admin.call, "DELETE", "users/ann")
+    cleanup.callback(admin.request, "DELETE", "users/ann")
     admin.put("permissions/own/ann", EVERYTHING)
     return User(cluster, "ann")
 
@@ -137,7 +137,7 @@ def test_deleted_shovel_leaves_no_queue(admin, policymaker, cleanup, deleted):
         assert admin.names("queues/own") == ["archive"]
 
     admin.put("vhosts/tap")
-    cleanup.callback(admin.call, "DELETE", "vhosts/tap")
+    cleanup.callback(admin.request, "DELETE", "vhosts/tap")
     admin.put("permissions/tap/ann", EVERYTHING)
     policymaker.put("parameters/shovel/tap/copy", shovel(src_exchange="amq.fanout"))
 
@@ -171,7 +171,9 @@ def test_policymaker_has_no_policies_through_a_role(cluster, policymaker):
 
 def test_deletion_of_a_sharded_virtual_host_revokes_its_permissions(cluster, admin, policymaker):
     cluster.run("vhost create wide --shards 2")
-    admin.put("permissions/wide/ann", EVERYTHING)
+    admin.import_text(json.dumps({"permissions": [{"user": "ann", "vhost": "wide"} | EVERYTHING]}))
+    assert len(admin.get("users/ann/permissions")) == 2
+
     cluster.run("vhost delete wide --yes")
 
     assert [permission["vhost"] for permission in admin.get("users/ann/permissions")] == ["own"]
