@@ -67,7 +67,7 @@ class TornExports(BaseHTTPRequestHandler):
             body = response.read()
 
         if self.path == "/api/definitions" and response.status == 200:
-            file = response.json()
+            file = json.loads(body)
             file["queues"] = [queue for queue in file["queues"] if queue["name"] not in migration.late_queues]
             migration.late_queues -= {binding["destination"] for binding in file["bindings"] if binding["vhost"] == migration.name}
             body = json.dumps(file).encode()
