@@ -25,6 +25,8 @@ from .test_migration import ADMIN_PASSWORD, QUORUM, Command, Source
 SEEDS = range(1, 21)
 # A migration mostly waits for RabbitMQ's statistics.
 PARALLEL = 7
+# A late queue needs three rounds of the command. On a busy machine, one takes up to a minute with its pause.
+BINDING_DEADLINE_S = 240
 SIZES = [0] * 30 + [2_000] * 10 + [60_000] * 3 + [1_000_000]
 QUEUE_ARGUMENTS = [{}, QUORUM, {"x-max-priority": 5}, {"x-max-length": 1_000}, QUORUM | {"x-overflow": "reject-publish"}]
 KEYS = ["a", "b", "c"]
@@ -157,11 +159,11 @@ class Migration:
             match self.random.randrange(8):
                 case 0:
                     self.bind(self.random.choice(self.queues))
-                    eventually(self.check_has_bindings)
+                    eventually(self.check_has_bindings, BINDING_DEADLINE_S)
                 case 1:
                     self.late_queues.add(f"q{len(self.queues)}")
                     self.add_queue()
-                    eventually(self.check_has_bindings)
+                    eventually(self.check_has_bindings, BINDING_DEADLINE_S)
                 case 2:
                     eventually(self.check_has_links)
                     command.kill()
