@@ -101,7 +101,7 @@ async fn returning_node_refuses_a_user_that_was_deleted_in_its_absence() -> Resu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo xtask check e2e`"]
-async fn first_node_of_a_grown_cluster_rejoins_although_it_lists_no_peer() -> Result<()> {
+async fn first_node_of_a_grown_cluster_stops_if_it_has_formed_a_second_one() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     cluster.create_subscribed_topic("orders").await?;
     let early =
@@ -115,6 +115,18 @@ async fn first_node_of_a_grown_cluster_rejoins_although_it_lists_no_peer() -> Re
 
     cluster.nodes[0].kill().await?;
     cluster.nodes[0].wipe()?;
+    for other in &cluster.nodes[1..] {
+        other.pause().await?;
+    }
+    cluster.nodes[0].start()?;
+    cluster.nodes[0].wait_ready().await?;
+    cluster.nodes[1..].iter().try_for_each(|other| other.resume())?;
+
+    cluster.nodes[0].wait(Duration::from_secs(60)).await?;
+    ensure!(cluster.nodes[0].log().contains("WRONG_CLUSTER"));
+
+    cluster.nodes[0].wipe()?;
+    cluster.nodes[0].peers = cluster.nodes[2].peers.clone();
     cluster.nodes[0].start()?;
     cluster.wait_ready().await?;
 
