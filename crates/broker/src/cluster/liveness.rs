@@ -163,7 +163,7 @@ impl Liveness {
         *at_start = index.min(*at_start);
     }
 
-    /// The index that a replica must have applied to count as caught up. It may lag by [`LAG_MAX`] entries, but needs all that
+    /// The index that a replica must have applied to count as caught up. It may lag by [`LAG_MAX`] entries, but needs the entries that
     /// it has missed while the node was down: one of them may have taken its vote away.
     pub(crate) fn required_index(&self, group: GroupId) -> u64 {
         let at_start = self.inner.lock().index_at_start.get(&group).copied().unwrap_or_default();

@@ -41,7 +41,7 @@ pub(crate) struct RestoreArgs {
     /// Only check that the backup can be restored; needs no cluster.
     #[arg(long)]
     dry_run: bool,
-    /// Restore although existing users or roles differ from those of the backup.
+    /// Restore although existing users or roles differ from the backup.
     #[arg(long)]
     keep_users: bool,
     #[command(flatten)]

@@ -188,7 +188,7 @@ pub struct BackupReader<R> {
     shards_remaining: u32,
     is_in_shard: bool,
     access: Option<Bytes>,
-    /// The frame behind those of `access`, until it is used.
+    /// The frame that follows `access`, until it is used.
     read_ahead: Option<(u8, Bytes)>,
 }
 
@@ -231,7 +231,7 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
     /// The definitions file with the users, roles and quotas, if the backup has one.
     ///
     /// # Errors
-    /// Those of [`Self::next`].
+    /// As [`Self::next`].
     pub async fn access(&mut self) -> Result<Option<&Bytes>, FormatError> {
         if self.vhosts.is_empty() {
             self.read_ahead = Some(self.next_frame().await?);

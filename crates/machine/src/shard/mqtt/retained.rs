@@ -43,7 +43,7 @@ pub(crate) struct Exempt {
 }
 
 impl Queue {
-    /// The number and the size of the exempt messages among those that a length limit would count.
+    /// The number and the size of the messages that a length limit must not count.
     pub(crate) fn exempt_from_limit(&self) -> (u64, u64) {
         let Some(session) = &self.mqtt else { return (0, 0) };
         let Exempt { waiting_copies, leased_copies, sent, sent_bytes, .. } = session.exempt;
