@@ -822,8 +822,10 @@ proptest! {
             }
             host.wait(millis);
 
+            // A queue that fills up while a dead letter waits for another one takes that dead letter.
+            let excess = u64::from(queues.len() > 1);
             for (name, (_, max)) in queues.iter().zip(&destinations) {
-                prop_assert!(host.driver.queue(name).counters.ready <= *max);
+                prop_assert!(host.driver.queue(name).counters.ready <= max + excess);
             }
         }
 
