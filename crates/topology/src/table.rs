@@ -519,7 +519,7 @@ settings! {
         reach: AllMessages,
         kind: Time(1, TIME_MS_MAX),
         details: "The type x-message-deduplication uses cache-ttl instead. For a queue, an AMQP message \
-            needs the header x-deduplication-header.",
+            needs the header x-deduplication-header, or an exchange with a window.",
         types: &[Standard, Classic, Quorum, Topic],
         policy: Some(Combine::Own),
         compare: Compare::Always,

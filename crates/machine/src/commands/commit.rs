@@ -269,6 +269,18 @@ impl Shard {
             )?;
             fragment = fragment.saturating_add(publish.fragment_bytes);
             self.check_key_limits(publish.runs, routing.as_ref(), &mut new_keys, &ctx.limits)?;
+
+            // A discarded message leaves no ID behind, so a later message of this commit may have the same one.
+            if let Some((id, routing)) = checked.message_id.zip(routing.as_ref())
+                && !is_duplicate
+                && self.discards_all(routing, publish.runs)
+            {
+                new_ids.entry(publish.topic).or_default().remove(&id);
+                for reached in routing.topics.iter().skip(1) {
+                    forwarded_ids.remove(&(reached.topic, id));
+                }
+            }
+
             if publish.mandatory && !is_duplicate {
                 self.check_routable(&publish, routing.as_ref())?;
             }

@@ -225,6 +225,11 @@ impl Shard {
         union(retained)
     }
 
+    /// Whether a publish reaches no queue, and no topic retains any of its messages.
+    pub(crate) fn discards_all(&self, routing: &RoutingPlan, runs: Runs<'_>) -> bool {
+        routing.routed().is_empty() && self.retained_messages(routing, runs).is_empty()
+    }
+
     /// Whether the queue of a route cannot miss its messages.
     fn is_certain(&self, route: &Route, runs: &NumberedRuns<'_>) -> bool {
         self.queues.get(&route.queue).filter(|queue| queue.config.queue_type.is_mqtt()).is_none_or(|queue| {

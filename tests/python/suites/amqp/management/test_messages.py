@@ -182,3 +182,21 @@ def test_connection_that_floods_a_queue_is_found_and_told_why_it_is_closed(admin
     with pytest.raises(pika.exceptions.ConnectionClosedByBroker) as caught:
         flooder.connection.sleep(10)
     assert (caught.value.reply_code, caught.value.reply_text) == (320, "CONNECTION_FORCED - too fast")
+
+
+def test_unrouted_message_of_a_transaction_claims_no_id(admin):
+    admin.put("vhosts/claims")
+
+    with admin.connect("claims") as connection:
+        channel = connection.channel()
+        channel.exchange_declare("once", "direct", arguments={"x-deduplication-window": 60_000})
+        channel.exchange_bind("once", "amq.fanout")
+        channel.queue_declare("jobs", durable=True)
+        channel.queue_bind("jobs", "once", "bound")
+
+        channel.tx_select()
+        for key in ("unbound", "bound", "bound"):
+            channel.basic_publish("amq.fanout", key, b"", pika.BasicProperties(headers={"x-deduplication-header": "7"}))
+        channel.tx_commit()
+
+        assert channel.queue_declare("jobs", passive=True).method.message_count == 1
