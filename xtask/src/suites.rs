@@ -226,6 +226,14 @@ pub(crate) const SUITES: &[Suite] = &[
         ),
     },
     Suite {
+        name: "definitions",
+        checks: "Random rollouts of a definitions file, compared with a model",
+        due: Due::Release,
+        minutes: 6,
+        tools: &[PYTHON, OPENSSL],
+        program: Pytest(Build::Test, "suites/amqp/test_random_definitions.py -m slow"),
+    },
+    Suite {
         name: "frameworks",
         checks: "Celery, Dramatiq, Spring, NestJS and Watermill, while nodes fail",
         due: Due::Release,

@@ -3,7 +3,7 @@
 use super::failure::{Failure, FailureSignal};
 use super::first_user::create_first_user;
 use crate::admin::access::AccessService;
-use crate::admin::definitions::{Entries, Origin};
+use crate::admin::definitions::{Entries, Origin, Scope};
 use crate::admin::node_status::{NodeStatus, placed_groups};
 use crate::admin::{definitions, read_system};
 use crate::auth::Caller;
@@ -169,22 +169,16 @@ impl Provisioning {
         let gateway = &self.service.gateway;
         let unreadable = |error| Refusal::invalid(format!("cannot read {}: {error}", path.display()));
         let text = tokio::fs::read(path).await.map_err(unreadable)?;
-        let mut entries = Entries::parse(&text, &self.service.passwords).await?;
+        let entries = Entries::parse(&text, applied, &self.service.passwords).await?;
 
         let node = self.config.node;
         let file = entries.fingerprint();
 
-        // The obstacle of an entry may be gone, such as a queue of another type.
-        let is_retry = applied.is_newest(file) && entries.prepare_retry(applied);
-        if !is_retry && applied.file_of(node) == Some(file) {
-            return Ok(());
-        }
-
-        let entries = if is_retry || applied.is_change(node, file) {
-            self.import_entries(path, entries, applied).await?
-        } else {
-            entries.fingerprints().filter(|entry| applied.contains(*entry)).collect()
-        };
+        // The obstacle of a skipped entry may be gone, such as a queue of another type. But a second attempt to grant access could
+        // undo a revocation.
+        let is_change = applied.is_change(node, file);
+        let scope = Scope { access: is_change, others: is_change || applied.is_newest(file) };
+        let entries = self.import_entries(path, &entries, scope, applied).await?;
 
         // Without users, the operator must correct the settings. The next start then applies the whole file.
         let auth = &self.config.auth;
@@ -199,23 +193,24 @@ impl Provisioning {
     async fn import_entries(
         &self,
         path: &Path,
-        mut entries: Entries,
+        entries: &Entries,
+        mut scope: Scope,
         applied: &AppliedDefinitions,
     ) -> Result<Vec<Fingerprint>, Refusal> {
         let request = v1::ImportDefinitionsRequest {
-            file: entries.candidates(applied).into(),
+            file: entries.candidates(scope).into(),
             dry_run: true,
             ..Default::default()
         };
         let plan = self.submit(&request).await?.objects;
 
-        let report = match self.import_and_recheck(entries.changes_since(applied, &plan)).await {
+        let report = match self.import_and_recheck(entries.changes(scope, &plan)).await {
             Err(refusal) if self.is_restart && refusal.reason == Reason::WouldDeleteMessages => {
                 tracing::error!(%refusal, "kept the existing definitions, except for access: apply the file with `quorate definitions import --yes`");
 
                 // A revoked permission must not wait for that.
-                entries.keep_only_access_changes(applied);
-                self.import_and_recheck(entries.changes_since(applied, &plan)).await?
+                scope.others = false;
+                self.import_and_recheck(entries.changes(scope, &plan)).await?
             }
             outcome => outcome?,
         };
@@ -229,8 +224,10 @@ impl Provisioning {
         for object in &skipped {
             tracing::warn!("the import skipped {}", describe(object));
         }
-        tracing::info!(target: "audit", file = %path.display(), changes = changed.len(), "imported the definitions");
-        Ok(entries.applied_after(applied, &skipped))
+        if scope.access || !changed.is_empty() {
+            tracing::info!(target: "audit", file = %path.display(), changes = changed.len(), "imported the definitions");
+        }
+        Ok(entries.applied_after(scope, &report.objects))
     }
 
     /// Nodes that start together import at the same time, and each skips objects that another has just created. A second import

@@ -35,14 +35,9 @@ impl AppliedDefinitions {
         self.files.history.is_empty()
     }
 
-    /// The file with which a node last started.
-    pub fn file_of(&self, node: NodeId) -> Option<Fingerprint> {
-        self.files.by_node.get(&node).copied()
-    }
-
     /// Whether a node that starts with this file brings a change. During a rollout, the nodes have different files.
     pub fn is_change(&self, node: NodeId, file: Fingerprint) -> bool {
-        match self.file_of(node) {
+        match self.files.by_node.get(&node).copied() {
             Some(previous) => file != previous && !self.is_newest(file),
             None => !self.files.history.contains(&file),
         }

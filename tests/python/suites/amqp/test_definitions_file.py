@@ -40,6 +40,16 @@ def test_queue_that_is_created_again_gets_its_bindings(cluster):
     assert [binding["destination"] for binding in export(cluster)["bindings"]] == ["mail"]
 
 
+def test_skipped_binding_does_not_bring_back_another_one(cluster):
+    file = {"queues": [QUEUE], "bindings": [BINDING, BINDING | {"source": "amq.fanout"}]}
+    restart(cluster.nodes[0], file)
+    cluster.run("queue delete mail --yes")
+    cluster.run("queue create mail --type classic")
+
+    restart(cluster.nodes[0], file)
+    assert export(cluster)["bindings"] == []
+
+
 def test_each_changed_entry_is_applied_once(cluster):
     first, second, _ = cluster.nodes
     changed = policies(one=1, two=20)

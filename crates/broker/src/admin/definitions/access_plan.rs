@@ -2,8 +2,9 @@
 
 use super::fields::Fields;
 use super::file::File;
+use super::identity::Object;
 use super::native::parse_quota;
-use super::steps::{Object, Report, Step, final_outcome};
+use super::steps::{Report, Step, final_outcome};
 use super::users::{
     add_permissions, add_topic_permission, parse_user, permissions_json, topic_permissions_json,
 };
@@ -67,15 +68,13 @@ pub(super) async fn plan(
         let name = fields.label("name");
         let added = final_outcome(planner.add_user(fields, file.default_digest, &service.passwords).await)?;
 
-        if planner.report.unless_skipped(&Object::new("user", "", name), added).is_none() {
+        if planner.report.unless_skipped(&Object::of("users", "", fields), added).is_none() {
             planner.skipped_users.insert(name.to_owned());
         }
     }
     for fields in file.cluster.list("permissions") {
         let added = planner.add_permission(fields);
-        planner
-            .report
-            .unless_skipped(&Object::new("permission", fields.label("vhost"), fields.label("user")), added);
+        planner.report.unless_skipped(&Object::of("permissions", "", fields), added);
     }
     for fields in file.cluster.list("topic_permissions") {
         let added = planner.add_topic_permission(fields);
@@ -97,7 +96,7 @@ struct Planner<'a> {
 
 impl Planner<'_> {
     fn role(&mut self, fields: Fields<'_>) -> Option<Step> {
-        let object = Object::new("role", "", fields.label("name"));
+        let object = Object::of("roles", "", fields);
         let role =
             self.report.unless_skipped(&object, fields.deserialize().and_then(|role| parse_role(&role)))?;
 
@@ -111,8 +110,7 @@ impl Planner<'_> {
     }
 
     fn quota(&mut self, fields: Fields<'_>) -> Option<Step> {
-        let scope = if fields.get("user").is_some() { "user" } else { "vhost" };
-        let object = Object::new("quota", "", format!("{scope} {}", fields.label(scope)));
+        let object = Object::of("quotas", "", fields);
         let (target, quota) = self.report.unless_skipped(&object, parse_quota(fields))?;
 
         let is_equal = self.current.quotas.get(&target).map(|current| *current == quota);
@@ -226,7 +224,7 @@ impl Planner<'_> {
             permissions_json(&new).iter().filter(|permission| !old_permissions.contains(permission))
         {
             let exists = old_permissions.iter().any(|old| old["vhost"] == permission["vhost"]);
-            let object = Object::new("permission", Fields(permission).label("vhost"), &name);
+            let object = Object::of("permissions", "", Fields(permission));
             lines.push(if exists { object.changed("") } else { object.created() });
         }
 
@@ -294,7 +292,5 @@ fn takes_over_roles(current: &UserRecord, change: &UserChange, origin: Origin) -
 }
 
 fn topic_permission_object(fields: Fields<'_>) -> Object {
-    let name = format!("{} on {}", fields.label("user"), fields.label("exchange"));
-
-    Object::new("topic permission", fields.label("vhost"), name)
+    Object::of("topic_permissions", "", fields)
 }

@@ -1,11 +1,14 @@
 //! Finds the entries of a definitions file that have changed since the cluster last applied one.
+//!
+//! One rule selects them: an entry is imported until that has succeeded once, and again whenever its object or a parent is created.
 
 use super::fields::{Fields, decode_json};
-use super::file::NATIVE;
+use super::file::{NATIVE, NATIVE_LISTS};
+use super::identity::Object;
 use crate::auth::Passwords;
 use fancy_regex::Regex;
 use quorate_machine::{AppliedDefinitions, Fingerprint};
-use quorate_types::Refusal;
+use quorate_types::{Refusal, VhostName};
 use quorate_wire::v1;
 use ring::digest::{SHA256, digest};
 use serde_json::Value as Json;
@@ -21,11 +24,22 @@ pub(crate) struct Entries {
     entries: Vec<Entry>,
 }
 
+/// The kinds of entries that one start of a node may import.
+#[derive(Clone, Copy)]
+pub(crate) struct Scope {
+    /// Users, roles and permissions.
+    pub(crate) access: bool,
+    pub(crate) others: bool,
+}
+
 struct Entry {
     /// The JSON pointer of its list, such as `/queues`.
     list: String,
     value: Json,
     fingerprint: Fingerprint,
+    object: Object,
+    parents: Vec<Object>,
+    is_applied: bool,
     /// Each start declares such an object if it is missing, as in RabbitMQ.
     deletes_itself: bool,
 }
@@ -33,7 +47,11 @@ struct Entry {
 impl Entries {
     /// # Errors
     /// `INVALID_ARGUMENT` if the text is not a JSON object.
-    pub(crate) async fn parse(text: &[u8], passwords: &Passwords) -> Result<Self, Refusal> {
+    pub(crate) async fn parse(
+        text: &[u8],
+        applied: &AppliedDefinitions,
+        passwords: &Passwords,
+    ) -> Result<Self, Refusal> {
         let mut outline = decode_json(text)?;
         outline.sort_all_objects();
 
@@ -43,148 +61,99 @@ impl Entries {
 
         let mut entries = Vec::new();
         for (list, values) in lists {
-            for value in without_overridden(&list, values) {
+            let name = list.rsplit('/').next().unwrap_or_default();
+            let default_host = if NATIVE_LISTS.contains(&name) { VhostName::DEFAULT } else { "" };
+
+            for value in values {
                 let mut text = format!("{list} {value}");
 
                 // A fast hash on disk would let a thief guess the password.
                 if value.get("password").is_some() {
                     text = passwords.hash_with_salt(&text, SALT).await?.0;
                 }
+                let fingerprint = fingerprint_of(text.as_bytes());
+                let host = value["vhost"].as_str().unwrap_or(default_host);
+
                 entries.push(Entry {
                     list: list.clone(),
+                    fingerprint,
+                    object: Object::of(name, host, Fields(&value)),
+                    parents: Object::parents_of(name, host, Fields(&value)),
+                    is_applied: applied.contains(fingerprint),
                     deletes_itself: deletes_itself(&list, &value, &expiring),
                     value,
-                    fingerprint: fingerprint_of(text.as_bytes()),
                 });
             }
         }
+
+        // Of two entries for one object, the last applies. But bindings can have equal names, and declarations must agree.
+        let mut seen = BTreeSet::new();
+        entries.reverse();
+        entries.retain(|entry| entry.object.is_topology() || seen.insert(entry.object.clone()));
+        entries.reverse();
+
         Ok(Self { outline, entries })
     }
 
     /// Does not depend on the formatting of the file, or on the order of its entries.
     pub(crate) fn fingerprint(&self) -> Fingerprint {
-        let sorted = BTreeSet::from_iter(self.fingerprints());
+        let sorted = BTreeSet::from_iter(self.entries.iter().map(|entry| entry.fingerprint));
 
         fingerprint_of(&Vec::from_iter(sorted.iter().flat_map(|entry| entry.0.to_le_bytes())))
     }
 
-    pub(crate) fn fingerprints(&self) -> impl Iterator<Item = Fingerprint> {
-        self.entries.iter().map(|entry| entry.fingerprint)
+    /// A file with the entries whose objects may be missing. Its dry run is the plan for [`Self::changes`].
+    pub(crate) fn candidates(&self, scope: Scope) -> String {
+        self.file_with(scope, |entry| entry.deletes_itself || !entry.is_applied)
     }
 
-    /// Forgets the changes of everything but users, roles and permissions.
-    pub(crate) fn keep_only_access_changes(&mut self, applied: &AppliedDefinitions) {
-        self.entries.retain(|entry| applied.contains(entry.fingerprint) || entry.is_access());
-    }
+    /// A file with the entries that must be imported.
+    pub(crate) fn changes(&self, scope: Scope, plan: &[v1::ImportedObject]) -> String {
+        let created = objects_with("create", plan);
 
-    /// Forgets the skipped users, roles and permissions, because a later attempt could undo a revocation. Returns whether any
-    /// other entry is not applied, or may have deleted itself.
-    pub(crate) fn prepare_retry(&mut self, applied: &AppliedDefinitions) -> bool {
-        self.entries.retain(|entry| applied.contains(entry.fingerprint) || !entry.is_access());
-        self.entries.iter().any(|entry| entry.deletes_itself || !applied.contains(entry.fingerprint))
-    }
-
-    /// A file with the entries whose objects may be missing. Its dry run is the plan for [`Self::changes_since`].
-    pub(crate) fn candidates(&self, applied: &AppliedDefinitions) -> String {
-        self.file_with(|entry| entry.deletes_itself || !applied.contains(entry.fingerprint))
-    }
-
-    /// A file with only the entries that were not applied, and the entries that belong to an object which `plan` creates again.
-    pub(crate) fn changes_since(&self, applied: &AppliedDefinitions, plan: &[v1::ImportedObject]) -> String {
-        let created = plan.iter().filter(|object| object.action == "create");
-        let created = BTreeSet::from_iter(
-            created.map(|object| [object.kind.as_str(), &object.virtual_host, &object.name]),
-        );
-
-        self.file_with(|entry| {
-            !applied.contains(entry.fingerprint) || entry.owners().iter().any(|owner| created.contains(owner))
+        self.file_with(scope, |entry| {
+            !entry.is_applied
+                || created.contains(&entry.object)
+                || entry.parents.iter().any(|parent| created.contains(parent))
         })
     }
 
-    fn file_with(&self, is_wanted: impl Fn(&Entry) -> bool) -> String {
+    /// The entries that count as applied after the import of [`Self::changes`].
+    pub(crate) fn applied_after(&self, scope: Scope, report: &[v1::ImportedObject]) -> Vec<Fingerprint> {
+        let skipped = objects_with("skip", report);
+        // The report has only one line for all contents of a skipped virtual host.
+        let is_skipped = |object: &Object| {
+            skipped.contains(object)
+                || (!object.is_access() && skipped.contains(&Object::host(&object.virtual_host)))
+        };
+
+        let applied = self
+            .entries
+            .iter()
+            .filter(|entry| entry.is_applied || (scope.includes(entry) && !is_skipped(&entry.object)));
+        applied.map(|entry| entry.fingerprint).collect()
+    }
+
+    fn file_with(&self, scope: Scope, is_wanted: impl Fn(&Entry) -> bool) -> String {
         let mut file = self.outline.clone();
 
-        for entry in self.entries.iter().filter(|entry| is_wanted(entry)) {
+        for entry in self.entries.iter().filter(|entry| scope.includes(entry) && is_wanted(entry)) {
             if let Some(Json::Array(list)) = file.pointer_mut(&entry.list) {
                 list.push(entry.value.clone());
             }
         }
         file.to_string()
     }
+}
 
-    /// The entries that count as applied after an import of the changes. A correct entry can be skipped for a mistake in
-    /// another one, and must then be applied together with the correction.
-    pub(crate) fn applied_after(
-        &self,
-        before: &AppliedDefinitions,
-        skipped: &[&v1::ImportedObject],
-    ) -> Vec<Fingerprint> {
-        let applied = self.entries.iter().filter(|entry| {
-            before.contains(entry.fingerprint)
-                || !skipped.iter().any(|object| entry.may_be_skipped_as(object))
-        });
-
-        applied.map(|entry| entry.fingerprint).collect()
+impl Scope {
+    fn includes(self, entry: &Entry) -> bool {
+        if entry.object.is_access() { self.access } else { self.others }
     }
 }
 
-impl Entry {
-    fn is_access(&self) -> bool {
-        ["users", "roles", "permissions"].iter().any(|list| self.list.ends_with(list))
-    }
-
-    /// The kind, the virtual host and the name of each object whose deletion also deletes this entry.
-    fn owners(&self) -> [[&str; 3]; 5] {
-        let text = |key| self.value[key].as_str().unwrap_or_default();
-
-        [
-            ["virtual host", "", text("vhost")],
-            ["user", "", text("user")],
-            ["exchange", text("vhost"), text("source")],
-            [self.value["destination_type"].as_str().unwrap_or("queue"), text("vhost"), text("destination")],
-            [self.list.trim_matches(['/', 's']), text("vhost"), text("name")],
-        ]
-    }
-
-    fn may_be_skipped_as(&self, object: &v1::ImportedObject) -> bool {
-        let fields = Fields(&self.value);
-
-        let has_name = fields.label("name") == object.name && fields.label("vhost") == object.virtual_host;
-
-        match object.kind.as_str() {
-            "virtual host" => {
-                fields.label(if self.list == "/vhosts" { "name" } else { "vhost" }) == object.name
-            }
-            "binding" => self.list.ends_with("bindings"),
-            kind @ ("exchange" | "queue" | "role" | "user") => {
-                has_name && self.list.ends_with(&format!("/{kind}s"))
-            }
-            "policy" => has_name && self.list == "/policies",
-            "quota" => self.list.ends_with("/quotas"),
-            "permission" => self.list.ends_with("permissions") && fields.label("user") == object.name,
-            "topic permission" => {
-                self.list == "/topic_permissions"
-                    && object.name.starts_with(&format!("{} on ", fields.label("user")))
-            }
-            _ => has_name && self.list == "/parameters",
-        }
-    }
-}
-
-/// Of two entries for one object, the last applies.
-fn without_overridden(list: &str, mut values: Vec<Json>) -> Vec<Json> {
-    if ["users", "roles", "permissions", "policies", "parameters", "quotas"]
-        .iter()
-        .any(|end| list.ends_with(end))
-    {
-        let mut seen = BTreeSet::new();
-        values.reverse();
-        values.retain(|value| {
-            seen.insert(["vhost", "name", "user", "exchange", "component"].map(|key| value[key].to_string()))
-        });
-        values.reverse();
-    }
-    values
+fn objects_with(action: &str, report: &[v1::ImportedObject]) -> BTreeSet<Object> {
+    report.iter().filter(|line| line.action == action).map(Object::reported).collect()
 }
 
 /// The patterns of the policies that make queues expire, each with its virtual host.

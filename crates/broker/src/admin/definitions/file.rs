@@ -1,7 +1,8 @@
 //! Splits a definitions file by virtual host.
 
 use super::fields::Fields;
-use super::steps::{Object, Report};
+use super::identity::Object;
+use super::steps::Report;
 use crate::auth::Digest;
 use quorate_types::{Refusal, VhostName};
 use serde_json::Value as Json;
@@ -13,7 +14,7 @@ pub(super) const NATIVE_FORMAT: u32 = 1;
 
 /// The lists whose objects belong to a virtual host: in RabbitMQ's format, and in the native section.
 const HOST_LISTS: [&str; 5] = ["parameters", "policies", "exchanges", "queues", "bindings"];
-const NATIVE_LISTS: [&str; 2] = ["queue_bindings", "topic_bindings"];
+pub(super) const NATIVE_LISTS: [&str; 2] = ["queue_bindings", "topic_bindings"];
 
 /// The lists whose objects belong to the whole cluster.
 const CLUSTER_LISTS: [&str; 3] = ["users", "permissions", "topic_permissions"];
@@ -102,7 +103,7 @@ impl<'a> File<'a> {
         self.virtual_hosts.insert(target, Part { is_listed: true, ..own.unwrap_or_default().1 });
 
         for name in hosts.keys() {
-            report.skip(Object::new("virtual host", "", name), REASON);
+            report.skip(Object::host(name), REASON);
         }
         for list in std::mem::take(&mut self.cluster).lists.keys() {
             report.skip(Object::new("list", "", list), REASON);

@@ -2,10 +2,11 @@
 
 use super::fields::Fields;
 use super::file::Part;
+use super::identity::Object;
 use super::link_plan::link_kind_of;
 use super::objects::{limit_change, metadata_changes};
 use super::policies::parse_policy;
-use super::steps::{Line, Object, Report};
+use super::steps::{Line, Report};
 use quorate_machine::{VhostConfig, VhostSetting};
 use quorate_topology::PolicyKind;
 use quorate_types::Refusal;
@@ -32,7 +33,7 @@ pub(super) fn plan(
     let mut planner = Planner { virtual_host, report, wanted: BTreeMap::new() };
 
     for host in part.list("vhosts") {
-        planner.add("metadata", "of the virtual host", metadata_changes(host));
+        planner.add(Object::new("metadata", virtual_host, "of the virtual host"), metadata_changes(host));
         planner.add_limits(host.nested("limits"));
     }
     for policy in part.list("policies") {
@@ -70,9 +71,7 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    fn add(&mut self, kind: &'static str, name: &str, changes: Result<Vec<VhostSetting>, Refusal>) {
-        let object = Object::new(kind, self.virtual_host, name);
-
+    fn add(&mut self, object: Object, changes: Result<Vec<VhostSetting>, Refusal>) {
         if let Some(changes) = self.report.unless_skipped(&object, changes) {
             self.wanted.insert(object, changes);
         }
@@ -87,11 +86,7 @@ impl Planner<'_> {
             HOST_LIMITS => self.add_limits(parameter.nested("value")),
             _ if link_kind_of(component).is_some() => {}
             _ => self.report.skip(
-                Object::new(
-                    "parameter",
-                    self.virtual_host,
-                    format!("{component} {}", parameter.label("name")),
-                ),
+                Object::of("parameters", self.virtual_host, parameter),
                 "Quorate does not know this component",
             ),
         }
@@ -100,7 +95,7 @@ impl Planner<'_> {
     fn add_limits(&mut self, limits: Fields<'_>) {
         for name in limits.0.as_object().into_iter().flat_map(|limits| limits.keys()) {
             let change = limits.integer(name).and_then(|value| limit_change(name, value));
-            self.add("limit", name, change.map(|change| vec![change]));
+            self.add(Object::new("limit", self.virtual_host, name), change.map(|change| vec![change]));
         }
     }
 
@@ -125,7 +120,10 @@ impl Planner<'_> {
             });
         }
 
-        let label = if kind == PolicyKind::User { "policy" } else { "operator policy" };
-        self.add(label, name, policy.map(|policy| vec![VhostSetting::Policy(policy.into())]));
+        let list = if kind == PolicyKind::User { "policies" } else { "parameters" };
+        self.add(
+            Object::of(list, self.virtual_host, entry),
+            policy.map(|policy| vec![VhostSetting::Policy(policy.into())]),
+        );
     }
 }

@@ -2,7 +2,8 @@
 
 use super::fields::Fields;
 use super::file::{File, Part};
-use super::steps::{self, Object, Report, Step};
+use super::identity::Object;
+use super::steps::{self, Report, Step};
 use super::vhost_plan::shard_count;
 use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
 use crate::admin::outdated_links;
@@ -85,7 +86,7 @@ impl LinkImport<'_> {
 
         let stored = self.stored_links(vhost, part).await?;
         for (key, fields) in wanted {
-            let object = Object::new(key.kind.component(), virtual_host, &key.name);
+            let object = Object::of("parameters", virtual_host, fields);
             let Some(stored) = &stored else {
                 report.skip(object, "a link needs a virtual host with one shard");
                 continue;

@@ -12,6 +12,7 @@ mod file;
 #[cfg(test)]
 mod fuzz;
 mod host_plan;
+mod identity;
 pub mod link_plan;
 mod native;
 pub mod objects;
@@ -31,7 +32,7 @@ use steps::Report;
 use vhost_plan::VhostPlan;
 
 pub(crate) use access_plan::Origin;
-pub(crate) use entries::Entries;
+pub(crate) use entries::{Entries, Scope};
 pub(crate) use steps::call_all;
 
 pub(crate) async fn export(

@@ -1,5 +1,6 @@
 //! The steps of an import, and its report.
 
+use super::identity::Object;
 use crate::data::gateway::Gateway;
 use futures::future::join_all;
 use quorate_machine::{Answer, Op};
@@ -17,14 +18,6 @@ const IN_FLIGHT_MAX: usize = 500;
 const RETRY_FOR: Duration = Duration::from_secs(20);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
-/// An object of the file, as the report names it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Object {
-    pub(super) virtual_host: String,
-    pub(super) kind: &'static str,
-    pub(super) name: String,
-}
-
 /// One line of the report.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Line {
@@ -41,10 +34,6 @@ enum Action {
 }
 
 impl Object {
-    pub(super) fn new(kind: &'static str, virtual_host: &str, name: impl Display) -> Self {
-        Self { virtual_host: virtual_host.to_owned(), kind, name: name.to_string() }
-    }
-
     pub(super) fn created(self) -> Line {
         Line { action: Action::Create, object: self, detail: String::new() }
     }
@@ -90,7 +79,7 @@ impl Report {
     }
 
     pub(super) fn skip(&mut self, object: Object, reason: impl Display) {
-        if ["virtual host", "queue", "exchange", "topic", "binding"].contains(&object.kind) {
+        if object.is_topology() {
             self.missing.insert(object.clone());
         }
         self.skip_harmless(object, reason);
@@ -124,7 +113,7 @@ fn line_to_proto(Line { action, object, detail }: Line) -> v1::ImportedObject {
 
     v1::ImportedObject {
         action: action.to_owned(),
-        kind: object.kind.to_owned(),
+        kind: object.kind,
         virtual_host: object.virtual_host,
         name: object.name,
         detail,

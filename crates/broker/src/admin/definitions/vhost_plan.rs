@@ -2,8 +2,9 @@
 
 use super::file::Part;
 use super::host_plan::{self, HostChanges};
+use super::identity::Object;
 use super::policies::{Preview, policy_operations};
-use super::steps::{self, Object, Report, Step, final_outcome};
+use super::steps::{self, Report, Step, final_outcome};
 use super::wanted::{Wanted, WantedObject, destination_of};
 use crate::admin::outdated_links;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
@@ -50,7 +51,7 @@ impl VhostPlan {
     ) -> Result<Option<Self>, Refusal> {
         let plan = final_outcome(Self::build(gateway, virtual_host, part, report).await)?;
 
-        Ok(report.unless_skipped(&Object::new("virtual host", "", virtual_host), plan))
+        Ok(report.unless_skipped(&Object::host(virtual_host), plan))
     }
 
     async fn build(
@@ -109,7 +110,7 @@ impl VhostPlan {
             plans[0].policies.push(Step::new(ShardOp::ConfigureVhost(changes), lines));
         }
 
-        Ok(Self { object: Object::new("virtual host", "", virtual_host), vhost, groups, shards: plans })
+        Ok(Self { object: Object::host(virtual_host), vhost, groups, shards: plans })
     }
 
     pub(super) fn removed_messages(&self) -> u64 {

@@ -2,9 +2,10 @@
 
 use super::fields::Fields;
 use super::file::Part;
+use super::identity::Object;
 use super::native;
 use super::objects::{arguments_of, parse_declaration};
-use super::steps::{Object, Report};
+use super::steps::Report;
 use crate::admin::topology::listing::catalog::Catalog;
 use crate::admin::topology::operations::checked;
 use crate::data::host_settings::HostSettings;
@@ -53,18 +54,10 @@ impl<'a> Wanted<'a> {
 
     /// Adds the valid objects, and reports the others.
     pub(super) async fn add_all(&mut self, part: &Part<'_>, report: &mut Report) {
-        let lists = [
-            ("exchanges", "exchange"),
-            ("queues", "queue"),
-            ("bindings", "binding"),
-            ("queue_bindings", "binding"),
-            ("topic_bindings", "binding"),
-        ];
-
-        for (list, kind) in lists {
+        for list in ["exchanges", "queues", "bindings", "queue_bindings", "topic_bindings"] {
             for fields in part.list(list) {
-                let object = Object::new(kind, self.virtual_host, name_in_report(list, fields));
-                if kind != "exchange"
+                let object = Object::of(list, self.virtual_host, fields);
+                if list != "exchanges"
                     && [fields.label("name"), fields.label("destination")].into_iter().any(is_reserved_queue)
                 {
                     report.skip_harmless(
@@ -244,18 +237,6 @@ fn parse_exchange_name(name: &str) -> Result<TopicName, Refusal> {
     }
 
     wire::topic(name)
-}
-
-fn name_in_report(list: &str, fields: Fields<'_>) -> String {
-    let names = match list {
-        "bindings" => ["source", "destination", "routing_key"],
-        "queue_bindings" => ["topic", "queue", "filter"],
-        "topic_bindings" => ["from", "to", "filter"],
-        _ => return fields.label("name").to_owned(),
-    };
-    let [source, destination, key] = names.map(|name| fields.label(name));
-
-    format!("{source} to {destination} with {key:?}")
 }
 
 /// Whether an object exists only in the server that has exported it, or is a binding of such an object.

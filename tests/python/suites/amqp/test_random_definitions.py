@@ -1,0 +1,146 @@
+"""Mixes edits of the definitions file, partial rollouts and changes by hand, and compares the cluster with a model."""
+
+import json
+import random
+
+import pytest
+
+from support.user import User
+from support.waiting import eventually
+
+from .test_definitions_file import file_of, restart
+
+pytestmark = pytest.mark.slow
+
+STEPS = 25
+MISTYPED = "funout"
+
+# Each object as its list and its name, with the values that a file can give it. Parents come first.
+OBJECTS = {
+    ("exchanges", "events"): ["fanout", MISTYPED],
+    ("queues", "mail"): ["classic", "quorum"],
+    ("queues", "news"): ["classic", "quorum"],
+    ("bindings", "events/q/mail"): ["key"],
+    ("bindings", "events/q/news"): ["key"],
+    ("bindings", "absent/q/mail"): ["key"],
+    ("policies", "cap"): [1, 2],
+    ("users", "ada"): ["management", "monitoring"],
+    ("permissions", "ada"): ["mail", "news"],
+}
+
+
+class Model:
+    def __init__(self, nodes):
+        self.objects = {}
+        self.files = {node: {} for node in nodes}
+        self.newest = {}
+        self.applied = set()
+
+    def start(self, node, file):
+        is_change = file not in (self.files[node], self.newest)
+        self.files[node] = file
+        if is_change:
+            self.newest = file
+            self.applied &= file.items()
+        if file != self.newest:
+            return
+
+        missing = OBJECTS.keys() - self.objects.keys()
+        for key in filter(file.get, OBJECTS):
+            has_new_parent = any(parent in missing and parent in self.objects for parent in parents_of(key))
+            is_due = (key, file[key]) not in self.applied or has_new_parent
+
+            if is_due and (is_change or key[0] not in ("users", "permissions")) and self.put(key, file[key]):
+                self.applied.add((key, file[key]))
+
+    def put(self, key, value):
+        """Returns whether the import of one entry succeeds."""
+        conflicts = key[0] == "queues" and self.objects.get(key, value) != value
+        if conflicts or value == MISTYPED or any(parent not in self.objects for parent in parents_of(key)):
+            return False
+
+        self.objects[key] = value
+        return True
+
+    def delete(self, deleted):
+        self.objects = {key: value for key, value in self.objects.items() if deleted not in (key, *parents_of(key))}
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_cluster_follows_the_model(start_cluster, seed):
+    choices = random.Random(seed)
+    cluster = start_cluster(has_tls=True)
+    admin = User(cluster)
+    model = Model(cluster.nodes)
+
+    for node in cluster.nodes:
+        file_of(node).write_text("{}")
+        node.options = [f"--definitions-file={file_of(node)}"]
+
+    with cluster:
+        for _ in range(STEPS):
+            node = choices.choice(cluster.nodes)
+            file = choices.choice([model.files[node], model.newest, edited(model.newest, choices), edited(model.newest, choices)])
+            print(f"node {node.number} starts with {file}")
+
+            restart(node, as_definitions(file))
+            model.start(node, file)
+            assert objects_in(eventually(lambda: admin.get("definitions"))) == model.objects
+
+            for _ in range(3):
+                change_by_hand(admin, model, choices)
+
+
+def edited(file, choices):
+    changes = {key: choices.choice([None, *OBJECTS[key] * 3]) for key in choices.sample(list(OBJECTS), 4)}
+    return {key: value for key, value in (file | changes).items() if value}
+
+
+def change_by_hand(admin, model, choices):
+    # A deleted parent takes its children with it, so they would rarely be changed on their own.
+    key = kind, name = choices.choice([*OBJECTS, *list(filter(parents_of, model.objects)) * 3])
+
+    if key in model.objects and choices.random() < 0.7:
+        print(f"the operator deletes {key}")
+        paths = {"users": f"users/{name}", "bindings": f"bindings/%2F/e/{name}/key"}
+        admin.call("DELETE", paths.get(kind, f"{kind}/%2F/{name}"))
+        model.delete(key)
+    else:
+        value = choices.choice(OBJECTS[key])
+        print(f"the operator sets {key} to {value}")
+        admin.import_text(json.dumps(as_definitions({key: value})))
+        model.put(key, value)
+
+
+def parents_of(key):
+    kind, name = key
+    if kind == "bindings":
+        return list(zip(["exchanges", "queues"], name.split("/q/")))
+    return [("users", name)] if kind == "permissions" else []
+
+
+def entry_of(key, value):
+    kind, name = key
+    source, _, destination = name.partition("/q/")
+
+    if kind == "users":
+        return {"name": name, "password_hash": "", "tags": [value]}
+    fields = {
+        "exchanges": {"name": name, "type": value, "durable": True},
+        "queues": {"name": name, "durable": True, "arguments": {"x-queue-type": value}},
+        "bindings": {"source": source, "destination": destination, "destination_type": "queue", "routing_key": value},
+        "policies": {"name": name, "pattern": "mail", "definition": {"max-length": value}},
+        "permissions": {"user": name, "configure": "", "write": "", "read": value},
+    }
+    return {"vhost": "/", **fields[kind]}
+
+
+def as_definitions(file):
+    return {kind: [entry_of(key, value) for key, value in file.items() if key[0] == kind] for kind, _ in file}
+
+
+def objects_in(export):
+    def has(key, value):
+        return any(entry == entry | entry_of(key, value) for entry in export[key[0]])
+
+    return {key: value for key, values in OBJECTS.items() for value in values if has(key, value)}
