@@ -63,7 +63,7 @@ impl Shard {
 
     /// The topic to which a dead letter moves, if both exist.
     pub(crate) fn destination_of(&self, id: QueueId, number: u64) -> Option<TopicId> {
-        let (_, dead) = self.queues.get(&id)?.dead_letters.containing(number)?;
+        let (_, dead) = self.queues.get(&id)?.dead_letters.runs().containing(number)?;
 
         self.topic_names.get(dead.destination.as_ref()?.address.topic.as_str())
     }

@@ -5,7 +5,7 @@ use crate::codec::{DecodeError, decode_row, encode_row};
 use crate::context::Context;
 use crate::paged::{PagedMap, Record, RowSource};
 use crate::rows::{self, RowKey};
-use crate::shard::{Block, DelayedRun, ReadyRun};
+use crate::shard::{Block, DeadRun, DelayedRun, ReadyRun};
 use quorate_fuzz::{Codec, InputStats, InvalidValue, Source, Target, run};
 use quorate_topology::Declaration;
 use serde::Serialize;
@@ -48,12 +48,13 @@ macro_rules! with_row_type {
             RowKey::Retained(_) => $function::<crate::shard::RetainedMessage>($($argument),*),
             RowKey::MessageIds(..) | RowKey::QueueMessageIds(..) => $function::<rows::topic::IdPage>($($argument),*),
             RowKey::KeyIndex(..) => $function::<rows::topic::KeyPage>($($argument),*),
-            RowKey::BlockPage(..) | RowKey::ReadyPage(..) | RowKey::DelayedPage(..) | RowKey::EntryPage(_) => {
-                $function::<Vec<u8>>($($argument),*)
-            }
+            RowKey::BlockPage(..)
+            | RowKey::ReadyPage(..)
+            | RowKey::DelayedPage(..)
+            | RowKey::DeadLetters(..)
+            | RowKey::EntryPage(_) => $function::<Vec<u8>>($($argument),*),
             RowKey::Cancelled(..) => $function::<()>($($argument),*),
             RowKey::Superseded(..) => $function::<u64>($($argument),*),
-            RowKey::DeadLetters(..) => $function::<rows::queue::DeadLetterPage>($($argument),*),
             RowKey::TopicDeclaration(_) | RowKey::QueueDeclaration(_) => $function::<Declaration>($($argument),*),
             RowKey::Restore => $function::<crate::op::restore::RestoreProgress>($($argument),*),
             RowKey::RestoredVhost(_) => $function::<crate::RestoreToken>($($argument),*),
@@ -89,6 +90,7 @@ pub(super) fn any_value(key: RowKey, source: &mut Source<'_>) -> Result<Vec<u8>,
         RowKey::BlockPage(..) => arbitrary_page::<Block>(source),
         RowKey::ReadyPage(..) => arbitrary_page::<ReadyRun>(source),
         RowKey::DelayedPage(..) => arbitrary_page::<DelayedRun>(source),
+        RowKey::DeadLetters(..) => arbitrary_page::<DeadRun>(source),
         _ => with_row_type!(key, arbitrary_row(source)),
     }
 }

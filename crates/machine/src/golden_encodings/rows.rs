@@ -18,9 +18,9 @@ use crate::sessions::producers::{FencedSession, Producer};
 use crate::sessions::reply_cache::{ReplyCache, ReplyPage};
 use crate::sessions::{Session, SessionKind};
 use crate::shard::{
-    Abandonment, Backfill, Block, Closing, Consumer, Copies, DeadLetters, DeadRun, DelayedRun, KeyIndex,
-    LatestEntry, Lease, Mark, MarkedOffset, MessageIdRecord, MessageIds, Origin, Pause, Queue, ReadyRun,
-    RetainedEntry, SharedCopy, Topic,
+    Abandonment, Backfill, Block, Closing, Consumer, Copies, DeadRun, DelayedRun, KeyIndex, LatestEntry,
+    Lease, Mark, MarkedOffset, MessageIdRecord, MessageIds, Origin, Pause, Queue, ReadyRun, RetainedEntry,
+    SharedCopy, Topic,
 };
 use crate::shard::{Destination, Guarantee};
 use crate::system::{Placement, VhostView};
@@ -287,11 +287,7 @@ fn queue_rows() -> Vec<Example> {
             guarantee: Guarantee::AtLeastOnce,
         }),
     };
-    let mut dead_letters = DeadLetters::default();
-    dead_letters.insert(rows::queue::numbers_per_page() + 10, dead.clone());
-    let bytes = rows::queue::encode_dead_letter_page(&dead_letters, 1).unwrap();
-    let key = RowKey::DeadLetters(QUEUE, 1);
-    all.extend(Example::row((key, ""), vec![(10, dead)], bytes, decode_row::<rows::queue::DeadLetterPage>));
+    all.extend(page(QUEUE.get(), [(74, dead)]));
     let bytes = rows::queue::encode_lease_page(&unsettled, 1).unwrap();
     all.extend(Example::row(
         (RowKey::Leases(QUEUE, 1), ""),

@@ -272,10 +272,10 @@ impl Footprint {
 
     pub(crate) fn add_queue(&mut self, queue: &Queue) {
         let Queue { ready, delayed, leases, dead_letters, keys, message_ids, marks, counters, .. } = queue;
-        let unpacked_runs = leases.len() + dead_letters.run_count() + keys.ready_count();
+        let unpacked_runs = leases.len() + keys.ready_count();
 
         self.object_bytes += QUEUE_BYTES + marks.len() as u64 * mark_bytes(queue);
-        self.message_bytes += ready.memory_bytes() + delayed.memory_bytes();
+        self.message_bytes += ready.memory_bytes() + delayed.memory_bytes() + dead_letters.memory_bytes();
         self.message_bytes += unpacked_runs as u64 * RUN_BYTES + message_ids.count() * KEY_BYTES;
         self.messages += queue.backlog() + counters.dead;
 

@@ -40,7 +40,7 @@ impl Machine {
         self.keys().into_iter().filter_map(|key| Some((key.encode(), self.row(key)?))).collect()
     }
 
-    /// Returns the rows that hold the blocks and the waiting messages, in key order ([`crate::is_page_row`]).
+    /// Returns the rows that hold the blocks, dead letters and waiting messages, in key order ([`crate::is_page_row`]).
     ///
     /// Right after [`Self::take_changes`], all values share their memory with the state. The call then takes about 0.1 µs
     /// for each row, and a row has up to 256 messages. The iterator encodes the keys, so a caller can release its lock first.

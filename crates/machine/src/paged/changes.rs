@@ -1,6 +1,6 @@
 //! Changing the records of a map: opens, splits and joins its pages.
 
-use super::page::{OpenRecords, Page, RECORDS_MAX, partition_point};
+use super::page::{OpenRecords, Page, partition_point};
 use super::summary::{self, Firsts};
 use super::{PagedMap, Record};
 use crate::context::Context;
@@ -95,7 +95,7 @@ impl<R: Record> PagedMap<R> {
     /// Returns the bound of the page for a new record, after splitting a full page. That page may not exist yet.
     fn page_with_room(&mut self, key: u64, ctx: &mut Context) -> u64 {
         let Some((&bound, page)) = self.pages.range(..=key).next_back() else { return 0 };
-        if page.len() < records_max(ctx) {
+        if page.len() < records_max::<R>(ctx) {
             return bound;
         }
 
@@ -130,7 +130,7 @@ impl<R: Record> PagedMap<R> {
             return;
         }
 
-        let fits = |page: &Page<R>| 4 * (len + page.len()) <= 3 * records_max(ctx);
+        let fits = |page: &Page<R>| 4 * (len + page.len()) <= 3 * records_max::<R>(ctx);
         let previous = self.pages.range(..bound).next_back().filter(|(_, page)| fits(page));
         let next = self.pages.range(bound..).nth(1).filter(|(_, page)| fits(page));
 
@@ -207,8 +207,8 @@ impl<R: Record> PagedMap<R> {
     }
 }
 
-fn records_max(ctx: &Context) -> usize {
-    (ctx.limits.page_records_max as usize).clamp(2, RECORDS_MAX)
+fn records_max<R: Record>(ctx: &Context) -> usize {
+    (ctx.limits.page_records_max as usize).clamp(2, R::PER_PAGE_MAX)
 }
 
 fn index_of<R>(records: &OpenRecords<R>, key: u64) -> Option<usize> {

@@ -9,9 +9,6 @@ use std::borrow::Cow;
 use std::collections::{VecDeque, vec_deque};
 use std::ops::Range;
 
-/// The most records in a page. [`quorate_types::Limits::page_records_max`] can be lower.
-pub(super) const RECORDS_MAX: usize = 256;
-
 /// The row store's cache cannot keep its limit with rows above this size, and holds several versions of each. Only dead letters
 /// with long and different histories make such rows.
 const LARGE_ROW_BYTES: usize = 8 << 10;
@@ -82,7 +79,7 @@ impl<R: Record> Page<R> {
     pub(super) fn is_valid(&self) -> bool {
         let records: OpenRecords<R> = self
             .records_from(0)
-            .take(RECORDS_MAX + 1)
+            .take(R::PER_PAGE_MAX + 1)
             .map(|(key, record)| (key, record.into_owned()))
             .collect();
 
@@ -93,7 +90,7 @@ impl<R: Record> Page<R> {
             previous_end = end;
         }
 
-        records.len() <= RECORDS_MAX
+        records.len() <= R::PER_PAGE_MAX
             && Summary::of(records.iter()).firsts == self.firsts
             && Packed::of(&records).row == self.row()
     }

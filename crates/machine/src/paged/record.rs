@@ -28,6 +28,9 @@ pub(crate) type Ranks = [Option<u64>; ORDER_COUNT];
 
 /// A value of a [`PagedMap`](super::PagedMap).
 pub(crate) trait Record: Clone + PartialEq {
+    /// The most records in a page. [`quorate_types::Limits::page_records_max`] can be lower.
+    const PER_PAGE_MAX: usize = 256;
+
     /// The key of the row that stores a page. `owner` is the ID of the topic or queue.
     fn row_key(owner: u64, bound: u64) -> RowKey;
 

@@ -136,7 +136,7 @@ pub(crate) enum RowKey {
     /// In a compacted topic, the offset of the first newer message that replaced a message of a block, by the block's
     /// first offset.
     Superseded(TopicId, u64),
-    /// A page of the dead letters of a queue.
+    /// A page of the dead letters of a queue, by its lowest number.
     DeadLetters(QueueId, u64),
     /// The declaration of a topic. Absent if it has none.
     TopicDeclaration(TopicId),
@@ -194,7 +194,14 @@ pub fn is_page_row(key: &[u8]) -> bool {
 impl RowKey {
     /// Whether the row is a page of a [`PagedMap`](crate::paged::PagedMap).
     pub(crate) fn is_packed_page(self) -> bool {
-        matches!(self, Self::BlockPage(..) | Self::ReadyPage(..) | Self::DelayedPage(..) | Self::EntryPage(_))
+        matches!(
+            self,
+            Self::BlockPage(..)
+                | Self::DeadLetters(..)
+                | Self::ReadyPage(..)
+                | Self::DelayedPage(..)
+                | Self::EntryPage(_)
+        )
     }
 
     /// Encodes the key. Encoded keys sort in the same order as the keys.

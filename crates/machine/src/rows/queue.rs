@@ -1,14 +1,14 @@
 //! The rows (key-value records of the state) that store a queue.
 //!
 //! One row has the queue's settings and counters, and each mark and each consumer has a row of its
-//! own. The leases and the dead letters are split into pages of one row each. The ready and the delayed
-//! messages are in a [`PagedMap`](crate::paged::PagedMap), which encodes its own rows.
+//! own. The leases are split into pages of one row each. The ready, delayed and dead
+//! messages are each in a [`PagedMap`](crate::paged::PagedMap), which encodes its own rows.
 
 use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
 use crate::message::counters::MessageCounters;
 use crate::paged::PagedMap;
-use crate::shard::{DeadLetters, DeadRun, Lease, Mark, Queue};
+use crate::shard::{Lease, Mark, Queue};
 use quorate_types::{MarkName, QueueId, simulation};
 
 /// Positions per page. In the worst case each is a separate lease of up to 100 bytes, so the row stays within 64 KiB.
@@ -16,18 +16,9 @@ pub(crate) fn positions_per_page() -> u64 {
     simulation::page_size(512)
 }
 
-/// Dead letters per page; a queue numbers them consecutively. In the worst case each is a separate run of up to
-/// 100 bytes with a failure text and a destination of its own, so the row stays within 64 KiB.
-pub(crate) fn numbers_per_page() -> u64 {
-    simulation::page_size(64)
-}
-
 /// A mark (a saved point to seek to) with its name. Each mark is a row, because a queue may have a hundred, each
 /// with offsets for a thousand topics.
 pub(crate) type MarkRow = (MarkName, Mark);
-
-/// The runs of dead letters that begin in a fixed range of numbers. The numbers are relative to the start of the page.
-pub(crate) type DeadLetterPage = Vec<(u16, DeadRun)>;
 
 /// The leases that begin in a fixed range of positions. The positions are relative to the start of the page.
 pub(crate) type LeasePage = Vec<(u16, Lease)>;
@@ -41,7 +32,13 @@ pub(crate) fn decode(id: QueueId, bytes: &[u8]) -> Result<Queue, DecodeError> {
     check_counters(&[row.attach_count, row.message_ids.numbers().0, routed, redelivered])?;
     check_counters(&[row.usage.pulled, row.usage.expired, row.counters.delivered])?;
     check_counters(&[row.sent_below()])?;
-    Ok(Queue { id, ready: PagedMap::new(id.get()), delayed: PagedMap::new(id.get()), ..row })
+    Ok(Queue {
+        id,
+        ready: PagedMap::new(id.get()),
+        delayed: PagedMap::new(id.get()),
+        dead_letters: row.dead_letters.owned_by(id),
+        ..row
+    })
 }
 
 /// Encodes the page of leases with this number; `None` if no lease begins in it.
@@ -50,14 +47,6 @@ pub(crate) fn encode_lease_page(queue: &Queue, page: u64) -> Option<Vec<u8>> {
     let leases = queue.leases.range(first..=first.saturating_add(positions_per_page() - 1));
     let row: LeasePage = page_entries(first, leases.map(|(position, lease)| (*position, *lease)));
 
-    (!row.is_empty()).then(|| encode_row(&row))
-}
-
-/// Encodes the page of dead letters with this number; `None` if no run begins in it.
-pub(crate) fn encode_dead_letter_page(dead_letters: &DeadLetters, page: u64) -> Option<Vec<u8>> {
-    let first = page.checked_mul(numbers_per_page())?;
-    let runs = dead_letters.starting_in(first, first.saturating_add(numbers_per_page() - 1));
-    let row = page_entries(first, runs);
     (!row.is_empty()).then(|| encode_row(&row))
 }
 
@@ -86,9 +75,9 @@ mod tests {
     use crate::message::options::{KeyHash, Label};
     use crate::message::provenance::DeathReason;
     use crate::op::ConsumerIdentity;
-    use crate::shard::{Consumer, Destination, Guarantee, Holding, MarkedOffset, Pause, ReadyRun};
+    use crate::shard::{Consumer, Holding, MarkedOffset, Pause};
     use quorate_topology::{QueueConfig, QueueKind};
-    use quorate_types::{ConsumerId, FailureText, Millis, NodeId, QueueName, SessionId, TopicId, UserName};
+    use quorate_types::{ConsumerId, Millis, NodeId, QueueName, SessionId, TopicId, UserName};
     use serde::{Deserialize, Serialize};
 
     #[test]
@@ -207,44 +196,5 @@ mod tests {
         let mut queue = queue();
         queue.leases.extend((0..positions_per_page()).map(|p| (p, lease(u64::MAX - p))));
         assert!(encode_lease_page(&queue, 0).unwrap().len() <= 64 << 10);
-    }
-
-    #[test]
-    fn full_dead_letter_page_fits_in_a_row() {
-        let mut dead_letters = DeadLetters::default();
-        (0..numbers_per_page()).for_each(|number| dead_letters.insert(number, largest_dead_run()));
-
-        assert!(encode_dead_letter_page(&dead_letters, 0).unwrap().len() <= 64 << 10);
-    }
-
-    fn largest_dead_run() -> DeadRun {
-        let label = label().without_expiry();
-        let run = ReadyRun { topic: TopicId::new(7), offset: u64::MAX - 3, count: 2, attempts: 5, label };
-
-        DeadRun {
-            run,
-            failure: FailureText::sanitize(&"x".repeat(FailureText::BYTES_MAX)),
-            reason: DeathReason::MaxAttempts,
-            dead_lettered_at: Millis::new(1 << 42),
-            state: crate::shard::MoveState::Pending,
-            destination: Some(Destination {
-                address: crate::Address {
-                    topic: "t".repeat(255).parse().unwrap(),
-                    routing_key: "k".repeat(255).parse().ok(),
-                },
-                guarantee: Guarantee::AtLeastOnce,
-            }),
-        }
-    }
-
-    #[test]
-    fn dead_letter_page_round_trip() {
-        let mut dead_letters = DeadLetters::default();
-        dead_letters.insert(numbers_per_page() + 3, largest_dead_run());
-        assert_eq!(encode_dead_letter_page(&dead_letters, 0), None);
-        assert_eq!(
-            decode_row::<DeadLetterPage>(&encode_dead_letter_page(&dead_letters, 1).unwrap()),
-            Ok(vec![(3, largest_dead_run())])
-        );
     }
 }

@@ -265,7 +265,7 @@ impl Shard {
         let runs = self
             .queues
             .values()
-            .flat_map(|s| s.runs().chain(s.dead_letters.runs().map(|(_, dead_run)| dead_run.run)));
+            .flat_map(|s| s.runs().chain(s.dead_letters.runs().iter().map(|(_, dead_run)| dead_run.run)));
         for run in runs.filter(|run| run.topic == topic.id) {
             let end = run.offset + run.count;
             let skipped = blocks.partition_point(|block| block.end <= run.offset);
@@ -307,18 +307,12 @@ fn check_runs(shard: &Shard, queue: &Queue, report: &mut impl FnMut(&str)) {
     };
     queue.leases.iter().for_each(|(position, lease)| rebuilt.load_lease(*position, *lease));
     rebuilt.index_loaded_keys();
-    rebuilt.dead_letters.next_number = dead_letters.next_number;
-    rebuilt.dead_letters.retry = dead_letters.retry.clone();
-    for (number, dead_run) in dead_letters.runs() {
-        rebuilt.dead_letters.insert(number, dead_run.clone());
-        rebuilt.dead_letters.amount_mut(dead_run.state).bytes += shard.stored_bytes(&dead_run.run);
-    }
 
     let found = MessageCounters {
         ready: queue.ready.total(MESSAGES),
         leased: rebuilt.counters.leased,
         delayed: queue.delayed.total(MESSAGES),
-        dead: dead_letters.runs().map(|(_, dead_run)| dead_run.run.count).sum(),
+        dead: dead_letters.runs().total(MESSAGES),
         ..*counters
     };
     if found != *counters {
@@ -326,7 +320,7 @@ fn check_runs(shard: &Shard, queue: &Queue, report: &mut impl FnMut(&str)) {
     }
 
     let has_same_indexes = queue.keys == rebuilt.keys && queue.lease_deadlines == rebuilt.lease_deadlines;
-    if !has_same_indexes || *dead_letters != rebuilt.dead_letters {
+    if !has_same_indexes || !dead_letters.is_consistent(|run| shard.stored_bytes(run)) {
         report("an index does not match its messages");
     }
 }

@@ -5,7 +5,7 @@ use super::timers::TimerTask;
 use super::{Closing, Consumer, Mark, ObjectId, ReadyRun, Shard};
 use crate::codec::encode_row;
 use crate::op_error::refuse_if;
-use crate::rows::queue::{DeadLetterPage, LeasePage, MarkRow, numbers_per_page, positions_per_page};
+use crate::rows::queue::{LeasePage, MarkRow, positions_per_page};
 use crate::rows::{self, LoadError, RowKey};
 use quorate_topology::TopicConfig;
 use quorate_types::{QueueId, SessionId, TopicId};
@@ -31,9 +31,6 @@ impl Shard {
             RowKey::MessageIds(id, page) => rows::topic::encode_id_page(&topic(id)?.message_ids, page),
             RowKey::Queue(id) => queue(id).map(encode_row),
             RowKey::Leases(id, page) => rows::queue::encode_lease_page(queue(id)?, page),
-            RowKey::DeadLetters(id, page) => {
-                rows::queue::encode_dead_letter_page(&queue(id)?.dead_letters, page)
-            }
             RowKey::Consumer(id) => self.consumers.get(&id).map(encode_row),
             RowKey::Mark(id, number) => {
                 let name_and_mark = queue(id)?.marks.iter().find(|(_, mark)| mark.number == number);
@@ -80,8 +77,7 @@ impl Shard {
             keys.extend(queue.leases.keys().map(|position| queue.lease_page_key(*position)));
             keys.extend(queue.marks.values().map(|mark| RowKey::Mark(queue.id, mark.number)));
             keys.extend(queue.message_ids.pages().map(|page| RowKey::QueueMessageIds(queue.id, page)));
-            let dead = queue.dead_letters.runs();
-            keys.extend(dead.map(|(number, _)| queue.dead_letter_page_key(number)));
+            keys.extend(queue.dead_letters.runs().row_keys());
         }
         keys.extend(self.entries.row_keys());
         keys.extend(self.properties_row().map(|_| RowKey::VhostProperties));
@@ -124,7 +120,6 @@ impl Shard {
                 self.queues.insert(id, queue);
             }
             RowKey::Leases(id, page) => self.load_leases(id, page, bytes)?,
-            RowKey::DeadLetters(id, page) => self.load_dead_letters(id, page, bytes)?,
             RowKey::Consumer(id) => {
                 let consumer = Consumer { id, ..rows::decode(key, bytes)? };
                 refuse_if!(!self.queues.contains_key(&consumer.queue), dangling());
@@ -224,23 +219,6 @@ impl Shard {
             queue.load_lease(position, lease);
         }
 
-        Ok(())
-    }
-
-    fn load_dead_letters(&mut self, id: QueueId, page: u64, bytes: &[u8]) -> Result<(), LoadError> {
-        let key = RowKey::DeadLetters(id, page);
-        let page_start = page.checked_mul(numbers_per_page()).ok_or_else(|| LoadError::contradiction(key))?;
-        let page: DeadLetterPage = rows::decode(key, bytes)?;
-        let queue = self.queues.get_mut(&id).ok_or_else(|| LoadError::dangling(key))?;
-        for (index_in_page, dead_run) in page {
-            let (number, count) = (page_start.saturating_add(u64::from(index_in_page)), dead_run.run.count);
-            let is_valid = fits(number, dead_run.run, queue.dead_letters.next_number)
-                && dead_run.state.awaits_move() == dead_run.destination.is_some()
-                && queue.dead_letters.next_in(number, number + (count - 1)).is_none();
-            refuse_if!(!is_valid, LoadError::contradiction(key));
-            queue.counters.dead = queue.counters.dead.saturating_add(count);
-            queue.dead_letters.insert(number, dead_run);
-        }
         Ok(())
     }
 
@@ -354,7 +332,7 @@ impl Shard {
     }
 }
 
-/// Whether a loaded run that starts at the position or number `first` is not empty and ends no later than `next`.
+/// Whether a loaded run that starts at the position `first` is not empty and ends no later than `next`.
 fn fits(first: u64, run: ReadyRun, next: u64) -> bool {
     let end = first.checked_add(run.count);
     run.count > 0 && end.is_some_and(|end| end <= next) && run.offset.checked_add(run.count).is_some()

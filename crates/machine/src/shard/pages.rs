@@ -14,6 +14,7 @@ impl Shard {
             RowKey::BlockPage(id, bound) => self.topics.get(&id)?.blocks.row(bound),
             RowKey::ReadyPage(id, bound) => self.queues.get(&id)?.ready.row(bound),
             RowKey::DelayedPage(id, bound) => self.queues.get(&id)?.delayed.row(bound),
+            RowKey::DeadLetters(id, bound) => self.queues.get(&id)?.dead_letters.runs().row(bound),
             RowKey::EntryPage(bound) => self.entries.row(bound),
             _ => None,
         }
@@ -22,10 +23,11 @@ impl Shard {
     /// The rows of all pages, in key order.
     pub(crate) fn pages(&self) -> impl Iterator<Item = (RowKey, Bytes)> {
         let blocks = self.topics.values().flat_map(|topic| topic.blocks.rows());
+        let dead = self.queues.values().flat_map(|queue| queue.dead_letters.runs().rows());
         let ready = self.queues.values().flat_map(|queue| queue.ready.rows());
         let delayed = self.queues.values().flat_map(|queue| queue.delayed.rows());
 
-        blocks.chain(ready).chain(delayed).chain(self.entries.rows())
+        blocks.chain(dead).chain(ready).chain(delayed).chain(self.entries.rows())
     }
 
     /// Packs the page with this key. Returns `None` if `key` is not that of a page, or its owner has been removed.
@@ -34,6 +36,7 @@ impl Shard {
             RowKey::BlockPage(id, bound) => self.topics.get_mut(&id)?.blocks.pack(bound),
             RowKey::ReadyPage(id, bound) => self.queues.get_mut(&id)?.ready.pack(bound),
             RowKey::DelayedPage(id, bound) => self.queues.get_mut(&id)?.delayed.pack(bound),
+            RowKey::DeadLetters(id, bound) => self.queues.get_mut(&id)?.dead_letters.pack(bound),
             RowKey::EntryPage(bound) => self.entries.pack(bound),
             _ => return None,
         }
@@ -59,6 +62,11 @@ impl Shard {
                 let queue = self.queues.get_mut(&id).ok_or_else(dangling)?;
                 queue.delayed.load(bound, row, queue.next_position, source)?;
                 queue.counters.delayed = queue.delayed.total(MESSAGES);
+            }
+            RowKey::DeadLetters(id, bound) => {
+                let queue = self.queues.get_mut(&id).ok_or_else(dangling)?;
+                queue.dead_letters.load(bound, row, source)?;
+                queue.counters.dead = queue.dead_letters.runs().total(MESSAGES);
             }
             RowKey::EntryPage(bound) => self.entries.load(bound, row, u64::MAX, source)?,
             _ => return Err(LoadError::Key(key.encode())),

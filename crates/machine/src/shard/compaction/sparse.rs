@@ -251,7 +251,7 @@ impl Queue {
         };
         let queued = position.into_iter().flat_map(|position| self.runs_from(position));
         let queued = queued.map(|(position, run)| (RunLocation::Queued(position), run.messages()));
-        let dead = self.dead_letters.starting_in(number, u64::MAX);
+        let dead = self.dead_letters.runs().starting_from(number);
         queued.chain(dead.map(|(number, dead_run)| (RunLocation::Dead(number), dead_run.run)))
     }
 }

@@ -1,6 +1,7 @@
 //! Lists the messages that the leader must read for its next move.
 
 use crate::message::provenance::{Address, Death};
+use crate::paged::Keyed;
 use crate::shard::{DeadRun, MoveState, Queue, Room, Shard};
 use quorate_topology::QueueType;
 use quorate_types::{Millis, QueueId, TopicId};
@@ -132,7 +133,7 @@ impl Shard {
     fn count_to_read<'a>(
         &self,
         awaited: &Queue,
-        blocked: impl Iterator<Item = (u64, &'a DeadRun)>,
+        blocked: impl Iterator<Item = Keyed<'a, DeadRun>>,
         max: u64,
     ) -> u64 {
         if !awaited.config.backlog.rejects_publishes() {
@@ -141,7 +142,8 @@ impl Shard {
 
         let mut room = Room::of(awaited);
         let mut count = READ_AHEAD + self.free_credit(awaited, max, Millis::default());
-        for (_, DeadRun { run, .. }) in blocked {
+        for (_, dead) in blocked {
+            let run = &dead.run;
             let fitting = self.topics.get(&run.topic).map_or(0, |topic| room.take_stored(topic, run));
             count += fitting;
             if fitting < run.count || count >= max {
@@ -154,7 +156,7 @@ impl Shard {
 
 /// Returns up to `messages_left` messages, and subtracts their number.
 fn first_messages<'a>(
-    runs: impl Iterator<Item = (u64, &'a DeadRun)>,
+    runs: impl Iterator<Item = Keyed<'a, DeadRun>>,
     messages_left: &mut u64,
 ) -> Vec<(u64, DeadRun)> {
     let parts = runs.map_while(|(number, dead)| {

@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::message::provenance::Address;
+use crate::paged::Keyed;
 use crate::shard::{DeadLetters, DeadRun, MoveState, Shard};
 use quorate_topology::Routing;
 use quorate_types::{QueueId, QueueName, TopicId};
@@ -33,10 +34,8 @@ impl DeadLetters {
     }
 
     /// The rest of the current pass.
-    pub(crate) fn untried_runs(&self) -> impl Iterator<Item = (u64, &DeadRun)> {
-        let Range { start, end } = self.retry.untried;
-
-        self.moving.range(start..end.max(start)).filter_map(|number| self.containing(*number))
+    pub(crate) fn untried_runs(&self) -> impl Iterator<Item = Keyed<'_, DeadRun>> {
+        self.moving_in(self.retry.untried.clone())
     }
 
     pub(crate) fn start_retry(&mut self) {

@@ -4,15 +4,22 @@
 //! Features that use positions therefore ignore them: purges, marks, key order, the backlog limit and the age
 //! of the oldest message.
 
+use super::number_index::NumberIndex;
+use crate::context::Context;
 use crate::message::options::Label;
 use crate::message::provenance::{Address, DeathReason};
+use crate::paged::{Keyed, PagedMap, RowSource};
+use crate::rows::LoadError;
 use crate::shard::ReadyRun;
 use crate::shard::moves::Retry;
-use crate::shard::sets::set_member;
+use bytes::Bytes;
 use quorate_topology::DeadLetterLimits;
 use quorate_types::{FailureText, Millis, QueueId, TopicId};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// A [`Bucket`] has up to 16 runs that do not overlap. A search decodes all of them.
+const BUCKET_RUNS_LOG2: u32 = 4;
 
 /// Consecutive messages of a topic that were dead-lettered together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,20 +87,33 @@ pub(crate) struct DeadLetters {
     pub(crate) owed: u64,
     #[serde(skip)]
     pub(crate) owed_bytes: u64,
-    /// Runs by the number of their first message.
+    /// Runs by the number of their first message. The indexes have the same numbers.
     #[serde(skip)]
-    runs: BTreeMap<u64, DeadRun>,
-    /// Topic, size class, first offset and first dead-letter number of each run.
-    ///
-    /// Runs can overlap, because a queue that is bound again from an earlier offset may hold a message twice. The
-    /// size class (the logarithm of the run's length) limits how far before an offset a run that contains it can start.
+    runs: PagedMap<DeadRun>,
     #[serde(skip)]
-    by_offset: BTreeSet<(TopicId, u32, u64, u64)>,
+    by_offset: NumberIndex<Bucket>,
     #[serde(skip)]
-    by_state: BTreeSet<(MoveState, u64)>,
-    /// The first numbers of the runs that await their move.
+    by_state: NumberIndex<MoveState>,
+    /// The runs that await their move.
     #[serde(skip)]
-    pub(crate) moving: BTreeSet<u64>,
+    moving: NumberIndex<()>,
+}
+
+/// The runs of a similar length that start at nearby offsets.
+///
+/// Runs can overlap, because a queue that is bound again from an earlier offset may hold a message twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Bucket {
+    topic: TopicId,
+    /// The logarithm of their length. It limits how far before an offset a run that contains it can start.
+    class: u32,
+    index: u64,
+}
+
+impl Bucket {
+    fn of(topic: TopicId, class: u32, offset: u64) -> Self {
+        Self { topic, class, index: offset.unbounded_shr(class + BUCKET_RUNS_LOG2) }
+    }
 }
 
 /// The totals of the dead letters in one state.
@@ -142,25 +162,26 @@ impl DeadRun {
 }
 
 impl DeadLetters {
-    pub(crate) fn run_count(&self) -> usize {
-        self.runs.len()
+    /// Names the queue to which the rows belong. There must be no run yet.
+    pub(crate) fn owned_by(self, queue: QueueId) -> Self {
+        Self { runs: PagedMap::new(queue.get()), ..self }
     }
 
-    pub(crate) fn runs(&self) -> impl Iterator<Item = (u64, &DeadRun)> {
-        self.runs.iter().map(|(number, dead_run)| (*number, dead_run))
+    pub(crate) fn runs(&self) -> &PagedMap<DeadRun> {
+        &self.runs
     }
 
-    /// The runs whose first number is in `first..=last`.
-    pub(crate) fn starting_in(&self, first: u64, last: u64) -> impl Iterator<Item = (u64, &DeadRun)> {
-        self.runs.range(first..=last).map(|(number, dead_run)| (*number, dead_run))
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.runs.memory_bytes()
+            + self.by_offset.memory_bytes()
+            + self.by_state.memory_bytes()
+            + self.moving.memory_bytes()
     }
 
     /// The first run that overlaps the numbers `first..=last`, clipped to that range, with the number of its first
     /// message.
     pub(crate) fn next_in(&self, first: u64, last: u64) -> Option<(u64, DeadRun)> {
-        let end_of = |(number, dead_run): (&u64, &DeadRun)| number + dead_run.run.count;
-        let overlapping = self.runs.range(..first).next_back().filter(|run| end_of(*run) > first);
-        let (&number, dead_run) = overlapping.or_else(|| self.runs.range(first..).next())?;
+        let (number, dead_run) = self.runs.ending_after(first).next()?;
         let begin = number.max(first);
         let end = (number + dead_run.run.count).min(last.saturating_add(1));
         (begin < end).then(|| (begin, dead_run.part(begin - number, end - begin)))
@@ -170,17 +191,23 @@ impl DeadLetters {
     /// count.
     pub(crate) fn next_from_topic(&self, topic: TopicId, (from, end): (u64, u64)) -> Option<(u64, u64)> {
         let class_from = |class_min| {
-            let later = self.by_offset.range((topic, class_min, 0, 0)..(topic, u32::MAX, 0, 0));
-            later.map(|(_, class, ..)| *class).next()
+            let later = Bucket::of(topic, class_min, 0)..=Bucket::of(topic, u64::BITS, 0);
+            self.by_offset.keys(later).next().map(|bucket| bucket.class)
+        };
+        let overlap = |(number, dead_run): Keyed<'_, DeadRun>| {
+            let ReadyRun { offset, count, .. } = dead_run.run;
+            let begin = from.max(offset);
+            let end = end.min(offset + count);
+            (begin < end).then(|| (begin, number + (begin - offset), end - begin))
         };
         let first_in_class = |class: u32| {
             let earliest = from.saturating_sub(2_u64.saturating_pow(class + 1));
-            let mut candidates = self.by_offset.range((topic, class, earliest, 0)..(topic, class, end, 0));
-            candidates.find_map(|&(.., offset, number)| {
-                let (begin, end) = (from.max(offset), end.min(offset + self.runs.get(&number)?.run.count));
-                (begin < end).then(|| (begin, number + (begin - offset), end - begin))
-            })
+            let mut buckets =
+                self.by_offset.keys(Bucket::of(topic, class, earliest)..=Bucket::of(topic, class, end));
+            buckets
+                .find_map(|bucket| self.runs_at(self.by_offset.numbers(bucket, 0)).filter_map(overlap).min())
         };
+
         let classes = std::iter::successors(class_from(0), |class| class_from(class + 1));
         classes.filter_map(first_in_class).min().map(|(_, number, count)| (number, count))
     }
@@ -202,32 +229,28 @@ impl DeadLetters {
         }
     }
 
-    /// The run that has this number, with its first number.
-    pub(crate) fn containing(&self, number: u64) -> Option<(u64, &DeadRun)> {
-        let (&first, dead_run) = self.runs.range(..=number).next_back()?;
-
-        (number - first < dead_run.run.count).then_some((first, dead_run))
+    /// The runs in one state, oldest first.
+    pub(crate) fn in_state(&self, state: MoveState) -> impl Iterator<Item = Keyed<'_, DeadRun>> {
+        self.runs_at(self.by_state.numbers(state, 0))
     }
 
-    /// The runs in one state, oldest first.
-    pub(crate) fn in_state(&self, state: MoveState) -> impl Iterator<Item = (u64, &DeadRun)> {
-        self.by_state
-            .range((state, 0)..=(state, u64::MAX))
-            .filter_map(|(_, number)| Some((*number, self.runs.get(number)?)))
+    /// The runs that await their move and start at one of these numbers.
+    pub(crate) fn moving_in(&self, numbers: Range<u64>) -> impl Iterator<Item = Keyed<'_, DeadRun>> {
+        self.runs_at(self.moving.numbers((), numbers.start).take_while(move |number| *number < numbers.end))
     }
 
     pub(crate) fn has(&self, state: MoveState) -> bool {
-        !self.runs.is_empty() && self.in_state(state).next().is_some()
+        !self.runs.is_empty() && self.by_state.numbers(state, 0).next().is_some()
     }
 
     /// The queues in which dead letters wait for room.
     pub(crate) fn awaited_queues(&self) -> impl Iterator<Item = QueueId> {
-        let after = |state| match self.by_state.range((state, u64::MAX)..).next() {
-            Some((MoveState::Blocked(id), _)) => Some(*id),
-            _ => None,
-        };
+        let states = self.by_state.keys(MoveState::Unrouted..=MoveState::Blocked(QueueId::new(u64::MAX)));
 
-        std::iter::successors(after(MoveState::Unrouted), move |id| after(MoveState::Blocked(*id)))
+        states.filter_map(|state| match state {
+            MoveState::Blocked(id) => Some(id),
+            _ => None,
+        })
     }
 
     /// When the oldest kept dead letter expires.
@@ -258,24 +281,62 @@ impl DeadLetters {
     }
 
     /// Inserts a run, and updates the derived fields.
-    pub(crate) fn insert(&mut self, number: u64, dead_run: DeadRun) {
+    pub(crate) fn insert(&mut self, number: u64, dead_run: DeadRun, ctx: &mut Context) {
         self.account_for(number, &dead_run, true);
-        self.runs.insert(number, dead_run);
+        self.runs.insert(number, dead_run, ctx);
     }
 
-    pub(super) fn remove(&mut self, number: u64) -> Option<DeadRun> {
-        let dead_run = self.runs.remove(&number)?;
+    pub(super) fn remove(&mut self, number: u64, ctx: &mut Context) -> Option<DeadRun> {
+        let dead_run = self.runs.remove(number, ctx)?;
         self.account_for(number, &dead_run, false);
         Some(dead_run)
+    }
+
+    /// See [`PagedMap::pack`].
+    pub(crate) fn pack(&mut self, bound: u64) {
+        self.runs.pack(bound);
+    }
+
+    /// Loads a page, and updates the derived fields.
+    pub(crate) fn load(&mut self, bound: u64, row: Bytes, source: RowSource) -> Result<(), LoadError> {
+        let len_before = self.runs.len();
+        self.runs.load(bound, row, self.next_number, source)?;
+
+        let runs = std::mem::take(&mut self.runs);
+        for (number, dead_run) in runs.starting_from(bound).take(runs.len() - len_before) {
+            self.account_for(number, &dead_run, true);
+        }
+        self.runs = runs;
+        Ok(())
+    }
+
+    /// Whether the indexes and the amounts match the runs.
+    pub(crate) fn is_consistent(&self, stored_bytes: impl Fn(&ReadyRun) -> u64) -> bool {
+        let mut rebuilt = Self {
+            next_number: self.next_number,
+            retry: self.retry.clone(),
+            runs: self.runs.clone(),
+            ..Self::default()
+        };
+
+        for (number, dead_run) in self.runs.iter() {
+            rebuilt.account_for(number, &dead_run, true);
+            rebuilt.amount_mut(dead_run.state).bytes += stored_bytes(&dead_run.run);
+        }
+        self.runs.is_consistent() && rebuilt == *self
+    }
+
+    fn runs_at(&self, numbers: impl Iterator<Item = u64>) -> impl Iterator<Item = Keyed<'_, DeadRun>> {
+        numbers.filter_map(|number| self.runs.containing(number))
     }
 
     fn account_for(&mut self, number: u64, dead_run: &DeadRun, is_added: bool) {
         let DeadRun { run, state, ref destination, .. } = *dead_run;
         let change = if is_added { u64::saturating_add } else { u64::saturating_sub };
 
-        set_member(&mut self.by_offset, (run.topic, run.count.max(1).ilog2(), run.offset, number), is_added);
-        set_member(&mut self.by_state, (state, number), is_added);
-        set_member(&mut self.moving, number, is_added && state.awaits_move());
+        self.by_offset.set(Bucket::of(run.topic, run.count.max(1).ilog2(), run.offset), number, is_added);
+        self.by_state.set(state, number, is_added);
+        self.moving.set((), number, is_added && state.awaits_move());
 
         let amount = self.amount_mut(state);
         amount.runs = change(amount.runs, 1);
@@ -306,11 +367,27 @@ mod tests {
     }
 
     #[test]
+    fn dead_letters_that_fail_one_by_one_take_few_bytes() {
+        const COUNT: u64 = 20_000;
+        let mut dead = DeadLetters::default();
+        let mut ctx = Context::default();
+
+        for number in 0..COUNT {
+            dead.insert(
+                number,
+                DeadRun { dead_lettered_at: Millis::new(7 * number), ..dead_run(number, 1) },
+                &mut ctx,
+            );
+        }
+        assert!(dead.memory_bytes() <= 20 * COUNT, "{}", dead.memory_bytes());
+    }
+
+    #[test]
     fn every_offset_of_overlapping_runs_is_found() {
         for length in 3..40 {
             let mut dead = DeadLetters::default();
-            dead.insert(0, dead_run(100, length));
-            dead.insert(length, dead_run(101, 1));
+            dead.insert(0, dead_run(100, length), &mut Context::default());
+            dead.insert(length, dead_run(101, 1), &mut Context::default());
             let find = |offset| dead.next_from_topic(TopicId::new(1), (offset, offset + 1));
             (0..length).for_each(|number| assert_eq!(find(100 + number), Some((number, 1))));
             assert_eq!([find(99), find(100 + length)], [None, None]);
@@ -320,8 +397,8 @@ mod tests {
     #[test]
     fn dead_letters_are_found_by_number_and_by_topic() {
         let mut dead = DeadLetters::default();
-        dead.insert(4, dead_run(100, 3));
-        dead.insert(10, dead_run(50, 2));
+        dead.insert(4, dead_run(100, 3), &mut Context::default());
+        dead.insert(10, dead_run(50, 2), &mut Context::default());
         let numbers = |first, last| dead.next_in(first, last).map(|(n, dead_run)| (n, dead_run.run.count));
         assert_eq!([numbers(0, 3), numbers(0, 5)], [None, Some((4, 2))]);
         assert_eq!([numbers(6, 99), numbers(7, 99), numbers(12, 99)], [Some((6, 1)), Some((10, 2)), None]);

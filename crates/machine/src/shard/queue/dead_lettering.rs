@@ -10,8 +10,6 @@ use crate::expected::Expected;
 use crate::message::cause::Cause;
 use crate::message::event::EventKind;
 use crate::message::provenance::{Address, DeathCause, DeathReason};
-use crate::rows::RowKey;
-use crate::rows::queue::numbers_per_page;
 use crate::shard::{
     DeadRun, Destination, Guarantee, Loss, MoveState, Queue, ReadyRun, Removed, Shard, Stall,
 };
@@ -114,10 +112,6 @@ impl Queue {
             && self.attached_count() == 0
             && !self.config.queue_type.is_mqtt()
     }
-
-    pub(crate) fn dead_letter_page_key(&self, number: u64) -> RowKey {
-        RowKey::DeadLetters(self.id, number / numbers_per_page())
-    }
 }
 
 impl Shard {
@@ -214,16 +208,16 @@ impl Shard {
         let amount = queue.dead_letters.amount_mut(state);
         amount.bytes = amount.bytes.saturating_add(bytes);
 
-        let previous = number.checked_sub(1).and_then(|last| queue.dead_letters.containing(last));
+        let previous = number.checked_sub(1).and_then(|last| queue.dead_letters.runs().containing(last));
         if let Some((first, previous)) = previous.filter(|(_, previous)| previous.is_continued_by(&dead_run))
         {
             dead_run.run = ReadyRun { count: previous.run.count + dead_run.run.count, ..previous.run };
             number = first;
-            queue.dead_letters.remove(first);
+            queue.dead_letters.remove(first, ctx);
         }
 
-        queue.dead_letters.insert(number, dead_run);
-        self.after_change_of_dead_letters(id, number, state, ctx);
+        queue.dead_letters.insert(number, dead_run, ctx);
+        self.after_change_of_dead_letters(id, state, ctx);
     }
 
     /// Takes out `count` dead letters from the number `first` on. They must all belong to one run.
@@ -234,24 +228,27 @@ impl Shard {
         count: u64,
         ctx: &mut Context,
     ) -> Option<DeadRun> {
-        let (number, whole) = self.queues.get(&id)?.dead_letters.containing(first)?;
+        let (number, whole) = self.queues.get(&id)?.dead_letters.runs().containing(first)?;
         let skipped = first - number;
         let taken = whole.part(skipped, count);
         let bytes = self.stored_bytes(&taken.run);
 
         let queue = self.queues.get_mut(&id)?;
-        let whole = queue.dead_letters.remove(number)?;
+        let whole = queue.dead_letters.remove(number, ctx)?;
         for rest in [0..skipped, skipped + count..whole.run.count].into_iter().filter(|rest| !rest.is_empty())
         {
-            queue.dead_letters.insert(number + rest.start, whole.part(rest.start, rest.end - rest.start));
-            ctx.touch(queue.dead_letter_page_key(number + rest.start));
+            queue.dead_letters.insert(
+                number + rest.start,
+                whole.part(rest.start, rest.end - rest.start),
+                ctx,
+            );
         }
 
         queue.counters.dead -= count;
         let amount = queue.dead_letters.amount_mut(taken.state);
         amount.bytes = amount.bytes.saturating_sub(bytes);
 
-        self.after_change_of_dead_letters(id, number, taken.state, ctx);
+        self.after_change_of_dead_letters(id, taken.state, ctx);
         Some(taken)
     }
 
@@ -297,7 +294,7 @@ impl Shard {
         while let Some(queue) = self.queues.get(&id) {
             let Some((number, oldest)) = queue.dead_letters.in_state(MoveState::Kept).next() else { return };
             let count =
-                self.count_beyond(oldest, queue.dead_letters.kept, &queue.config.dead_letters, ctx.now);
+                self.count_beyond(&oldest, queue.dead_letters.kept, &queue.config.dead_letters, ctx.now);
 
             if count == 0 || self.drop_dead_letters(id, (number, count), Cause::DeadLetterLimit, ctx) < count
             {
@@ -310,7 +307,7 @@ impl Shard {
     pub(crate) fn excess_dead_letters(&self, queue: &Queue) -> Option<u64> {
         let (_, oldest) = queue.dead_letters.in_state(MoveState::Kept).next()?;
 
-        Some(self.count_beyond(oldest, queue.dead_letters.kept, &queue.config.dead_letters, Millis::new(0)))
+        Some(self.count_beyond(&oldest, queue.dead_letters.kept, &queue.config.dead_letters, Millis::new(0)))
             .filter(|count| *count > 0)
     }
 
@@ -330,7 +327,7 @@ impl Shard {
                 return deletion.add(kept.messages, kept.bytes);
             }
 
-            let count = self.count_beyond(oldest, kept, limits, ctx.now);
+            let count = self.count_beyond(&oldest, kept, limits, ctx.now);
             let bytes = self.stored_bytes(&oldest.run.part(0, count));
             deletion.add(count, bytes);
             if count < oldest.run.count {
@@ -402,15 +399,8 @@ impl Shard {
         kept.messages.saturating_sub(limits.messages_max).max(by_size).min(count)
     }
 
-    fn after_change_of_dead_letters(
-        &mut self,
-        id: QueueId,
-        number: u64,
-        state: MoveState,
-        ctx: &mut Context,
-    ) {
+    fn after_change_of_dead_letters(&mut self, id: QueueId, state: MoveState, ctx: &mut Context) {
         let Some(queue) = self.queues.get(&id) else { return };
-        ctx.touch(queue.dead_letter_page_key(number));
         ctx.touch_queue(id);
 
         if let MoveState::Blocked(awaited) = state {

@@ -15,6 +15,7 @@ pub(super) mod dead_lettering;
 mod expiry;
 pub(super) mod health;
 pub(super) mod mark;
+mod number_index;
 pub(super) mod packed_runs;
 pub(super) mod purpose;
 mod quorum_priorities;
@@ -201,7 +202,7 @@ impl Queue {
             delayed: PagedMap::new(id.get()),
             keys: KeyAffinity::default(),
             lease_deadlines: BTreeSet::new(),
-            dead_letters: DeadLetters::default(),
+            dead_letters: DeadLetters::default().owned_by(id),
             consumers: BTreeSet::new(),
             passive_consumers: BTreeSet::new(),
             closed_consumers: BTreeSet::new(),

@@ -1,11 +1,15 @@
-//! How ready and delayed runs are stored in a [`PagedMap`](crate::paged::PagedMap), and the orders in which they are found.
+//! How ready, delayed and dead runs are stored in a [`PagedMap`](crate::paged::PagedMap), and the orders in which they are found.
 
+use super::dead_letter_store::{DeadRun, Destination, MoveState};
 use super::run::{DelayedRun, ReadyRun};
+use crate::codec;
 use crate::message::options::{Label, ShortKey};
 use crate::message::provenance::DeathReason;
 use crate::paged::{Fields, Ranks, Record, Table, Totals};
 use crate::rows::RowKey;
 use quorate_types::{Millis, QueueId, TopicId};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::ops::Range;
 
 /// The total that counts the messages of all runs.
@@ -39,6 +43,10 @@ const TIME: usize = 4;
 const DUE_AFTER: usize = 6;
 const TIME_TO_LIVE: usize = 12;
 const HAS_EXPIRY: usize = 13;
+
+// The fields of a dead run that refer to the table of its page. It has no time to live, so `TIME` is the time of its death.
+const FAILURE: usize = 12;
+const STATE: usize = 13;
 
 /// The rank of a priority: the highest priority has the lowest rank.
 pub(crate) fn priority_rank(priority: u8) -> u64 {
@@ -177,4 +185,70 @@ impl Record for DelayedRun {
     fn predict_next(fields: &mut Fields) {
         ReadyRun::predict_next(fields);
     }
+}
+
+impl Record for DeadRun {
+    /// Each run can have a failure text of its own, and large rows take much memory in the row store.
+    const PER_PAGE_MAX: usize = 32;
+
+    fn row_key(queue: u64, bound: u64) -> RowKey {
+        RowKey::DeadLetters(QueueId::new(queue), bound)
+    }
+
+    fn extent(&self) -> u64 {
+        self.run.count
+    }
+
+    fn totals(&self) -> Totals {
+        self.run.totals()
+    }
+
+    fn ranks(&self) -> Ranks {
+        Ranks::default()
+    }
+
+    fn span(&self) -> Range<u64> {
+        0..0
+    }
+
+    fn to_fields(&self, table: &mut Table) -> Fields {
+        let mut fields = self.run.to_fields(table);
+
+        fields[TIME] = self.dead_lettered_at.get();
+        fields[FAILURE] = put_value(table, &(self.reason, &self.failure));
+        fields[STATE] = put_value(table, &(self.state, &self.destination));
+        fields
+    }
+
+    fn from_fields(fields: &Fields, table: &[&[u8]]) -> Option<Self> {
+        let mut ready = *fields;
+        let dead_lettered_at = Millis::new(std::mem::take(&mut ready[TIME]));
+        let run = ReadyRun::from_fields(&ready, table)?;
+        let (reason, failure) = get_value(table, fields[FAILURE])?;
+        let (state, destination): (MoveState, Option<Destination>) = get_value(table, fields[STATE])?;
+
+        (state.awaits_move() == destination.is_some()).then_some(Self {
+            run,
+            reason,
+            failure,
+            dead_lettered_at,
+            state,
+            destination,
+        })
+    }
+
+    fn predict_next(fields: &mut Fields) {
+        ReadyRun::predict_next(fields);
+    }
+}
+
+fn put_value(table: &mut Table, value: &impl Serialize) -> u64 {
+    let mut bytes = Vec::new();
+    codec::append(&mut bytes, value);
+    table.index_of(bytes)
+}
+
+fn get_value<T: DeserializeOwned>(table: &[&[u8]], index: u64) -> Option<T> {
+    let mut bytes = *table.get(usize::try_from(index).ok()?)?;
+    codec::take(&mut bytes)
 }
