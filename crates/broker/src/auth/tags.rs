@@ -66,10 +66,22 @@ pub(crate) fn is_administrator(tags: &[String]) -> bool {
 
 /// The tags that RabbitMQ's tools see for a stored user. The built-in admin role is shown as a tag.
 pub fn shown_tags(user: &UserRecord) -> Vec<String> {
-    if user.tags.is_empty() && user.roles.iter().any(|role| role.as_str() == RoleName::ADMIN) {
-        return vec![ADMINISTRATOR.to_owned()];
+    let mut tags = user.tags.clone();
+    if !is_administrator(&tags) && user.roles.iter().any(is_admin_role) {
+        tags.push(ADMINISTRATOR.to_owned());
     }
-    user.tags.clone()
+    tags
+}
+
+/// The new roles of a user, if RabbitMQ's tools take away the [tag](shown_tags) that stands for the admin role.
+pub(crate) fn roles_after_demotion(user: &UserRecord, tags: &[String]) -> Option<Vec<RoleName>> {
+    let others = Vec::from_iter(user.roles.iter().filter(|role| !is_admin_role(role)).cloned());
+
+    (others != user.roles && !is_administrator(tags)).then_some(others)
+}
+
+fn is_admin_role(role: &RoleName) -> bool {
+    role.as_str() == RoleName::ADMIN
 }
 
 impl Caller {

@@ -48,7 +48,7 @@ pub(super) async fn add(visit: &Visit) -> Result<Done, Failure> {
 pub(super) async fn edit_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let user = find_user(visit).await?;
 
-    let dialog = Dialog::of_user(visit, "Save")
+    let mut dialog = Dialog::of_user(visit, "Save")
         .asking(
             format!("Change the user {}", shorten(&user.name)),
             "The change also applies to open connections.",
@@ -59,15 +59,20 @@ pub(super) async fn edit_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .command(Command::new("user tags").argument(&user.name).argument("TAG"))
         .command(Command::new("user roles").argument(&user.name).argument("ROLE"))
         .command(Command::new("user password").argument(&user.name));
+    if !visit.is_submitted {
+        dialog.target =
+            dialog.target.with("shown-tags", user.tags.join(",")).with("shown-roles", user.roles.join(","));
+    }
     with_warning(with_tags_and_roles(dialog, visit, &user), visit).await
 }
 
 pub(super) async fn edit(visit: &Visit) -> Result<Done, Failure> {
+    let user = find_user(visit).await?;
     let request = v1::UpdateUserRequest {
         user: visit.name().to_owned(),
         password: password(visit).map(str::to_owned),
-        tags: Some(v1::Tags { names: words(visit, "tags") }),
-        roles: Some(v1::Roles { names: words(visit, "roles") }),
+        tags: Some(v1::Tags { names: edited(visit, "tags", user.tags) }),
+        roles: Some(v1::Roles { names: edited(visit, "roles", user.roles) }),
         // The dialog has shown a warning.
         allow_no_administrator: true,
         ..Default::default()
@@ -252,6 +257,16 @@ fn with_tags_and_roles(dialog: Dialog, visit: &Visit, user: &v1::User) -> Dialog
         .hint("Optional. A role is a set of permissions that several users share.");
 
     dialog.field(tags).field(roles)
+}
+
+/// Applies only the viewer's changes of a list. Another administrator may have changed it since the form was shown.
+fn edited(visit: &Visit, field: &str, mut current: Vec<String>) -> Vec<String> {
+    let shown = words(visit, &format!("shown-{field}"));
+    let mut typed = words(visit, field);
+
+    current.retain(|word| typed.contains(word) || !shown.contains(word));
+    typed.retain(|word| !shown.contains(word) && !current.contains(word));
+    [current, typed].concat()
 }
 
 fn words(visit: &Visit, field: &str) -> Vec<String> {

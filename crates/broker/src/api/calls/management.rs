@@ -5,9 +5,9 @@ use super::Admin;
 use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::users::parse_user;
 use crate::admin::{administrators, link_owners, read_system};
-use crate::auth::Digest;
 use crate::auth::Requirement::Global;
-use quorate_machine::{AccessChange, UserRecord};
+use crate::auth::{Digest, tags};
+use quorate_machine::{AccessChange, UserChange, UserRecord};
 use quorate_types::Permission::{Administer, Observe};
 use quorate_types::{Refusal, UserName};
 use quorate_wire::v1;
@@ -34,8 +34,11 @@ impl Admin {
         let password = current.as_ref().and_then(|user| user.password.as_ref());
         let change = parse_user(fields, password, Digest::Sha256, &self.access().passwords).await?;
 
-        let change = match current {
-            Some(_) => AccessChange::ChangeUser { user, change },
+        let change = match &current {
+            Some(current) => {
+                let roles = change.tags.as_ref().and_then(|new| tags::roles_after_demotion(current, new));
+                AccessChange::ChangeUser { user, change: UserChange { roles, ..change } }
+            }
             None => AccessChange::CreateUser {
                 user: UserRecord::new(user, None, Vec::new()).with(&change),
                 only_if_first: false,

@@ -30,10 +30,19 @@ def read_file(name):
 
 def open_page(user, path):
     """Signs in to the dashboard, and loads one page."""
-    token = re.search(r'name="token" value="([^"]+)"', user.fetch("GET", "/sign-in").text)[1]
+    return user.fetch("GET", path, headers=sign_in(user))
+
+
+def token_in(page):
+    return re.search(r'name="token" value="([^"]+)"', page)[1]
+
+
+def sign_in(user):
+    """Returns the headers with which a browser sends further requests."""
+    token = token_in(user.fetch("GET", "/sign-in").text)
     form = urlencode({"user": user.name, "password": user.password, "token": token})
     origin = f"https://{user.node.addresses['management']}"
 
     signed_in = user.fetch("POST", "/sign-in", form, {"Origin": origin})
     cookie = signed_in.headers["Set-Cookie"].split(";")[0]
-    return user.fetch("GET", path, headers={"Cookie": cookie})
+    return {"Cookie": cookie, "Origin": origin}

@@ -1,12 +1,15 @@
 """Attacks a virtual host without credentials, as an observer, and as the administrator of another virtual host."""
 
+import html
 import json
+import re
+from urllib.parse import urlencode
 
 import pytest
 
 from support.user import EVERYTHING, User
 
-from .helpers import assert_cannot_connect, assert_command_fails, open_page
+from .helpers import assert_cannot_connect, assert_command_fails, open_page, sign_in, token_in
 
 PAYLOAD = "secret-payload"
 POLICY = {"pattern": "gold", "definition": {"max-length": 9}}
@@ -161,3 +164,32 @@ def test_import_skips_guest_and_does_not_take_over_roles(admin):
 
     assert admin.call("POST", "definitions", {"users": users})["skipped"] == 2
     assert admin.get("users") == before
+
+
+def test_reader_of_all_queues_cannot_read_the_default_exchange(cluster, admin):
+    admin.put("users/bookworm", {"password": "word", "tags": ""})
+    admin.put("permissions/vault/bookworm", {"configure": "", "write": "", "read": ".*"})
+    bookworm = User(cluster, "bookworm", "word")
+
+    assert PAYLOAD in bookworm.command("queue peek gold --vhost=vault")
+    assert_command_fails(bookworm.try_command("read amq.default --vhost=vault"), "PERMISSION_DENIED")
+
+
+def test_admin_role_is_shown_and_removed_as_a_tag(cluster, admin):
+    admin.put("users/deputy", {"password": "word", "tags": "monitoring"})
+    admin.command("user roles deputy admin")
+    assert admin.get("users/deputy")["tags"] == ["monitoring", "administrator"]
+
+    admin.put("users/deputy", {"password": "word", "tags": "monitoring"})
+    assert User(cluster, "deputy", "word").request("GET", "users").status == 401
+
+
+def test_outdated_form_restores_no_revoked_tag(admin):
+    admin.put("users/leaver", {"password": "word", "tags": "administrator,management"})
+    session = sign_in(admin)
+    page = admin.fetch("GET", "/actions/edit-user?name=leaver", headers=session).text
+    admin.command("user tags leaver management")
+
+    target = html.unescape(re.search(r'class="confirm" method="post" action="([^"]+)"', page)[1])
+    admin.fetch("POST", target, urlencode({"tags": "administrator, monitoring", "token": token_in(page)}), session)
+    assert admin.get("users/leaver")["tags"] == ["monitoring"]
