@@ -19,7 +19,7 @@ use crate::output::Output;
 use crate::output::failure::Failure;
 use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
-use quorate_client::{Client, OsEntropy};
+use quorate_client::{Client, ConfigureMode, OsEntropy};
 use quorate_topology::Settings;
 use quorate_types::mqtt::ClientId;
 use quorate_types::{Entropy, Shards, VhostName};
@@ -261,17 +261,22 @@ impl Trial {
     }
 
     async fn prepare(&self, client: &Client) -> Result<(), Failure> {
-        let (spread_by_key, retention_ms) = (self.options.shards > 1, Some(RETENTION_MS));
+        let spread_by_key = self.options.shards > 1;
         if spread_by_key {
             client.create_vhost(&self.vhost, self.options.shards).await?;
         }
-        // A moved message keeps its key and therefore its shard, so a worker can publish and ack it in one commit.
-        let topic_config = Settings::new().with("retention-age", retention_ms).spread(spread_by_key);
-        client.create_topic(&self.topic, topic_config.clone()).await?;
+
+        let retention = Settings::new().with("retention-age", Some(RETENTION_MS));
         if self.options.protocol == Protocol::Mqtt {
+            // A standard exchange is always created with its standard settings.
+            client.create_topic(&self.topic, Settings::new()).await?;
+            client.configure_topic(&self.topic, &retention, ConfigureMode::KeepMessages).await?;
             return mqtt::subscribe(self).await;
         }
 
+        // A moved message keeps its key and therefore its shard, so a worker can publish and ack it in one commit.
+        let topic_config = retention.spread(spread_by_key);
+        client.create_topic(&self.topic, topic_config.clone()).await?;
         if self.options.exactly_once {
             client.create_topic(&self.worker_route.1, topic_config).await?;
             let config = Settings::new();
