@@ -67,6 +67,16 @@ mod tests {
     }
 
     #[test]
+    fn every_reference_of_the_description_has_a_target() {
+        let text = include_str!("openapi.json");
+        let description: serde_json::Value = serde_json::from_str(text).unwrap();
+
+        for reference in text.split('"').filter(|string| string.starts_with("#/")) {
+            assert!(description.pointer(&reference[1..]).is_some(), "{reference}");
+        }
+    }
+
+    #[test]
     fn every_described_operation_has_a_route_and_no_other_method() {
         let description: serde_json::Value = serde_json::from_str(include_str!("openapi.json")).unwrap();
         let paths = description["paths"].as_object().unwrap();

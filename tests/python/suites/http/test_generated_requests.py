@@ -12,7 +12,7 @@ CONFIGURATIONS = [
     "",
     """
     [parameters]
-    "path.vhost" = "/"
+    "path.vhost" = "shop"
     "path.topic" = "orders"
     "path.queue" = "packing"
     """,
@@ -33,9 +33,10 @@ def schemathesis(tmp_path_factory):
 
 @pytest.fixture(scope="module", autouse=True)
 def fill_queue(cluster):
-    cluster.run("topic create orders --deduplication-window 10m")
-    cluster.run("queue create packing orders")
-    cluster.run("publish orders", stdin="a book\n" * 50_000)
+    cluster.run("vhost add shop")
+    cluster.run("topic create orders --vhost shop --deduplication-window 10m")
+    cluster.run("queue create packing orders --vhost shop")
+    cluster.run("publish orders --vhost shop", stdin="a book\n" * 50_000)
 
 
 @pytest.mark.parametrize("configuration", CONFIGURATIONS, ids=["random-names", "existing-names"])
