@@ -1,7 +1,7 @@
 //! Tests the operation of a cluster with MQTT devices: topic permissions, many sessions and users, and backups.
 
 use crate::access::{ADMIN_PASSWORD, no_extra_arguments, start_with_auth};
-use crate::harness::{Cluster, WAIT_TIMEOUT, get, run, wait_until};
+use crate::harness::{Cluster, WAIT_TIMEOUT, get, run_with_timeout, wait_until};
 use anyhow::{Context, Result, bail, ensure};
 use quorate_client::{
     CallError, Client, ClientOptions, Credentials, Message, PublisherOptions, ReadOptions, Reason, Settings,
@@ -10,10 +10,14 @@ use quorate_client::{
 use quorate_mqtt::client::{ClientError, ConnectOptions, Event};
 use quorate_mqtt::codec::{Publish, Qos, ReasonCode, Will};
 use serde_json::{Value, json};
+use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 type Device = quorate_mqtt::client::Client<TcpStream>;
+
+/// Without optimisation, the restore of 100,000 users takes more than a minute.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 
 const TOPIC: &str = "amq.topic";
 const PASSWORD: &str = "Tq3mZk8wXr5vLp2sNc7yBd4h";
@@ -125,7 +129,11 @@ async fn command(cluster: &Cluster, words: &[&str]) -> Result<Value> {
     let nodes = format!("--nodes={}", cluster.addresses().join(","));
     let password = format!("--password-file={}", cluster.directory()?.join("admin.txt").display());
 
-    let output = run(&[words, &[&nodes, "--user=admin", &password, "--output=json"]].concat()).await?;
+    let output = run_with_timeout(
+        COMMAND_TIMEOUT,
+        &[words, &[&nodes, "--user=admin", &password, "--output=json"]].concat(),
+    )
+    .await?;
     ensure!(output.code == Some(0), "quorate {}: {}", words.join(" "), output.stderr);
     Ok(serde_json::from_str(&output.stdout)?)
 }

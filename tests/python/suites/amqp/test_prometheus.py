@@ -177,6 +177,8 @@ def create_traffic(cluster):
     with connect(cluster.nodes[0], "shop") as connection:
         shop = connection.channel()
         shop.queue_declare("orphaned", durable=True)
+        # A short queue that has never had a consumer counts as parked, and raises no alert.
+        shop.basic_cancel(shop.basic_consume("orphaned", lambda *_delivery: None))
         for _ in range(2):
             shop.basic_publish("", "orphaned", BODY)
 
