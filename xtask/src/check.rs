@@ -115,9 +115,9 @@ fn prepare(suite: &Suite, arguments: &[&str]) -> io::Result<Command> {
                 .current_dir(workspace::root().join(BROWSER_TESTS))
                 .env(BINARY_VARIABLE, binary(Build::Test)?);
         }
-        Program::Quorate(words) => {
-            prepared = command(binary(Build::Release)?);
-            prepared.args(words.split(' '));
+        Program::Run(build, words) => {
+            prepared = command(binary(build)?);
+            prepared.args(words.split_whitespace());
         }
     }
 
@@ -126,7 +126,10 @@ fn prepare(suite: &Suite, arguments: &[&str]) -> io::Result<Command> {
 }
 
 fn binary(build: Build) -> io::Result<PathBuf> {
-    given_binary()?.map_or_else(|| build.compile(), Ok)
+    match (build, given_binary()?) {
+        (Build::Test | Build::Release, Some(path)) => Ok(path),
+        _ => build.compile(),
+    }
 }
 
 fn given_binary() -> io::Result<Option<PathBuf>> {

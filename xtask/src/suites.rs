@@ -2,7 +2,7 @@
 
 use crate::tools::*;
 use crate::workspace::Build;
-use Program::{Cargo, Clippy, Node, Pytest, Quorate};
+use Program::{Cargo, Clippy, Node, Pytest, Run};
 
 /// A check that has a name on the command line.
 pub(crate) struct Suite {
@@ -34,8 +34,8 @@ pub(crate) enum Program {
     Pytest(Build, &'static str),
     /// Runs in `tests/browser`.
     Node(&'static str),
-    /// The optimised binary.
-    Quorate(&'static str),
+    /// One of our programs. `cargo run` would compile it again, with other features than the tests.
+    Run(Build, &'static str),
 }
 
 /// How a suite shares the machine.
@@ -180,7 +180,7 @@ pub(crate) const SUITES: &[Suite] = &[
         due: Due::Release,
         minutes: 30,
         tools: &[],
-        program: Cargo("run --profile sim --package quorate-tests --bin sim --"),
+        program: Run(Build::Simulator, ""),
     },
     Suite {
         name: "upgrade",
@@ -188,7 +188,7 @@ pub(crate) const SUITES: &[Suite] = &[
         due: Due::Release,
         minutes: 20,
         tools: &[],
-        program: Cargo("run --package quorate-tests --bin upgrade --"),
+        program: Run(Build::Upgrade, ""),
     },
     Suite {
         name: "prove",
@@ -196,7 +196,7 @@ pub(crate) const SUITES: &[Suite] = &[
         due: Due::Release,
         minutes: 10,
         tools: &[],
-        program: Quorate("prove --duration 10m"),
+        program: Run(Build::Release, "prove --duration 10m"),
     },
     Suite {
         name: "soak",

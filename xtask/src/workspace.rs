@@ -8,23 +8,29 @@ use std::{env, fs, io};
 pub(crate) const PYTHON_TESTS: &str = "tests/python";
 pub(crate) const BROWSER_TESTS: &str = "tests/browser";
 
-/// A build of the `quorate` binary.
+/// A build of one of our programs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Build {
-    /// The build of `cargo test --workspace`.
+    /// `quorate`, as `cargo test --workspace` builds it.
     Test,
-    /// An optimised build, for suites that measure.
+    /// An optimised `quorate`, for suites that measure.
     Release,
+    /// `sim`, as the suite `sim` builds it.
+    Simulator,
+    /// `upgrade`, as `cargo test --workspace` builds it.
+    Upgrade,
 }
 
 impl Build {
     /// Brings the binary up to date, and returns its path.
     pub(crate) fn compile(self) -> io::Result<PathBuf> {
         // The tests enable features of dependencies that a release must not have, such as tokio's `test-util`. Cargo chooses the
-        // same features only if it builds the whole workspace with a test or an example.
+        // same features only if it builds the same packages with a test or an example.
         let (arguments, path) = match self {
             Self::Test => ("build --workspace --bin quorate --example publish", "debug/quorate"),
             Self::Release => ("build --release", "release/quorate"),
+            Self::Simulator => ("build --profile sim --package quorate-tests --test sim", "sim/sim"),
+            Self::Upgrade => ("build --workspace --bin upgrade --example publish", "debug/upgrade"),
         };
 
         execute(command("cargo").args(arguments.split(' ')))?;
