@@ -3,6 +3,7 @@
 use crate::determinism::{EPOCH_MS, elapsed};
 use quorate_types::{Clock, Millis};
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
 /// One node's wall clock.
 #[derive(Debug, Default)]
@@ -20,6 +21,11 @@ impl SimClock {
     /// Moves the clock forward by `ms` milliseconds, or back if `ms` is negative.
     pub(crate) fn jump(&self, ms: i64) {
         self.offset_ms.fetch_add(ms, Ordering::Relaxed);
+    }
+
+    /// How far jumps have put this clock ahead of the simulated time.
+    pub(crate) fn lead(&self) -> Duration {
+        Duration::from_millis(self.offset_ms.load(Ordering::Relaxed).try_into().unwrap_or(0))
     }
 
     /// Gives this clock the time and the speed of another one.

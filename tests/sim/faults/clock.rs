@@ -19,5 +19,19 @@ pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> O
     let max = rng.pick(&[50, 3_000, 20_000, 86_400_000]).unwrap_or(50);
     let ms = signed(rng, max);
     node.clock.jump(ms);
-    Some(format!("{} jumps by {ms} ms", node.host))
+    let description = format!("{} jumps by {ms} ms", node.host);
+
+    record_lead(world);
+    Some(description)
+}
+
+/// Two clocks are the majority of a group with three voters, whose time follows them. One wrong clock excuses nothing.
+fn record_lead(world: &World<'_>) {
+    let mut leads = Vec::from_iter(world.cluster.nodes.iter().map(|node| node.clock.lead()));
+    leads.sort_unstable();
+
+    if let [.., second, _] = leads[..] {
+        let mut oracle = world.shared.oracle.borrow_mut();
+        oracle.clock_lead = oracle.clock_lead.max(second);
+    }
 }

@@ -30,6 +30,8 @@ pub(crate) struct Ledger {
     pub(crate) queues: BTreeMap<&'static str, QueueRecord>,
     /// The messages that a consumer has received as dead letters of a queue.
     pub(crate) moved: BTreeSet<(String, usize)>,
+    /// The time that clock jumps may have added to the age of a message.
+    pub(crate) clock_lead: Duration,
 }
 
 #[derive(Clone, Debug)]
@@ -131,7 +133,7 @@ impl Ledger {
         if declarations.iter().any(Declaration::is_stream) {
             let mut limits = declarations.iter().map(Declaration::topic_config);
             return limits.any(|config| {
-                config.retention_age.is_some_and(is_short)
+                config.retention_age.is_some_and(|age| self.is_short(age))
                     || config.retention_bytes < Some(self.offered(queue).1)
             });
         }
@@ -217,7 +219,7 @@ impl Ledger {
         let mut limits = all.iter().map(|other| other.dead_letters);
         let may_lose_kept = config.dead_letters.messages_max == 0
             || limits.any(|limits| {
-                is_short(limits.age)
+                self.is_short(limits.age)
                     || (1..1_000).contains(&limits.messages_max)
                     || limits.bytes_max < 1 << 30
             });
@@ -234,11 +236,11 @@ impl Ledger {
             })
             || (may_lack_route && may_lose_kept && !config.dead_letter_at_least_once)
     }
-}
 
-/// Whether the time can end within a run.
-fn is_short(time: Duration) -> bool {
-    time < Duration::from_secs(600)
+    /// Whether the time can end within this run.
+    fn is_short(&self, time: Duration) -> bool {
+        time < Duration::from_secs(600) + self.clock_lead
+    }
 }
 
 /// Describes the work that the leader of a drained shard still has to do.

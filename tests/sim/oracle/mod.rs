@@ -43,6 +43,7 @@ use quorate_types::NodeId;
 use quorate_types::simulation::{self, Fact};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::time::Duration;
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,6 +78,8 @@ pub(crate) struct Oracle {
     pub(crate) mqtt: mqtt::MqttChecker,
     /// The present step of the mixture's operator, until it has finished.
     pub(crate) mixture_step: Option<String>,
+    /// The furthest that two clocks were ahead at the same time.
+    pub(crate) clock_lead: Duration,
     violation: Option<Violation>,
 }
 

@@ -67,6 +67,7 @@ const SEEDS: &[(u64, &str)] = &[
         2737,
         "a node failed because a slow snapshot install removed blocks that had been received for the next snapshot",
     ),
+    (92, "the checker did not know that a stream's retention ends when two clocks jump ahead by hours"),
     (135, "the checker did not know that a crash can undo a truncation of the log"),
     (2374, "the simulator truncated the newest segment, because a file without a complete write followed it"),
     (

@@ -78,6 +78,7 @@ pub(crate) async fn run(shared: Rc<Shared>) {
     futures::join!(mixture.publish(&mut publisher_rng), mixture.operate(&mut rng));
 
     mixture.drain().await;
+    mixture.ledger.borrow_mut().clock_lead = mixture.shared.oracle.borrow().clock_lead;
     mixture.finish_stream(&mut rng).await;
     consumers.shutdown().await;
     mixture.check_traces(&mut rng).await;
