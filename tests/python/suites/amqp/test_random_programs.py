@@ -9,7 +9,7 @@ from support.parallel import run_selected
 from .rabbitmq import rabbitmq
 
 # README.md explains how these seeds differ.
-KNOWN_SEEDS = {399, 809, 872, 1263, 1805, 1823}
+KNOWN_SEEDS = {399, 609, 809, 872, 1263, 1805, 1823}
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("rabbitmq-server")]
 
