@@ -355,10 +355,10 @@ settings! {
     }
     KEEP_DEAD_LETTERS, keep_dead_letters(bool) {
         key: "keep-dead-letters",
-        summary: "Keep all dead letters, and refuse publishes at their limits",
+        summary: "Drop dead letters only by age, and refuse publishes at their limits",
         reach: Object,
         kind: Flag,
-        details: "That includes expired and dropped messages. An MQTT session drops its oldest dead letters instead.",
+        details: "Expired and dropped messages are kept too. An MQTT session drops its oldest dead letters instead.",
         default: "false",
         policy: Some(Combine::Own),
         compare: Compare::Always,
