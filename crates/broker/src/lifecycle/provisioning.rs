@@ -12,9 +12,11 @@ use quorate_machine::{AppliedDefinitions, Fingerprint, Op, System, SystemOp};
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::v1;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 /// The first pause after a retryable refusal. A single node forms its cluster within a few of these.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -25,6 +27,9 @@ const PAUSE_DIVISOR: u32 = 10;
 
 /// A shard without a majority must not keep the file from being imported.
 const SESSION_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// After this time, an unavailable virtual host no longer keeps a restarted node from serving the others.
+const IMPORT_WAIT_MAX: Duration = Duration::from_secs(20);
 
 const NO_USERS: &str = "there are no users, so no client could log in: set the environment variables RABBITMQ_DEFAULT_USER and RABBITMQ_DEFAULT_PASS, or auth.admin_password_file, or import users with QUORATE_DEFINITIONS_FILE";
 
@@ -38,6 +43,8 @@ pub(super) struct Provisioning {
     /// Whether the data directory is one of those with which the cluster was formed.
     pub(super) is_founder: bool,
     pub(super) failure: FailureSignal,
+    /// Cancelled when logins no longer need to wait.
+    pub(super) ready: CancellationToken,
 }
 
 impl Provisioning {
@@ -64,7 +71,7 @@ impl Provisioning {
         }
 
         if let Some(file) = &self.config.definitions_file {
-            self.repeat("the definitions have not been imported", || self.import(file)).await;
+            self.import(file).await;
         }
 
         if auth.enabled && !self.has_users_locally() {
@@ -84,7 +91,12 @@ impl Provisioning {
             }
         }
 
+        self.report_ready();
+    }
+
+    fn report_ready(&self) {
         *self.status.provisioning.lock() = None;
+        self.ready.cancel();
     }
 
     /// Needs no majority. A replica that lags can miss the first user.
@@ -113,7 +125,9 @@ impl Provisioning {
                 Err(refusal) => refusal,
             };
 
-            *self.status.provisioning.lock() = Some(format!("{problem}: {}", refusal.message));
+            if let Some(reason) = self.status.provisioning.lock().as_mut() {
+                *reason = format!("{problem}: {}", refusal.message);
+            }
             if refusal.is_retryable() {
                 sleep((started.elapsed() / PAUSE_DIVISOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
                 continue;
@@ -129,20 +143,47 @@ impl Provisioning {
 
     /// Only the first file of a cluster must succeed. Otherwise a file that once worked could keep all nodes from serving after a
     /// power cut.
-    async fn import(&self, path: &Path) -> Result<(), Refusal> {
-        if self.status.gateway.is_standby() || !(self.is_founder || self.is_restart) {
-            tracing::info!("this node receives its definitions from the cluster, and not from the file");
-            return Ok(());
-        }
+    async fn import(&self, path: &Path) {
+        const PROBLEM: &str = "the definitions have not been imported";
 
-        let applied = read_system(&self.service.gateway, |system| system.definitions().clone()).await?;
-        let is_first = self.is_founder && applied.is_empty();
+        let read = || async {
+            let uses_file = !self.status.gateway.is_standby() && (self.is_founder || self.is_restart);
+            if uses_file { self.read_applied().await.map(Some) } else { Ok(None) }
+        };
+        let Some(applied) = self.repeat(PROBLEM, read).await else {
+            tracing::info!("this node receives its definitions from the cluster, and not from the file");
+            return;
+        };
+
+        let mut import = pin!(self.repeat(PROBLEM, || self.try_import(path)));
+        if !self.is_first(&applied) {
+            if timeout(IMPORT_WAIT_MAX, &mut import).await.is_ok() {
+                return;
+            }
+            tracing::warn!(
+                "the definitions file is not applied yet: the import continues while the node serves"
+            );
+            self.report_ready();
+        }
+        import.await;
+    }
+
+    async fn read_applied(&self) -> Result<AppliedDefinitions, Refusal> {
+        read_system(&self.service.gateway, |system| system.definitions().clone()).await
+    }
+
+    fn is_first(&self, applied: &AppliedDefinitions) -> bool {
+        self.is_founder && applied.is_empty()
+    }
+
+    async fn try_import(&self, path: &Path) -> Result<(), Refusal> {
+        let applied = self.read_applied().await?;
         if self.is_restart {
             self.wait_for_sessions().await;
         }
 
         match self.import_changes(path, &applied).await {
-            Err(refusal) if !is_first && !refusal.is_retryable() => {
+            Err(refusal) if !self.is_first(&applied) && !refusal.is_retryable() => {
                 tracing::error!(%refusal, "kept the existing definitions: correct the file, and restart a node");
                 Ok(())
             }
@@ -177,7 +218,8 @@ impl Provisioning {
         // The obstacle of a skipped entry may be gone, such as a queue of another type. But a second attempt to grant access could
         // undo a revocation.
         let is_change = applied.is_change(node, file);
-        let scope = Scope { access: is_change, others: is_change || applied.is_newest(file) };
+        let is_current = is_change || applied.is_newest(file);
+        let scope = Scope { access: is_change, pending: is_current, applied: is_current };
         let entries = self.import_entries(path, &entries, scope, applied).await?;
 
         // Without users, the operator must correct the settings. The next start then applies the whole file.
@@ -204,12 +246,20 @@ impl Provisioning {
         };
         let plan = self.submit(&request).await?.objects;
 
+        // Since the first attempt with this file, the operator may have chosen other settings by hand.
+        if applied.is_newest(entries.fingerprint()) && entries.would_overwrite(&plan) {
+            tracing::error!(
+                "a part of the definitions file was never applied, and differs from the cluster: correct the file, or apply it with `quorate definitions import`"
+            );
+            scope.pending = false;
+        }
+
         let report = match self.import_and_recheck(entries.changes(scope, &plan)).await {
             Err(refusal) if self.is_restart && refusal.reason == Reason::WouldDeleteMessages => {
                 tracing::error!(%refusal, "kept the existing definitions, except for access: apply the file with `quorate definitions import --yes`");
 
                 // A revoked permission must not wait for that.
-                scope.others = false;
+                scope.pending = false;
                 self.import_and_recheck(entries.changes(scope, &plan)).await?
             }
             outcome => outcome?,
@@ -217,7 +267,7 @@ impl Provisioning {
 
         let (skipped, changed): (Vec<_>, Vec<_>) =
             report.objects.iter().partition(|object| is_skipped(object));
-        if report.missing_objects > 0 && (!self.is_restart || (self.is_founder && applied.is_empty())) {
+        if report.missing_objects > 0 && (!self.is_restart || self.is_first(applied)) {
             return Err(incomplete(&skipped));
         }
 

@@ -417,7 +417,9 @@ impl Startup {
         let state = status.state.clone();
         let is_restart = self.pages.is_restart;
         let has_file = self.config.definitions_file.is_some();
+        let ready = self.stop.child_token();
         let provisioning = Provisioning {
+            ready: ready.clone(),
             service: AccessService { gateway: status.gateway.clone(), passwords: self.passwords() },
             status,
             config: self.config.clone(),
@@ -425,9 +427,10 @@ impl Startup {
             is_founder: !self.identity.first.is_empty(),
             failure: self.failure.clone(),
         };
-        let provisioned =
-            self.stop.clone().run_until_cancelled_owned(provisioning.run()).map(drop).boxed().shared();
-        spawn_supervised("provisioning", provisioned.clone());
+        spawn_supervised(
+            "provisioning",
+            self.stop.clone().run_until_cancelled_owned(provisioning.run()).map(drop),
+        );
 
         let Some(access) = self.broker.access_control().cloned() else { return };
         let needs_first_user = self.config.auth.needs_first_user();
@@ -437,9 +440,9 @@ impl Startup {
             let is_first_file =
                 has_file && state.read(|system| system.definitions().is_empty()) == Some(true);
             if !is_restart || is_first_file {
-                provisioned.await;
+                ready.cancelled().await;
             } else if has_file {
-                tokio::time::timeout_at(deadline, provisioned).await.ok();
+                tokio::time::timeout_at(deadline, ready.cancelled()).await.ok();
             }
             // The disk may still have a deleted user, or an old password.
             gateway.caught_up_replica(GroupId::SYSTEM, deadline).await.ok();

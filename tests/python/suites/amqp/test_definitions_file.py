@@ -10,6 +10,7 @@ from support.waiting import eventually
 
 QUEUE = {"vhost": "/", "name": "mail", "durable": True}
 BINDING = {"vhost": "/", "source": "events", "destination": "mail", "destination_type": "queue", "routing_key": ""}
+EXPIRY = {"pattern": "^m", "definition": {"expires": 10**7}}
 
 
 def policies(**limits):
@@ -103,6 +104,27 @@ def test_file_that_would_delete_messages_still_changes_users(cluster):
     assert [user["name"] for user in export(cluster)["users"]] == ["ada", "admin"]
 
 
+def test_refused_file_overwrites_nothing_later_and_still_declares_missing_queues(cluster):
+    queues = {"queues": [QUEUE | {"auto_delete": True}]}
+    restart(cluster.nodes[0], FIRST | queues)
+    cluster.run("queue create two --type classic")
+    cluster.run("publish --queue two kept")
+
+    for _ in range(2):
+        cluster.run("definitions import -", stdin=json.dumps(policies(two=200)))
+        cluster.run("queue delete mail --yes")
+        restart(cluster.nodes[0], policies(one=1, two=0) | queues)
+
+        assert limits(cluster) == [1, 200]
+        assert [queue["name"] for queue in export(cluster)["queues"]] == ["mail", "two"]
+        cluster.run("queue purge two --yes")
+
+
+def test_entry_without_a_virtual_host_holds_back_no_other(cluster):
+    restart(cluster.nodes[0], policies(one=10) | {"queues": [{"name": "stray", "auto_delete": True}]})
+    assert limits(cluster) == [10, 2]
+
+
 def test_queue_is_created_once_after_its_conflict_is_deleted(cluster):
     quorum = {"queues": [{**QUEUE, "arguments": {"x-queue-type": "quorum"}}]}
     cluster.run("queue create mail --type classic")
@@ -118,7 +140,8 @@ def test_queue_is_created_once_after_its_conflict_is_deleted(cluster):
     "definitions",
     [
         {"queues": [QUEUE | {"auto_delete": True}]},
-        {"queues": [QUEUE], "policies": [{"vhost": "/", "name": "idle", "pattern": "^m", "definition": {"expires": 10**7}}]},
+        {"queues": [QUEUE], "policies": [{"vhost": "/", "name": "idle", **EXPIRY}]},
+        {"queues": [QUEUE], "parameters": [{"vhost": "/", "name": "idle", "component": "operator_policy", "value": EXPIRY}]},
     ],
 )
 def test_queue_that_deletes_itself_returns_only_if_it_is_missing(cluster, definitions):

@@ -29,7 +29,10 @@ pub(crate) struct Entries {
 pub(crate) struct Scope {
     /// Users, roles and permissions.
     pub(crate) access: bool,
-    pub(crate) others: bool,
+    /// All other entries that have not been applied yet.
+    pub(crate) pending: bool,
+    /// All other entries that have been applied, and are due again because an object is missing.
+    pub(crate) applied: bool,
 }
 
 struct Entry {
@@ -54,6 +57,10 @@ impl Entries {
     ) -> Result<Self, Refusal> {
         let mut outline = decode_json(text)?;
         outline.sort_all_objects();
+        // Without this list, a part of the file could pass for the export of one virtual host.
+        if let Some(fields) = outline.as_object_mut() {
+            fields.entry("vhosts").or_insert(Json::Array(Vec::new()));
+        }
 
         let expiring = expiring_patterns(&outline);
         let mut lists = take_lists(&mut outline, "");
@@ -107,6 +114,16 @@ impl Entries {
         self.file_with(scope, |entry| entry.deletes_itself || !entry.is_applied)
     }
 
+    /// Whether the pending entries would change an existing object, directly or through a new policy.
+    pub(crate) fn would_overwrite(&self, plan: &[v1::ImportedObject]) -> bool {
+        let mut changed = objects_with("change", plan);
+        for entry in self.entries.iter().filter(|entry| entry.is_applied) {
+            changed.remove(&entry.object);
+        }
+
+        !changed.is_empty() || objects_with("create", plan).iter().any(Object::is_policy)
+    }
+
     /// A file with the entries that must be imported.
     pub(crate) fn changes(&self, scope: Scope, plan: &[v1::ImportedObject]) -> String {
         let created = objects_with("create", plan);
@@ -148,7 +165,11 @@ impl Entries {
 
 impl Scope {
     fn includes(self, entry: &Entry) -> bool {
-        if entry.object.is_access() { self.access } else { self.others }
+        match (entry.object.is_access(), entry.is_applied) {
+            (true, _) => self.access,
+            (false, false) => self.pending,
+            (false, true) => self.applied,
+        }
     }
 }
 
@@ -158,11 +179,13 @@ fn objects_with(action: &str, report: &[v1::ImportedObject]) -> BTreeSet<Object>
 
 /// The patterns of the policies that make queues expire, each with its virtual host.
 fn expiring_patterns(file: &Json) -> Vec<(Json, Regex)> {
-    let policies = file["policies"].as_array().into_iter().flatten();
+    let entries = ["policies", "parameters"].into_iter().filter_map(|list| file[list].as_array()).flatten();
 
-    policies
-        .filter(|policy| !policy["definition"]["expires"].is_null())
-        .filter_map(|policy| Some((policy["vhost"].clone(), Regex::new(policy["pattern"].as_str()?).ok()?)))
+    // An operator policy is the value of a parameter.
+    entries
+        .map(|entry| (&entry["vhost"], entry.get("value").unwrap_or(entry)))
+        .filter(|(_, policy)| !policy["definition"]["expires"].is_null())
+        .filter_map(|(vhost, policy)| Some((vhost.clone(), Regex::new(policy["pattern"].as_str()?).ok()?)))
         .collect()
 }
 

@@ -89,7 +89,7 @@ impl<'a> File<'a> {
 
         match target {
             Some(target) => file.restrict_to(target, report),
-            None => file.report_objects_without_host(report)?,
+            None => file.report_objects_without_host(root, report)?,
         }
 
         Ok(file)
@@ -110,9 +110,11 @@ impl<'a> File<'a> {
         }
     }
 
-    fn report_objects_without_host(&mut self, report: &mut Report) -> Result<(), Refusal> {
+    fn report_objects_without_host(&mut self, root: Fields<'_>, report: &mut Report) -> Result<(), Refusal> {
         let Some(part) = self.virtual_hosts.remove("") else { return Ok(()) };
-        if self.virtual_hosts.values().all(|other| !other.is_listed && other.list("queues").is_empty()) {
+        if root.get("vhosts").is_none()
+            && self.virtual_hosts.values().all(|other| other.list("queues").is_empty())
+        {
             return Err(Refusal::invalid(
                 "the objects in this file name no virtual host: choose one with --vhost, or use /api/definitions/VHOST",
             ));
@@ -120,10 +122,7 @@ impl<'a> File<'a> {
 
         for (list, items) in part.lists {
             for item in items {
-                report.skip(
-                    Object::new("object", "", format!("{} in {list}", item.label("name"))),
-                    "it names no virtual host",
-                );
+                report.skip(Object::of(list, "", item), "it names no virtual host");
             }
         }
 

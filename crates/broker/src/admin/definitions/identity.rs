@@ -74,6 +74,10 @@ impl Object {
         ["user", "role", "permission", "topic permission"].contains(&self.kind.as_str())
     }
 
+    pub(super) fn is_policy(&self) -> bool {
+        ["policy", "operator policy"].contains(&self.kind.as_str())
+    }
+
     /// Whether messages could go nowhere without this object.
     pub(super) fn is_topology(&self) -> bool {
         ["virtual host", "queue", "exchange", "binding"].contains(&self.kind.as_str())
