@@ -4,19 +4,22 @@ use crate::admin::read_system;
 use crate::auth::{Caller, tags};
 use crate::data::gateway::Gateway;
 use quorate_machine::{AccessChange, RoleRecord, UserRecord};
-use quorate_types::{Permission, Refusal, RoleName};
-use std::collections::BTreeSet;
+use quorate_types::{Permission, Refusal, RoleName, UserName};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Number of users that may administer the cluster.
-pub(crate) fn count(users: &[Arc<UserRecord>], roles: &[Arc<RoleRecord>]) -> usize {
+pub(crate) fn count<'a>(
+    users: impl IntoIterator<Item = &'a Arc<UserRecord>>,
+    roles: &[Arc<RoleRecord>],
+) -> usize {
     let administers = |role: &&Arc<RoleRecord>| {
         role.grants.iter().any(|grant| grant.permits_everywhere(Permission::Administer))
     };
     let admin_roles: BTreeSet<&str> =
         roles.iter().filter(administers).map(|role| role.name.as_str()).chain([RoleName::ADMIN]).collect();
 
-    let administrators = users.iter().filter(|user| {
+    let administrators = users.into_iter().filter(|user| {
         tags::is_administrator(&user.tags)
             || user.roles.iter().any(|role| admin_roles.contains(role.as_str()))
     });
@@ -36,15 +39,16 @@ pub(crate) async fn check_one_remains(
         return Ok(());
     }
 
-    let (mut users, mut roles): (Vec<_>, Vec<_>) =
+    let (users, mut roles): (Vec<_>, Vec<_>) =
         read_system(gateway, |system| (system.users().cloned().collect(), system.roles().cloned().collect()))
             .await?;
     let had_one = count(&users, &roles) > 0;
 
+    let mut users = BTreeMap::from_iter(users.into_iter().map(|user| (user.name.clone(), user)));
     for change in changes {
         preview(change, &mut users, &mut roles);
     }
-    if had_one && count(&users, &roles) == 0 {
+    if had_one && count(users.values(), &roles) == 0 {
         return Err(Refusal::invalid(
             "this would remove the last administrator, and no user could manage users: add another one first, or \
              change the user with `quorate user` and --yes",
@@ -62,12 +66,21 @@ fn may_demote(change: &AccessChange) -> bool {
     }
 }
 
-/// Applies a change that [may demote](may_demote) a user to copies of the users and roles.
-fn preview(change: &AccessChange, users: &mut Vec<Arc<UserRecord>>, roles: &mut Vec<Arc<RoleRecord>>) {
+/// Applies a change to copies of the users and roles.
+fn preview(
+    change: &AccessChange,
+    users: &mut BTreeMap<UserName, Arc<UserRecord>>,
+    roles: &mut Vec<Arc<RoleRecord>>,
+) {
     match change {
-        AccessChange::DeleteUser { user } => users.retain(|stored| stored.name != *user),
+        AccessChange::CreateUser { user, .. } => {
+            users.entry(user.name.clone()).or_insert_with(|| Arc::new(user.clone()));
+        }
+        AccessChange::DeleteUser { user } => {
+            users.remove(user);
+        }
         AccessChange::ChangeUser { user, change } => {
-            if let Some(stored) = users.iter_mut().find(|stored| stored.name == *user) {
+            if let Some(stored) = users.get_mut(user) {
                 *stored = Arc::new(stored.with(change));
             }
         }
@@ -75,6 +88,6 @@ fn preview(change: &AccessChange, users: &mut Vec<Arc<UserRecord>>, roles: &mut 
             roles.retain(|stored| stored.name != role.name);
             roles.push(Arc::new(role.clone()));
         }
-        AccessChange::CreateUser { .. } | AccessChange::DeleteRole { .. } => {}
+        AccessChange::DeleteRole { .. } => {}
     }
 }

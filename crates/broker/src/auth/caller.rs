@@ -90,6 +90,14 @@ impl<'a> Requirement<'a> {
             other => other,
         }
     }
+
+    /// The requirements to receive the messages of a topic or queue. The default exchange also feeds exclusive queues.
+    pub(crate) fn to_receive(vhost: &'a str, name: &'a str) -> impl Iterator<Item = Self> {
+        let administer =
+            (name == DEFAULT_EXCHANGE).then_some(Self::OnAllNames(Permission::Administer, vhost));
+
+        [Self::OnName(Permission::Consume, vhost, name)].into_iter().chain(administer)
+    }
 }
 
 impl fmt::Display for Requirement<'_> {

@@ -259,7 +259,7 @@ impl<E> Rules<'_, E> {
 
     /// A forwarded message can have any routing key.
     fn forward(&self, from: &Entity, to: &str) -> Result<(), E> {
-        self.on(Consume, from.name())?;
+        self.read(from.name())?;
         self.write(to)?;
 
         if let Entity::Topic(topic) = from {
@@ -300,8 +300,12 @@ impl<E> Rules<'_, E> {
 
     /// Checks that the messages which these selectors match may be read.
     pub(crate) fn select(&self, topic: &str, selectors: &[Selector]) -> Result<(), E> {
-        self.on(Consume, topic)?;
+        self.read(topic)?;
         selectors.iter().try_for_each(|selector| self.filter(topic, &selector.filter))
+    }
+
+    fn read(&self, name: &str) -> Result<(), E> {
+        Requirement::to_receive(self.vhost, name).try_for_each(|required| self.need(required))
     }
 
     fn filter(&self, topic: &str, filter: &Filter) -> Result<(), E> {

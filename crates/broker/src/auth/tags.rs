@@ -73,6 +73,14 @@ pub fn shown_tags(user: &UserRecord) -> Vec<String> {
     tags
 }
 
+/// The reverse of [`shown_tags`], for a tool that sends back what it has read. A stored tag would outlive the role.
+pub(crate) fn stored_tags(user: &UserRecord, mut shown: Vec<String>) -> Vec<String> {
+    if shown_tags(user) != user.tags {
+        shown.retain(|tag| tag != ADMINISTRATOR);
+    }
+    shown
+}
+
 /// The new roles of a user, if RabbitMQ's tools take away the [tag](shown_tags) that stands for the admin role.
 pub(crate) fn roles_after_demotion(user: &UserRecord, tags: &[String]) -> Option<Vec<RoleName>> {
     let others = Vec::from_iter(user.roles.iter().filter(|role| !is_admin_role(role)).cloned());

@@ -140,6 +140,8 @@ impl Planner<'_> {
 
         let mut change =
             parse_user(fields, current.and_then(|user| user.password.as_ref()), digest, passwords).await?;
+        let demoted =
+            current.zip(change.tags.as_ref()).and_then(|(user, new)| tags::roles_after_demotion(user, new));
         change.tags.get_or_insert_default();
         change.roles = fields.words("roles")?.map(|names| roles(&names)).transpose()?;
 
@@ -167,7 +169,7 @@ impl Planner<'_> {
                 "Quorate limits users with quotas instead",
             );
         }
-        self.users.insert(name, change);
+        self.users.insert(name, UserChange { roles: change.roles.or(demoted), ..change });
 
         Ok(())
     }

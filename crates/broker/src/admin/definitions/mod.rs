@@ -23,12 +23,13 @@ mod vhost_plan;
 mod wanted;
 
 use crate::admin::access::AccessService;
+use crate::admin::administrators;
 use crate::auth::Caller;
 use file::File;
 use link_plan::LinkImport;
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::v1;
-use steps::Report;
+use steps::{Report, Step};
 use vhost_plan::VhostPlan;
 
 pub(crate) use access_plan::Origin;
@@ -74,6 +75,9 @@ pub(crate) async fn import_from(
         }
     }
     let access_phases = Box::pin(access_plan::plan(service, &file, origin, &mut report)).await?;
+
+    let access_changes = Vec::from_iter(access_phases.iter().flatten().filter_map(Step::access_change));
+    administrators::check_one_remains(gateway, caller, &access_changes).await?;
 
     let removed_messages = plans.iter().map(VhostPlan::removed_messages).sum();
     if request.dry_run {

@@ -3,7 +3,7 @@
 use super::identity::Object;
 use crate::data::gateway::Gateway;
 use futures::future::join_all;
-use quorate_machine::{Answer, Op};
+use quorate_machine::{AccessChange, Answer, Op, SystemOp};
 use quorate_types::{GroupId, Refusal};
 use quorate_wire::v1;
 use std::collections::BTreeSet;
@@ -58,6 +58,13 @@ pub(super) struct Step {
 impl Step {
     pub(super) fn new(op: impl Into<Op>, lines: impl IntoIterator<Item = Line>) -> Self {
         Self { op: op.into(), lines: lines.into_iter().collect() }
+    }
+
+    pub(super) fn access_change(&self) -> Option<AccessChange> {
+        match &self.op {
+            Op::System(SystemOp::Access(change)) => Some(change.clone()),
+            _ => None,
+        }
     }
 }
 

@@ -13,18 +13,14 @@ const PATTERN_FIELDS: [(&str, Permission); 3] =
 /// Describes a user with its password hash, which only an administrator may see.
 pub fn user_json(user: &UserRecord) -> Json {
     let hash = RabbitMqHash::from_stored(user.password.as_ref());
-    let mut json = json!({
+    json!({
         "name": user.name,
         "password_hash": hash.base64,
         "hashing_algorithm": hash.algorithm,
         "tags": user.tags,
+        "roles": user.roles,
         "limits": {},
-    });
-
-    if !user.roles.is_empty() {
-        json["roles"] = json!(user.roles);
-    }
-    json
+    })
 }
 
 /// Describes the permissions of a user in each virtual host.

@@ -37,7 +37,8 @@ impl Admin {
         let change = match &current {
             Some(current) => {
                 let roles = change.tags.as_ref().and_then(|new| tags::roles_after_demotion(current, new));
-                AccessChange::ChangeUser { user, change: UserChange { roles, ..change } }
+                let tags = change.tags.map(|shown| tags::stored_tags(current, shown));
+                AccessChange::ChangeUser { user, change: UserChange { roles, tags, ..change } }
             }
             None => AccessChange::CreateUser {
                 user: UserRecord::new(user, None, Vec::new()).with(&change),

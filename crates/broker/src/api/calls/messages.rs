@@ -5,12 +5,10 @@ use super::{Admin, calls};
 use crate::admin::Responses;
 use crate::admin::reader::{self, inspect, trace};
 use crate::admin::topology::changes::check_unowned;
-use crate::auth::Requirement::{
-    self, AllRoutingKeys, AnyInVhost, MessagingIn, OnAllNames, OnName, OnSomeName,
-};
+use crate::auth::Requirement::{self, AllRoutingKeys, AnyInVhost, MessagingIn, OnName, OnSomeName};
 use crate::messaging::sessions;
-use quorate_types::Permission::{Administer, Consume, Publish};
-use quorate_types::{DEFAULT_EXCHANGE, Refusal};
+use quorate_types::Permission::{Consume, Publish};
+use quorate_types::Refusal;
 use quorate_wire::v1;
 
 calls! {
@@ -54,11 +52,9 @@ calls! {
     }
 }
 
-/// Reading a topic shows the messages of all routing keys. The default exchange also has those of exclusive queues.
+/// Reading a topic shows the messages of all routing keys.
 fn to_read<'a>(vhost: &'a str, topic: &'a str) -> Vec<Requirement<'a>> {
-    let mut needs = vec![OnName(Consume, vhost, topic), AllRoutingKeys(Consume, vhost, topic)];
-    needs.extend((topic == DEFAULT_EXCHANGE).then_some(OnAllNames(Administer, vhost)));
-    needs
+    Requirement::to_receive(vhost, topic).chain([AllRoutingKeys(Consume, vhost, topic)]).collect()
 }
 
 /// A search for an ID returns only the messages that the caller may inspect.

@@ -168,11 +168,12 @@ def test_import_skips_guest_and_does_not_take_over_roles(admin):
 
 def test_reader_of_all_queues_cannot_read_the_default_exchange(cluster, admin):
     admin.put("users/bookworm", {"password": "word", "tags": ""})
-    admin.put("permissions/vault/bookworm", {"configure": "", "write": "", "read": ".*"})
+    admin.put("permissions/vault/bookworm", EVERYTHING)
     bookworm = User(cluster, "bookworm", "word")
 
     assert PAYLOAD in bookworm.command("queue peek gold --vhost=vault")
-    assert_command_fails(bookworm.try_command("read amq.default --vhost=vault"), "PERMISSION_DENIED")
+    for command in ("read amq.default", "topic bind amq.default amq.fanout", "topic configure amq.default --alternate-exchange amq.fanout"):
+        assert_command_fails(bookworm.try_command(f"{command} --vhost=vault"), "PERMISSION_DENIED")
 
 
 def test_admin_role_is_shown_and_removed_as_a_tag(cluster, admin):
@@ -182,6 +183,25 @@ def test_admin_role_is_shown_and_removed_as_a_tag(cluster, admin):
 
     admin.put("users/deputy", {"password": "word", "tags": "monitoring"})
     assert User(cluster, "deputy", "word").request("GET", "users").status == 401
+
+
+def test_admin_role_does_not_survive_as_a_tag(admin):
+    admin.put("users/echo", {"password": "word", "tags": ""})
+    admin.command("user roles echo admin")
+    admin.put("users/echo", admin.get("users/echo"))
+
+    admin.command("user roles echo")
+    assert admin.get("users/echo")["tags"] == []
+
+
+@pytest.mark.parametrize("role, fields", [("admin", ["name", "tags"]), ("observer", ["name", "roles"])])
+def test_import_of_an_earlier_export_revokes_a_role(admin, role, fields):
+    admin.put("users/intern", {"password": "word", "tags": ""})
+    [exported] = [user for user in admin.get("definitions")["users"] if user["name"] == "intern"]
+    admin.command(f"user roles intern {role}")
+
+    admin.call("POST", "definitions", {"users": [{key: value for key, value in exported.items() if key in fields}]})
+    assert not admin.get("users/intern").get("roles")
 
 
 def test_outdated_form_restores_no_revoked_tag(admin):

@@ -30,8 +30,12 @@ def test_last_administrator_is_neither_deleted_nor_demoted(cluster, admin):
     ann = User(cluster, "ann", "word")
     ann.call("DELETE", "users/admin")
     assert_kept(ann, "PUT", "users/ann", {"password": "word", "tags": "monitoring"})
+    assert_kept(ann, "POST", "definitions", {"users": [{"name": "ann", "password": "word", "tags": "monitoring"}]})
 
     ann.command("role put operator administer@*")
     ann.command("user roles ann operator")
     ann.command("user tags ann")
     assert_command_fails(ann.try_command("role put operator observe@*"), "last administrator")
+
+    successors = [{"name": "ann", "roles": []}, {"name": "bob", "password": "word", "tags": "administrator"}]
+    ann.call("POST", "definitions", {"users": successors})

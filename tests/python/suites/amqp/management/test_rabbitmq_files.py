@@ -109,7 +109,7 @@ class RulesForEveryFile:
             stored = admin.get(f"users/{user['name']}")
             tags = user["tags"].replace(",", " ").split() if isinstance(user["tags"], str) else user["tags"]
             assert sorted(stored["tags"]) == sorted(tags)
-            assert "roles" not in stored
+            assert stored["roles"] == []
 
             expected = [entry for entry in imported.definitions["permissions"] if entry["user"] == user["name"]]
             permissions = admin.get(f"users/{user['name']}/permissions")
