@@ -1,7 +1,7 @@
 //! The `compare` binary: runs the same workloads against Quorate, other brokers and the *floor*, a minimal replicated
 //! log that serves as a baseline. With `--against` it compares two Quorate binaries instead: see [`against`].
 //!
-//! `cargo build --profile dist && cargo run --release -p quorate-bench --features compare --bin compare -- --help`
+//! `docs/reference/benchmarks-details.md` has the commands that build and run it.
 
 mod against;
 mod amqp;

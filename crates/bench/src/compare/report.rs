@@ -271,7 +271,7 @@ const SUMMARY_ROWS: [SummaryRow; 15] = [
 ];
 
 /// The command that runs this binary, as shown on the details page.
-const COMPARE_COMMAND: &str = "cargo run --release -p quorate-bench --features compare --bin compare --";
+const COMPARE_COMMAND: &str = "target/dist/compare";
 
 /// Describes the processor and kernel of this machine.
 pub(crate) fn describe_machine() -> String {
