@@ -3,7 +3,7 @@
 use super::failure::{Failure, FailureSignal};
 use super::first_user::create_first_user;
 use crate::admin::access::AccessService;
-use crate::admin::definitions::{Entries, Origin, Scope};
+use crate::admin::definitions::{Entries, Origin, unavailable_hosts};
 use crate::admin::node_status::{NodeStatus, placed_groups};
 use crate::admin::{definitions, read_system};
 use crate::auth::Caller;
@@ -11,6 +11,7 @@ use crate::config::Config;
 use quorate_machine::{AppliedDefinitions, Fingerprint, Op, System, SystemOp};
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::v1;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ const SESSION_WAIT_MAX: Duration = Duration::from_secs(5);
 /// After this time, an unavailable virtual host no longer keeps a restarted node from serving the others.
 const IMPORT_WAIT_MAX: Duration = Duration::from_secs(20);
 
+const NOT_IMPORTED: &str = "the definitions have not been imported";
 const NO_USERS: &str = "there are no users, so no client could log in: set the environment variables RABBITMQ_DEFAULT_USER and RABBITMQ_DEFAULT_PASS, or auth.admin_password_file, or import users with QUORATE_DEFINITIONS_FILE";
 
 /// The steps that fill a cluster from the settings of this node.
@@ -45,6 +47,15 @@ pub(super) struct Provisioning {
     pub(super) failure: FailureSignal,
     /// Cancelled when logins no longer need to wait.
     pub(super) ready: CancellationToken,
+}
+
+/// The part of a file that an import has left for later.
+#[derive(Default)]
+struct Postponed {
+    /// The virtual hosts that were unavailable.
+    hosts: BTreeSet<String>,
+    /// Their new entries. Only this process knows that they have had no attempt yet.
+    entries: BTreeSet<Fingerprint>,
 }
 
 impl Provisioning {
@@ -144,18 +155,16 @@ impl Provisioning {
     /// Only the first file of a cluster must succeed. Otherwise a file that once worked could keep all nodes from serving after a
     /// power cut.
     async fn import(&self, path: &Path) {
-        const PROBLEM: &str = "the definitions have not been imported";
-
         let read = || async {
             let uses_file = !self.status.gateway.is_standby() && (self.is_founder || self.is_restart);
             if uses_file { self.read_applied().await.map(Some) } else { Ok(None) }
         };
-        let Some(applied) = self.repeat(PROBLEM, read).await else {
+        let Some(applied) = self.repeat(NOT_IMPORTED, read).await else {
             tracing::info!("this node receives its definitions from the cluster, and not from the file");
             return;
         };
 
-        let mut import = pin!(self.repeat(PROBLEM, || self.try_import(path)));
+        let mut import = pin!(self.import_every_host(path));
         if !self.is_first(&applied) {
             if timeout(IMPORT_WAIT_MAX, &mut import).await.is_ok() {
                 return;
@@ -168,6 +177,23 @@ impl Provisioning {
         import.await;
     }
 
+    /// An unavailable virtual host delays only its own entries.
+    async fn import_every_host(&self, path: &Path) {
+        let mut postponed = Postponed::default();
+
+        loop {
+            postponed = self.repeat(NOT_IMPORTED, || self.try_import(path, &postponed)).await;
+            if postponed.hosts.is_empty() {
+                return;
+            }
+
+            tracing::warn!(vhosts = ?postponed.hosts, "the definitions file waits for unavailable virtual hosts");
+            while unavailable_hosts(&self.service.gateway, postponed.hosts.clone()).await == postponed.hosts {
+                sleep(PAUSE_MAX).await;
+            }
+        }
+    }
+
     async fn read_applied(&self) -> Result<AppliedDefinitions, Refusal> {
         read_system(&self.service.gateway, |system| system.definitions().clone()).await
     }
@@ -176,16 +202,16 @@ impl Provisioning {
         self.is_founder && applied.is_empty()
     }
 
-    async fn try_import(&self, path: &Path) -> Result<(), Refusal> {
+    async fn try_import(&self, path: &Path, earlier: &Postponed) -> Result<Postponed, Refusal> {
         let applied = self.read_applied().await?;
         if self.is_restart {
             self.wait_for_sessions().await;
         }
 
-        match self.import_changes(path, &applied).await {
+        match self.import_changes(path, &applied, earlier).await {
             Err(refusal) if !self.is_first(&applied) && !refusal.is_retryable() => {
                 tracing::error!(%refusal, "kept the existing definitions: correct the file, and restart a node");
-                Ok(())
+                Ok(Postponed::default())
             }
             outcome => outcome,
         }
@@ -206,78 +232,102 @@ impl Provisioning {
         }
     }
 
-    async fn import_changes(&self, path: &Path, applied: &AppliedDefinitions) -> Result<(), Refusal> {
+    async fn import_changes(
+        &self,
+        path: &Path,
+        applied: &AppliedDefinitions,
+        earlier: &Postponed,
+    ) -> Result<Postponed, Refusal> {
         let gateway = &self.service.gateway;
         let unreadable = |error| Refusal::invalid(format!("cannot read {}: {error}", path.display()));
         let text = tokio::fs::read(path).await.map_err(unreadable)?;
-        let entries = Entries::parse(&text, applied, &self.service.passwords).await?;
+        let mut entries = Entries::parse(&text, applied, &earlier.entries, &self.service.passwords).await?;
 
         let node = self.config.node;
         let file = entries.fingerprint();
-
-        // The obstacle of a skipped entry may be gone, such as a queue of another type. But a second attempt to grant access could
-        // undo a revocation.
         let is_change = applied.is_change(node, file);
-        let is_current = is_change || applied.is_newest(file);
-        let scope = Scope { access: is_change, pending: is_current, applied: is_current };
-        let entries = self.import_entries(path, &entries, scope, applied).await?;
+
+        let mut postponed = Postponed::default();
+        let mut record = Vec::new();
+        if is_change || applied.is_newest(file) {
+            if !self.is_first(applied) {
+                postponed.hosts = unavailable_hosts(gateway, entries.hosts()).await;
+                postponed.entries = entries.hold_hosts(&postponed.hosts);
+            }
+            self.hold_old_entries(&mut entries, is_change).await?;
+
+            let report = self.import_entries(&mut entries, applied).await?;
+            let changes = report.iter().filter(|object| !is_skipped(object)).count();
+            if is_change || changes > 0 {
+                tracing::info!(target: "audit", file = %path.display(), changes, "imported the definitions");
+            }
+            record = entries.record_after(&report);
+        }
 
         // Without users, the operator must correct the settings. The next start then applies the whole file.
         let auth = &self.config.auth;
         if auth.enabled && auth.needs_first_user() && !read_system(gateway, System::has_users).await? {
-            return Ok(());
+            return Ok(Postponed::default());
         }
-        let op = SystemOp::RecordDefinitions { node, file, entries };
-        gateway.call(GroupId::SYSTEM, Op::System(op), gateway.deadline()).await.map(drop)
+        let op = SystemOp::RecordDefinitions { node, file, entries: record };
+        gateway.call(GroupId::SYSTEM, Op::System(op), gateway.deadline()).await?;
+
+        Ok(postponed)
     }
 
-    /// Returns the entries that count as applied afterwards.
+    /// Holds back the entries that could undo a change by hand. Others get a new attempt, because their obstacle may be gone.
+    async fn hold_old_entries(&self, entries: &mut Entries, is_change: bool) -> Result<(), Refusal> {
+        entries.hold_old_access(is_change);
+        let plan = self.dry_run(entries.waiting()).await?;
+        entries.hold_overwriting(&plan.objects);
+
+        let waiting = entries.still_waiting();
+        if !waiting.is_empty() {
+            tracing::error!(
+                count = waiting.len(),
+                "no start has applied {}: unless you have done so, run `quorate definitions import`, or correct the file",
+                list_some(waiting.iter().cloned())
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns the lines of the report.
     async fn import_entries(
         &self,
-        path: &Path,
-        entries: &Entries,
-        mut scope: Scope,
+        entries: &mut Entries,
         applied: &AppliedDefinitions,
-    ) -> Result<Vec<Fingerprint>, Refusal> {
-        let request = v1::ImportDefinitionsRequest {
-            file: entries.candidates(scope).into(),
-            dry_run: true,
-            ..Default::default()
-        };
-        let plan = self.submit(&request).await?.objects;
+    ) -> Result<Vec<v1::ImportedObject>, Refusal> {
+        let plan = self.dry_run(entries.candidates()).await?;
 
-        // Since the first attempt with this file, the operator may have chosen other settings by hand.
-        if applied.is_newest(entries.fingerprint()) && entries.would_overwrite(&plan) {
-            tracing::error!(
-                "a part of the definitions file was never applied, and differs from the cluster: correct the file, or apply it with `quorate definitions import`"
-            );
-            scope.pending = false;
+        // The first file is tried until it is complete. Its parts would conflict with its correction, or undo changes by hand.
+        if plan.missing_objects > 0 && self.is_first(applied) {
+            return Err(incomplete(&plan.objects));
         }
 
-        let report = match self.import_and_recheck(entries.changes(scope, &plan)).await {
+        let report = match self.import_and_recheck(entries.changes(&plan.objects)).await {
             Err(refusal) if self.is_restart && refusal.reason == Reason::WouldDeleteMessages => {
                 tracing::error!(%refusal, "kept the existing definitions, except for access: apply the file with `quorate definitions import --yes`");
 
                 // A revoked permission must not wait for that.
-                scope.pending = false;
-                self.import_and_recheck(entries.changes(scope, &plan)).await?
+                entries.hold_unapplied();
+                self.import_and_recheck(entries.changes(&plan.objects)).await?
             }
             outcome => outcome?,
         };
-
-        let (skipped, changed): (Vec<_>, Vec<_>) =
-            report.objects.iter().partition(|object| is_skipped(object));
         if report.missing_objects > 0 && (!self.is_restart || self.is_first(applied)) {
-            return Err(incomplete(&skipped));
+            return Err(incomplete(&report.objects));
         }
 
-        for object in &skipped {
+        for object in report.objects.iter().filter(|object| is_skipped(object)) {
             tracing::warn!("the import skipped {}", describe(object));
         }
-        if scope.access || !changed.is_empty() {
-            tracing::info!(target: "audit", file = %path.display(), changes = changed.len(), "imported the definitions");
-        }
-        Ok(entries.applied_after(scope, &report.objects))
+        Ok(report.objects)
+    }
+
+    async fn dry_run(&self, file: String) -> Result<v1::ImportDefinitionsResponse, Refusal> {
+        self.submit(&v1::ImportDefinitionsRequest { file: file.into(), dry_run: true, ..Default::default() })
+            .await
     }
 
     /// Nodes that start together import at the same time, and each skips objects that another has just created. A second import
@@ -308,12 +358,17 @@ fn is_skipped(object: &v1::ImportedObject) -> bool {
     object.action == "skip"
 }
 
-fn incomplete(skipped: &[&v1::ImportedObject]) -> Refusal {
+fn incomplete(report: &[v1::ImportedObject]) -> Refusal {
+    let skipped = list_some(report.iter().filter(|object| is_skipped(object)).map(describe));
+
+    Refusal::invalid(format!("correct the file, because the import skips {skipped}"))
+}
+
+fn list_some(descriptions: impl Iterator<Item = String>) -> String {
     /// Keeps the line in the log and in `/readyz` readable.
     const NAMED_MAX: usize = 10;
 
-    let named: Vec<String> = skipped.iter().take(NAMED_MAX).map(|object| describe(object)).collect();
-    Refusal::invalid(format!("correct the file, because the import skips {}", named.join("; ")))
+    Vec::from_iter(descriptions.take(NAMED_MAX)).join("; ")
 }
 
 fn describe(object: &v1::ImportedObject) -> String {

@@ -153,7 +153,7 @@ pub enum SystemOp {
         node: NodeId,
         /// The whole file.
         file: Fingerprint,
-        /// The entries that need not be applied again. Ignored unless the file [is a change](crate::AppliedDefinitions::is_change).
+        /// One for each entry, which also says whether it was applied. Ignored unless the file is or becomes the newest.
         entries: Vec<Fingerprint>,
     },
 

@@ -14,7 +14,7 @@ const HISTORY_MAX: usize = 1_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Fingerprint(pub u64);
 
-/// The files with which nodes have started, and the entries of the newest one that were applied.
+/// The files with which nodes have started, and the outcome of each entry of the newest one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppliedDefinitions {
     pub(super) files: KnownFiles,
@@ -48,7 +48,7 @@ impl AppliedDefinitions {
         self.files.history.last() == Some(&file)
     }
 
-    /// Whether the newest file has this entry, and it was applied.
+    /// Whether a node has recorded this fingerprint for an entry of the newest file.
     pub fn contains(&self, entry: Fingerprint) -> bool {
         self.entries.get(&entry.page()).is_some_and(|page| page.contains(&entry))
     }

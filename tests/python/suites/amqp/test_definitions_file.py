@@ -10,6 +10,8 @@ from support.waiting import eventually
 
 QUEUE = {"vhost": "/", "name": "mail", "durable": True}
 BINDING = {"vhost": "/", "source": "events", "destination": "mail", "destination_type": "queue", "routing_key": ""}
+ADA = {"name": "ada", "password": "a long password", "tags": []}
+PERMISSION = {"user": "ada", "vhost": "/", "configure": "", "write": ".*", "read": ".*"}
 EXPIRY = {"pattern": "^m", "definition": {"expires": 10**7}}
 
 
@@ -96,9 +98,8 @@ def test_file_that_would_delete_messages_still_changes_users(cluster):
     cluster.run("queue create two --type classic")
     cluster.run("publish --queue two kept")
 
-    users = [{"name": "ada", "password": "a long password", "tags": []}]
     for node in cluster.nodes[:2]:
-        restart(node, {**policies(one=1, two=0), "users": users, "queues": [QUEUE]})
+        restart(node, {**policies(one=1, two=0), "users": [ADA], "queues": [QUEUE]})
     assert [queue["name"] for queue in export(cluster)["queues"]] == ["two"], "no queue may precede its policy"
     assert limits(cluster) == [1, 2]
     assert [user["name"] for user in export(cluster)["users"]] == ["ada", "admin"]
@@ -118,6 +119,70 @@ def test_refused_file_overwrites_nothing_later_and_still_declares_missing_queues
         assert limits(cluster) == [1, 200]
         assert [queue["name"] for queue in export(cluster)["queues"]] == ["mail", "two"]
         cluster.run("queue purge two --yes")
+
+
+def test_next_change_of_a_refused_file_keeps_a_change_by_hand(cluster):
+    cluster.run("queue create two --type classic")
+    cluster.run("publish --queue two kept")
+    restart(cluster.nodes[0], policies(one=10, two=0))
+
+    cluster.run("definitions import -", stdin=json.dumps(policies(two=200)))
+    cluster.run("queue purge two --yes")
+    restart(cluster.nodes[0], policies(one=10, two=0, zero=5))
+    assert limits(cluster) == [1, 200, 5]
+    assert 'no start has applied the policy "one"; the policy "two"' in cluster.nodes[0].log.read_text()
+
+
+def test_correction_of_a_refused_file_creates_its_objects_and_keeps_a_revocation(cluster):
+    cluster.run("queue create two --type classic")
+    cluster.run("publish --queue two kept")
+    rest = {"vhosts": [{"name": "shop"}], "queues": [QUEUE], "users": [ADA], "permissions": [PERMISSION | {"vhost": "shop"}]}
+    restart(cluster.nodes[0], policies(two=0) | rest)
+    cluster.run("permission clear ada --vhost shop")
+
+    restart(cluster.nodes[0], policies(two=20) | rest)
+    assert limits(cluster) == [1, 20]
+    assert [queue["name"] for queue in export(cluster)["queues"]] == ["mail", "two"]
+    assert entries_of_ada(cluster, "permissions") == []
+
+
+def test_skipped_user_waits_until_the_file_has_its_role(cluster):
+    file = {"users": [ADA | {"roles": ["senders"]}], "permissions": [PERMISSION]}
+    restart(cluster.nodes[0], file)
+    cluster.run("role put senders publish@/")
+
+    restart(cluster.nodes[0], file | {"queues": [QUEUE]})
+    assert entries_of_ada(cluster, "permissions") == []
+
+    restart(cluster.nodes[0], file | {"quorate": export(cluster)["quorate"]})
+    assert entries_of_ada(cluster, "permissions") == [PERMISSION]
+
+
+def test_permission_returns_with_its_topic_permission(cluster):
+    restriction = {"user": "ada", "vhost": "shop", "exchange": "amq.topic", "write": "^ok", "read": "^ok"}
+    file = {"vhosts": [{"name": "shop"}], "users": [ADA], "topic_permissions": [restriction]}
+    restart(cluster.nodes[0], file | {"permissions": [PERMISSION | {"vhost": "shop"}]})
+    cluster.run("vhost delete shop --yes")
+    cluster.run("vhost create shop")
+
+    restart(cluster.nodes[0], file | {"permissions": [PERMISSION | {"vhost": "shop", "read": ""}]})
+    assert entries_of_ada(cluster, "topic_permissions") == [restriction]
+
+
+def test_incomplete_first_file_applies_nothing(start_cluster):
+    with start_cluster() as cluster:
+        node = cluster.nodes[2]
+        node.options = [f"--definitions-file={file_of(node)}"]
+        file_of(node).write_text(json.dumps({"users": [ADA], "queues": [QUEUE], "bindings": [BINDING]}))
+        node.kill()
+        node.start()
+
+        def check_refused():
+            assert "the import skips the binding" in node.log.read_text()
+
+        eventually(check_refused)
+        restart(node, {"queues": [QUEUE | {"arguments": {"x-max-length": 50}}]})
+        assert [user["name"] for user in export(cluster)["users"]] == ["admin"]
 
 
 def test_entry_without_a_virtual_host_holds_back_no_other(cluster):
@@ -201,6 +266,10 @@ def export(cluster):
 
     cluster.run(f"definitions export --file {path}")
     return json.loads(path.read_text())
+
+
+def entries_of_ada(cluster, kind):
+    return [entry for entry in export(cluster)[kind] if entry["user"] == "ada"]
 
 
 def limits(cluster):

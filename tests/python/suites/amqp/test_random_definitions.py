@@ -14,6 +14,10 @@ pytestmark = pytest.mark.slow
 
 STEPS = 25
 MISTYPED = "funout"
+# The policy limits the length of the queue "mailbox". A limit of 0 would delete its message.
+CAP = ("policies", "cap")
+NO_ROOM = 0
+ACCESS = {("users", "ada"), ("permissions", "ada")}
 
 # Each object as its list and its name, with the values that a file can give it. Parents come first.
 OBJECTS = {
@@ -23,7 +27,7 @@ OBJECTS = {
     ("bindings", "events/q/mail"): ["key"],
     ("bindings", "events/q/news"): ["key"],
     ("bindings", "absent/q/mail"): ["key"],
-    ("policies", "cap"): [1, 2],
+    CAP: [NO_ROOM, NO_ROOM, 1, 2],
     ("users", "ada"): ["management", "monitoring"],
     ("permissions", "ada"): ["mail", "news"],
 }
@@ -35,9 +39,11 @@ class Model:
         self.files = {node: {} for node in nodes}
         self.newest = {}
         self.applied = set()
+        self.has_message = False
 
     def start(self, node, file):
         is_change = file not in (self.files[node], self.newest)
+        waiting = {key for key, _ in (file.items() & self.newest.items()) - self.applied}
         self.files[node] = file
         if is_change:
             self.newest = file
@@ -45,13 +51,24 @@ class Model:
         if file != self.newest:
             return
 
-        missing = OBJECTS.keys() - self.objects.keys()
-        for key in filter(file.get, OBJECTS):
-            has_new_parent = any(parent in missing and parent in self.objects for parent in parents_of(key))
-            is_due = (key, file[key]) not in self.applied or has_new_parent
+        new = {key for key, _ in file.items() - self.applied} - waiting
+        held = set()
+        if CAP in waiting and self.objects.get(CAP) != file[CAP]:
+            held = waiting - ACCESS
+        if CAP in new and self.would_delete(CAP, file[CAP]):
+            held = (waiting | new) - ACCESS
+        if ("users", "ada") not in new:
+            held |= waiting & ACCESS
 
-            if is_due and (is_change or key[0] not in ("users", "permissions")) and self.put(key, file[key]):
+        missing = OBJECTS.keys() - self.objects.keys()
+        for key in (key for key in OBJECTS if key in file and key not in held):
+            has_new_parent = any(parent in missing and parent in self.objects for parent in parents_of(key))
+
+            if (key in new | waiting or has_new_parent) and self.put(key, file[key]):
                 self.applied.add((key, file[key]))
+
+    def would_delete(self, key, value):
+        return self.has_message and (key, value) == (CAP, NO_ROOM)
 
     def put(self, key, value):
         """Returns whether the import of one entry succeeds."""
@@ -78,7 +95,14 @@ def test_cluster_follows_the_model(start_cluster, seed):
         node.options = [f"--definitions-file={file_of(node)}"]
 
     with cluster:
+        cluster.run("queue create mailbox --type classic")
+
         for _ in range(STEPS):
+            model.has_message = model.objects.get(CAP) != NO_ROOM and choices.random() < 0.7
+            cluster.run("queue purge mailbox --yes")
+            if model.has_message:
+                cluster.run("publish --queue mailbox kept")
+
             node = choices.choice(cluster.nodes)
             file = choices.choice([model.files[node], model.newest, edited(model.newest, choices), edited(model.newest, choices)])
             print(f"node {node.number} starts with {file}")
@@ -93,12 +117,12 @@ def test_cluster_follows_the_model(start_cluster, seed):
 
 def edited(file, choices):
     changes = {key: choices.choice([None, *OBJECTS[key] * 3]) for key in choices.sample(list(OBJECTS), 4)}
-    return {key: value for key, value in (file | changes).items() if value}
+    return {key: value for key, value in (file | changes).items() if value is not None}
 
 
 def change_by_hand(admin, model, choices):
     # A deleted parent takes its children with it, so they would rarely be changed on their own.
-    key = kind, name = choices.choice([*OBJECTS, *list(filter(parents_of, model.objects)) * 3])
+    key = kind, name = choices.choice([*OBJECTS, CAP, *list(filter(parents_of, model.objects)) * 3])
 
     if key in model.objects and choices.random() < 0.7:
         print(f"the operator deletes {key}")
@@ -106,7 +130,7 @@ def change_by_hand(admin, model, choices):
         admin.call("DELETE", paths.get(kind, f"{kind}/%2F/{name}"))
         model.delete(key)
     else:
-        value = choices.choice(OBJECTS[key])
+        value = choices.choice([value for value in OBJECTS[key] if not model.would_delete(key, value)])
         print(f"the operator sets {key} to {value}")
         admin.import_text(json.dumps(as_definitions({key: value})))
         model.put(key, value)

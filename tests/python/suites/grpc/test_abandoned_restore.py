@@ -5,11 +5,12 @@ import importlib
 import grpc
 
 from support.user import User, basic_login
+from support.waiting import eventually
 
-from ..amqp.test_definitions_file import QUEUE, file_of, restart
+from ..amqp.test_definitions_file import ADA, QUEUE, export, file_of, limits, policies, restart
 
 
-def test_unavailable_virtual_host_keeps_no_node_unready(start_cluster, stubs, monkeypatch):
+def test_unavailable_virtual_host_delays_only_its_own_entries(start_cluster, stubs, monkeypatch):
     monkeypatch.syspath_prepend(stubs)
     messages, services = (importlib.import_module(f"quorate.v1.backup_{part}") for part in ["pb2", "pb2_grpc"])
 
@@ -23,5 +24,20 @@ def test_unavailable_virtual_host_keeps_no_node_unready(start_cluster, stubs, mo
         with grpc.insecure_channel(node.addresses["client"]) as channel:
             services.BackupStub(channel).BeginRestore(request, metadata=[("authorization", basic_login(admin.name, admin.password))])
 
-        restart(node, {"vhosts": [{"name": "shop"}], "queues": [QUEUE | {"vhost": "shop"}]})
+        file = {
+            "vhosts": [{"name": "shop"}],
+            "queues": [QUEUE, QUEUE | {"vhost": "shop"}],
+            "policies": [policy | {"vhost": "shop"} for policy in policies(mail=7)["policies"]],
+            "users": [ADA],
+        }
+        restart(node, file)
         assert "not applied yet" in node.log.read_text()
+        assert [queue["vhost"] for queue in export(cluster)["queues"]] == ["/"]
+        assert "ada" in [user["name"] for user in export(cluster)["users"]]
+
+        def check_rest_is_applied():
+            assert [queue["vhost"] for queue in export(cluster)["queues"]] == ["/", "shop"]
+            assert limits(cluster) == [7]
+
+        cluster.run("vhost delete shop --yes")
+        eventually(check_rest_is_applied)

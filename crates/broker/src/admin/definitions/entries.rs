@@ -1,6 +1,7 @@
 //! Finds the entries of a definitions file that have changed since the cluster last applied one.
 //!
-//! One rule selects them: an entry is imported until that has succeeded once, and again whenever its object or a parent is created.
+//! An entry is imported when it is new, and again whenever a parent is created. If its first attempt fails, it waits. The operator
+//! may have made other changes since then, so a waiting entry changes no object, and grants no access on its own.
 
 use super::fields::{Fields, decode_json};
 use super::file::{NATIVE, NATIVE_LISTS};
@@ -24,15 +25,12 @@ pub(crate) struct Entries {
     entries: Vec<Entry>,
 }
 
-/// The kinds of entries that one start of a node may import.
-#[derive(Clone, Copy)]
-pub(crate) struct Scope {
-    /// Users, roles and permissions.
-    pub(crate) access: bool,
-    /// All other entries that have not been applied yet.
-    pub(crate) pending: bool,
-    /// All other entries that have been applied, and are due again because an object is missing.
-    pub(crate) applied: bool,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    New,
+    /// An earlier import has skipped the entry, or held it back.
+    Waiting,
+    Applied,
 }
 
 struct Entry {
@@ -42,17 +40,22 @@ struct Entry {
     fingerprint: Fingerprint,
     object: Object,
     parents: Vec<Object>,
-    is_applied: bool,
+    state: State,
+    /// Whether this import leaves the entry out.
+    is_held: bool,
     /// Each start declares such an object if it is missing, as in RabbitMQ.
     deletes_itself: bool,
 }
 
 impl Entries {
+    /// The `untried` entries count as new, unless they have been applied.
+    ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the text is not a JSON object.
     pub(crate) async fn parse(
         text: &[u8],
         applied: &AppliedDefinitions,
+        untried: &BTreeSet<Fingerprint>,
         passwords: &Passwords,
     ) -> Result<Self, Refusal> {
         let mut outline = decode_json(text)?;
@@ -80,13 +83,21 @@ impl Entries {
                 }
                 let fingerprint = fingerprint_of(text.as_bytes());
                 let host = value["vhost"].as_str().unwrap_or(default_host);
+                let state = if applied.contains(fingerprint) {
+                    State::Applied
+                } else if applied.contains(waiting_mark(fingerprint)) && !untried.contains(&fingerprint) {
+                    State::Waiting
+                } else {
+                    State::New
+                };
 
                 entries.push(Entry {
                     list: list.clone(),
                     fingerprint,
                     object: Object::of(name, host, Fields(&value)),
                     parents: Object::parents_of(name, host, Fields(&value)),
-                    is_applied: applied.contains(fingerprint),
+                    state,
+                    is_held: false,
                     deletes_itself: deletes_itself(&list, &value, &expiring),
                     value,
                 });
@@ -109,52 +120,119 @@ impl Entries {
         fingerprint_of(&Vec::from_iter(sorted.iter().flat_map(|entry| entry.0.to_le_bytes())))
     }
 
-    /// A file with the entries whose objects may be missing. Its dry run is the plan for [`Self::changes`].
-    pub(crate) fn candidates(&self, scope: Scope) -> String {
-        self.file_with(scope, |entry| entry.deletes_itself || !entry.is_applied)
-    }
+    /// Holds back the users, roles and permissions that could undo a revocation. A waiting one gets another attempt only if the
+    /// file corrects its user or its role.
+    pub(crate) fn hold_old_access(&mut self, is_change: bool) {
+        // A role can release a user, who then releases permissions. A permission never comes without its topic permissions.
+        for kind in ["role", "user", "permission"] {
+            let corrected = self.objects(|entry| entry.state == State::New && entry.object.kind == kind);
 
-    /// Whether the pending entries would change an existing object, directly or through a new policy.
-    pub(crate) fn would_overwrite(&self, plan: &[v1::ImportedObject]) -> bool {
-        let mut changed = objects_with("change", plan);
-        for entry in self.entries.iter().filter(|entry| entry.is_applied) {
-            changed.remove(&entry.object);
+            for entry in self.entries.iter_mut().filter(|entry| entry.state == State::Waiting) {
+                if entry.needs_one_of(&corrected) {
+                    entry.state = State::New;
+                }
+            }
         }
 
-        !changed.is_empty() || objects_with("create", plan).iter().any(Object::is_policy)
+        self.hold(|entry| entry.object.is_access() && (!is_change || entry.state == State::Waiting));
+    }
+
+    /// Holds back everything that has not been applied, except for access.
+    pub(crate) fn hold_unapplied(&mut self) {
+        self.hold(|entry| !entry.object.is_access() && entry.state != State::Applied);
+    }
+
+    /// The virtual hosts that the import needs.
+    pub(crate) fn hosts(&self) -> BTreeSet<String> {
+        let homes = self.entries.iter().filter(|entry| entry.is_candidate()).map(|entry| entry.object.home());
+
+        homes.filter(|home| !home.is_empty()).map(str::to_owned).collect()
+    }
+
+    /// Holds back the contents of virtual hosts, and returns the new entries among them.
+    pub(crate) fn hold_hosts(&mut self, hosts: &BTreeSet<String>) -> BTreeSet<Fingerprint> {
+        let is_inside = |entry: &Entry| hosts.contains(entry.object.home());
+        self.hold(is_inside);
+
+        let untried = self.entries.iter().filter(|entry| is_inside(entry) && entry.state == State::New);
+        untried.map(|entry| entry.fingerprint).collect()
+    }
+
+    /// A file with the waiting entries. Its dry run is the plan for [`Self::hold_overwriting`].
+    pub(crate) fn waiting(&self) -> String {
+        self.file_with(|entry| entry.state == State::Waiting)
+    }
+
+    /// Holds back the waiting entries of each virtual host in which one of them would change an object, or add a policy, limit or
+    /// link. They stay together, because a queue may need its policy.
+    pub(crate) fn hold_overwriting(&mut self, plan: &[v1::ImportedObject]) {
+        let created = objects_with("create", plan);
+        let affects_others =
+            |object: &&Object| !object.is_topology() && !created.contains(&Object::host(object.home()));
+
+        let changed = objects_with("change", plan);
+        let homes = BTreeSet::from_iter(
+            changed.iter().chain(created.iter().filter(affects_others)).map(Object::home),
+        );
+        self.hold(|entry| entry.state == State::Waiting && homes.contains(entry.object.home()));
+    }
+
+    /// Describes the waiting entries that are held back.
+    pub(crate) fn still_waiting(&self) -> Vec<String> {
+        let objects = self.objects(|entry| entry.is_held && entry.state == State::Waiting);
+
+        objects.iter().map(|object| format!("the {} {:?}", object.kind, object.name)).collect()
+    }
+
+    /// A file with the entries whose objects may be missing. Its dry run is the plan for [`Self::changes`].
+    pub(crate) fn candidates(&self) -> String {
+        self.file_with(Entry::is_candidate)
     }
 
     /// A file with the entries that must be imported.
-    pub(crate) fn changes(&self, scope: Scope, plan: &[v1::ImportedObject]) -> String {
+    pub(crate) fn changes(&self, plan: &[v1::ImportedObject]) -> String {
         let created = objects_with("create", plan);
+        // The permissions of a waiting virtual host were applied before it, and may have been revoked since.
+        let created_on_time = &created - &self.objects(|entry| entry.state == State::Waiting);
 
-        self.file_with(scope, |entry| {
-            !entry.is_applied
+        self.file_with(|entry| {
+            let created = if entry.object.is_access() { &created_on_time } else { &created };
+
+            entry.state != State::Applied
                 || created.contains(&entry.object)
                 || entry.parents.iter().any(|parent| created.contains(parent))
         })
     }
 
-    /// The entries that count as applied after the import of [`Self::changes`].
-    pub(crate) fn applied_after(&self, scope: Scope, report: &[v1::ImportedObject]) -> Vec<Fingerprint> {
+    /// One fingerprint for each entry, which records its outcome in the import of [`Self::changes`].
+    pub(crate) fn record_after(&self, report: &[v1::ImportedObject]) -> Vec<Fingerprint> {
         let skipped = objects_with("skip", report);
-        // The report has only one line for all contents of a skipped virtual host.
-        let is_skipped = |object: &Object| {
-            skipped.contains(object)
-                || (!object.is_access() && skipped.contains(&Object::host(&object.virtual_host)))
-        };
 
-        let applied = self
-            .entries
-            .iter()
-            .filter(|entry| entry.is_applied || (scope.includes(entry) && !is_skipped(&entry.object)));
-        applied.map(|entry| entry.fingerprint).collect()
+        let record = |entry: &Entry| {
+            // The report has only one line for all contents of a skipped virtual host.
+            let is_skipped = skipped.contains(&entry.object)
+                || (!entry.object.is_access() && skipped.contains(&Object::host(entry.object.home())));
+            let waits = entry.state != State::Applied && (entry.is_held || is_skipped);
+
+            if waits { waiting_mark(entry.fingerprint) } else { entry.fingerprint }
+        };
+        self.entries.iter().map(record).collect()
     }
 
-    fn file_with(&self, scope: Scope, is_wanted: impl Fn(&Entry) -> bool) -> String {
+    fn hold(&mut self, is_held: impl Fn(&Entry) -> bool) {
+        for entry in &mut self.entries {
+            entry.is_held |= is_held(entry);
+        }
+    }
+
+    fn objects(&self, is_wanted: impl Fn(&Entry) -> bool) -> BTreeSet<Object> {
+        self.entries.iter().filter(|entry| is_wanted(entry)).map(|entry| entry.object.clone()).collect()
+    }
+
+    fn file_with(&self, is_wanted: impl Fn(&Entry) -> bool) -> String {
         let mut file = self.outline.clone();
 
-        for entry in self.entries.iter().filter(|entry| scope.includes(entry) && is_wanted(entry)) {
+        for entry in self.entries.iter().filter(|entry| !entry.is_held && is_wanted(entry)) {
             if let Some(Json::Array(list)) = file.pointer_mut(&entry.list) {
                 list.push(entry.value.clone());
             }
@@ -163,13 +241,16 @@ impl Entries {
     }
 }
 
-impl Scope {
-    fn includes(self, entry: &Entry) -> bool {
-        match (entry.object.is_access(), entry.is_applied) {
-            (true, _) => self.access,
-            (false, false) => self.pending,
-            (false, true) => self.applied,
-        }
+impl Entry {
+    fn is_candidate(&self) -> bool {
+        self.deletes_itself || self.state != State::Applied
+    }
+
+    fn needs_one_of(&self, objects: &BTreeSet<Object>) -> bool {
+        let roles = Fields(&self.value).words("roles").ok().flatten().unwrap_or_default();
+
+        self.parents.iter().any(|parent| objects.contains(parent))
+            || roles.iter().any(|role| objects.contains(&Object::new("role", "", role)))
     }
 }
 
@@ -211,6 +292,11 @@ fn take_lists(file: &mut Json, section: &str) -> Vec<(String, Vec<Json>)> {
             Some((format!("{section}/{name}"), std::mem::take(value.as_array_mut()?)))
         })
         .collect()
+}
+
+/// The cluster records this instead of the fingerprint of an entry that waits.
+fn waiting_mark(entry: Fingerprint) -> Fingerprint {
+    Fingerprint(!entry.0)
 }
 
 fn fingerprint_of(bytes: &[u8]) -> Fingerprint {

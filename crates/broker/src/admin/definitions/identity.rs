@@ -61,21 +61,29 @@ impl Object {
         }
     }
 
-    /// The objects whose deletion also deletes the object of an entry.
+    /// The objects that must not be created again without the object of an entry.
     pub(super) fn parents_of(list: &str, virtual_host: &str, entry: Fields<'_>) -> Vec<Self> {
         let mut parents = vec![Self::host(virtual_host), Self::new("user", "", entry.label("user"))];
 
         parents.extend(ends_of_binding(list, virtual_host, entry).into_iter().flatten());
+        if list == "topic_permissions" {
+            parents.push(Self::of("permissions", virtual_host, entry));
+        }
         parents.retain(|parent| !parent.name.is_empty());
         parents
     }
 
-    pub(super) fn is_access(&self) -> bool {
-        ["user", "role", "permission", "topic permission"].contains(&self.kind.as_str())
+    /// The virtual host that stores this object. It is empty for the objects of the whole cluster.
+    pub(super) fn home(&self) -> &str {
+        match self.kind.as_str() {
+            "virtual host" => &self.name,
+            _ if self.is_access() => "",
+            _ => &self.virtual_host,
+        }
     }
 
-    pub(super) fn is_policy(&self) -> bool {
-        ["policy", "operator policy"].contains(&self.kind.as_str())
+    pub(super) fn is_access(&self) -> bool {
+        ["user", "role", "permission", "topic permission"].contains(&self.kind.as_str())
     }
 
     /// Whether messages could go nowhere without this object.

@@ -33,8 +33,9 @@ use steps::{Report, Step};
 use vhost_plan::VhostPlan;
 
 pub(crate) use access_plan::Origin;
-pub(crate) use entries::{Entries, Scope};
+pub(crate) use entries::Entries;
 pub(crate) use steps::call_all;
+pub(crate) use vhost_plan::unavailable_hosts;
 
 pub(crate) async fn export(
     service: &AccessService,

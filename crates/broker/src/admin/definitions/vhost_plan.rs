@@ -11,10 +11,11 @@ use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::vhosts::create_and_open_vhost;
 use crate::data::gateway::Gateway;
 use crate::data::host_settings::HostSettings;
+use futures::{StreamExt, stream};
 use quorate_machine::{ConfigureMode, Entity, Op, ShardOp};
 use quorate_topology::{Declaration, Route};
 use quorate_types::{GroupId, Reason, Refusal, ShardPlace, Shards, TopicName, VhostName};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most bindings that are created together with their queue. It bounds the size of that operation.
 const FIRST_BINDINGS_MAX: usize = 1_000;
@@ -270,6 +271,25 @@ impl ShardPlan {
 
         steps::apply(gateway, group, settings, report).await
     }
+}
+
+/// The virtual hosts among `names` with a shard that does not answer. One that does not exist counts as available.
+pub(crate) async fn unavailable_hosts(gateway: &Gateway, names: BTreeSet<String>) -> BTreeSet<String> {
+    /// Each unavailable virtual host costs a timeout, so several are asked at once.
+    const CONCURRENT_MAX: usize = 64;
+
+    let probes = stream::iter(names).map(|name| async move {
+        let outcome = final_outcome(Box::pin(ask_each_shard(gateway, &name)).await);
+        outcome.is_err().then_some(name)
+    });
+    probes.buffer_unordered(CONCURRENT_MAX).filter_map(std::future::ready).collect().await
+}
+
+async fn ask_each_shard(gateway: &Gateway, vhost: &str) -> Result<(), Refusal> {
+    for (shard, _) in (0..).zip(gateway.vhost(vhost).await?.groups) {
+        Catalog::fetch(gateway, vhost, shard, Names::Only(Vec::new()), Names::Only(Vec::new())).await?;
+    }
+    Ok(())
 }
 
 /// The number of shards that the virtual host has, or is created with.
