@@ -7,7 +7,7 @@ use super::publish::{self, ValidatedPublish};
 use super::settle;
 use crate::PublishView;
 use crate::context::Context;
-use crate::message::options::{KeyHash, ShortKey};
+use crate::message::options::ShortKey;
 use crate::op::applied::{Answer, Effect, Reply};
 use crate::op::publishes::Publishes;
 use crate::op::settlement::{Settlement, Verdict};
@@ -230,23 +230,22 @@ impl Shard {
         let (publishes, max) = (&commit.publishes, ctx.limits.publish_messages_max);
         refuse_if!(publishes.size() > u64::from(max), Limit::CommitMessages { max });
         let (mut new_topics, mut new_keys) = (BTreeSet::new(), ClaimedKeys::new());
-        // The message ids in this commit, for each topic that deduplicates.
-        let mut new_ids: BTreeMap<&str, BTreeSet<KeyHash>> = BTreeMap::new();
-        let mut forwarded_ids = NewIds::new();
+        let mut new_ids = NewIds::new();
+        let mut id_counts: BTreeMap<TopicId, usize> = BTreeMap::new();
         let mut admitted = Vec::with_capacity(usize::try_from(publishes.count()).unwrap_or(0));
         for publish in publishes.iter() {
             let checked = publish::validate(&publish, ctx)?;
             self.check_publish_shard(&publish).map_err(OpError::CommitAcrossShards)?;
             self.check_accepts_publishes(publish.topic)?;
             let mut is_duplicate = self.original_result(publish.topic, checked, ctx)?.is_some();
-            if let Some((id, ..)) =
+            if let Some((id, topic, _)) =
                 self.deduplication_window(publish.topic, checked.message_id).filter(|_| !is_duplicate)
             {
-                let earlier_ids = new_ids.entry(publish.topic).or_default();
-                is_duplicate = earlier_ids.contains(&id);
+                is_duplicate = !new_ids.insert((topic.id, id));
                 if !is_duplicate {
-                    self.check_message_id_limit(publish.topic, checked, earlier_ids.len(), ctx)?;
-                    earlier_ids.insert(id);
+                    let count = id_counts.entry(topic.id).or_default();
+                    self.check_message_id_limit(publish.topic, checked, *count, ctx)?;
+                    *count += 1;
                 }
             }
             let target = match self.topic_id(publish.topic) {
@@ -263,23 +262,12 @@ impl Shard {
             let routing = self.routing_of(
                 &publish,
                 fragment,
-                (!commit.must_store && !is_duplicate).then_some(&mut forwarded_ids),
+                (!commit.must_store && !is_duplicate).then_some(&mut new_ids),
                 is_move,
                 ctx,
             )?;
             fragment = fragment.saturating_add(publish.fragment_bytes);
             self.check_key_limits(publish.runs, routing.as_ref(), &mut new_keys, &ctx.limits)?;
-
-            // A discarded message leaves no ID behind, so a later message of this commit may have the same one.
-            if let Some((id, routing)) = checked.message_id.zip(routing.as_ref())
-                && !is_duplicate
-                && self.discards_all(routing, publish.runs)
-            {
-                new_ids.entry(publish.topic).or_default().remove(&id);
-                for reached in routing.topics.iter().skip(1) {
-                    forwarded_ids.remove(&(reached.topic, id));
-                }
-            }
 
             if publish.mandatory && !is_duplicate {
                 self.check_routable(&publish, routing.as_ref())?;

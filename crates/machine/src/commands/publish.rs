@@ -81,12 +81,12 @@ impl Shard {
     /// counts as a duplicate on its way. A message that an operator moves is not delayed again, so its route is known at once.
     ///
     /// # Errors
-    /// `LIMIT_REACHED` if routing needs more steps than the operation has left.
+    /// `LIMIT_REACHED` if routing needs more steps than the operation has left, or the error of [`Self::release_discarded_ids`].
     pub(super) fn routing_of(
         &self,
         publish: &PublishView<'_>,
         fragment: u32,
-        new_ids: Option<&mut NewIds>,
+        mut new_ids: Option<&mut NewIds>,
         is_moved: bool,
         ctx: &mut Context,
     ) -> Result<Option<RoutingPlan>, OpError> {
@@ -95,20 +95,26 @@ impl Shard {
 
         let block = std::mem::take(&mut ctx.block);
         let content = Content::Fragments(block.get(fragment as usize..).unwrap_or_default());
-        let messages =
-            Messages::new(publish.runs, content).deduplicated(new_ids, ctx.now).after_delay(is_moved);
-        let mut routing = ctx.with_steps_left(|steps_left| self.route_within(id, messages, steps_left));
+        let messages = Messages::new(publish.runs, content)
+            .deduplicated(new_ids.as_deref_mut(), ctx.now)
+            .after_delay(is_moved);
+        let routing = ctx.with_steps_left(|steps_left| self.route_within(id, messages, steps_left));
         ctx.block = block;
         ctx.has_read_block |= routing.as_ref().is_none_or(RoutingPlan::has_read_messages);
 
-        if let Some((routing, message_id)) = routing.as_mut().zip(message_id) {
-            let ttl_ms = publish.runs.into_iter().next().map_or(0, |run| run.options.id_ttl_ms);
-            self.leave_out_receivers(routing, message_id, ttl_ms, ctx.now);
-        }
-        routing.map(Some).ok_or_else(|| {
+        let Some(mut routing) = routing else {
             simulation::reached("publish refused for its work");
-            Limit::PublishWork { topic: publish.topic.to_owned(), count: publish.count() }.into()
-        })
+            return Err(Limit::PublishWork { topic: publish.topic.to_owned(), count: publish.count() }.into());
+        };
+
+        if let Some(message_id) = message_id {
+            let ttl_ms = publish.runs.into_iter().next().map_or(0, |run| run.options.id_ttl_ms);
+            self.leave_out_receivers(&mut routing, message_id, ttl_ms, ctx.now);
+        }
+        if let Some(new_ids) = new_ids {
+            self.release_discarded_ids(publish, &routing, new_ids)?;
+        }
+        Ok(Some(routing))
     }
 
     /// Stores a publish that has passed [`validate`] in an existing topic, and records its message id if it has one.

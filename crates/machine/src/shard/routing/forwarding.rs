@@ -117,16 +117,16 @@ impl Shard {
         }
         let discarded = discarded_ranges(&difference(&[all_messages], &union(stored)));
 
-        // The ID of a message that was not stored everywhere is not recorded, so that the message can be published again.
+        // The ID of a message that a queue has refused is not recorded, so that the message can be published again.
         for ForwardedId { topic, message, record } in forwarded_ids {
-            if !contains(&discarded, message) && !contains(&refused, message) {
+            if !contains(&refused, message) {
                 self.remember_message_id(Target::Topic(topic), record, ctx);
             }
         }
         Appended { discarded, refused, ..appended }
     }
 
-    /// The IDs that reach topics which deduplicate. Call this before the topics store the messages.
+    /// The IDs that topics with a window receive and do not discard. Call this before the topics store the messages.
     fn forwarded_ids(&self, topics: &[TopicRouting], runs: Runs<'_>, ctx: &Context) -> Vec<ForwardedId> {
         let mut ids = Vec::new();
         let mut numbered = None;
@@ -137,9 +137,10 @@ impl Shard {
             };
             let runs = numbered.get_or_insert_with(|| NumberedRuns::new(runs));
 
+            let discarded = discarded_ranges(&reached.discarded);
             let mut offset = topic.next_offset;
             for (message, run) in reached.received.iter().flat_map(|range| runs.in_range(*range)) {
-                if run.options.message_id.is_some() {
+                if run.options.message_id.is_some() && !contains(&discarded, message) {
                     ids.push(ForwardedId {
                         topic: topic.id,
                         message,
@@ -223,11 +224,6 @@ impl Shard {
             }
         }
         union(retained)
-    }
-
-    /// Whether a publish reaches no queue, and no topic retains any of its messages.
-    pub(crate) fn discards_all(&self, routing: &RoutingPlan, runs: Runs<'_>) -> bool {
-        routing.routed().is_empty() && self.retained_messages(routing, runs).is_empty()
     }
 
     /// Whether the queue of a route cannot miss its messages.

@@ -17,6 +17,7 @@ pub(super) mod backfill;
 pub(super) mod binding_cost;
 pub(super) mod binding_index;
 pub(super) mod copies;
+mod discards;
 pub(super) mod estimate;
 mod forwarding;
 mod hash;
@@ -67,6 +68,10 @@ pub(crate) struct TopicRouting {
     pub(crate) routes: Vec<Route>,
     /// The messages that the topic forwards to other topics, and its `second_copies`. They do not count as unrouted.
     pub(crate) forwarded: Vec<MessageRange>,
+    /// The topics to which it forwards messages.
+    destinations: Vec<(TopicId, MessageRange)>,
+    /// The messages that neither this topic nor one behind it stores. Empty unless a message ID meets a window.
+    discarded: Vec<MessageRange>,
     /// The routes that were left out, because the queue receives those messages through another topic. Ordered
     /// by queue.
     second_copies: Vec<Route>,
@@ -100,7 +105,7 @@ pub(crate) struct RoutingPlan {
 struct Visit {
     received: Vec<MessageRange>,
     selected: Selection,
-    forwarded: Vec<MessageRange>,
+    forwarded: Vec<(TopicId, MessageRange)>,
     deduplicated_by: Option<TopicId>,
 }
 
@@ -117,7 +122,7 @@ impl TopicRouting {
         topic: TopicId,
         received: Vec<MessageRange>,
         selected: &[(Target, MessageRange)],
-        forwarded: Vec<MessageRange>,
+        destinations: Vec<(TopicId, MessageRange)>,
     ) -> Self {
         let mut routes = Vec::new();
         for &(target, messages) in selected {
@@ -130,7 +135,9 @@ impl TopicRouting {
             topic,
             received,
             routes,
-            forwarded,
+            forwarded: union(destinations.iter().map(|(_, range)| *range).collect()),
+            destinations,
+            discarded: Vec::new(),
             second_copies: Vec::new(),
             shared: Vec::new(),
             deduplicated_by: None,
@@ -201,7 +208,7 @@ impl Shard {
             && routes.any(|route| self.queues.get(&route.queue).is_some_and(Queue::tracks_bytes));
         let sizes = if needs_sizes { messages.payload_sizes() } else { Vec::new() };
 
-        let routing = RoutingPlan {
+        let mut routing = RoutingPlan {
             topics,
             has_mixed_sizes: sizes.windows(2).any(|pair| pair[0] != pair[1]),
             options: UsedOptions::of(runs),
@@ -214,6 +221,7 @@ impl Shard {
             receivers: Receivers::default(),
         };
 
+        self.find_discarded(&mut routing, runs, steps_left)?;
         self.count_storage_steps(&routing, runs, steps_left)?;
         Some(routing)
     }
@@ -245,7 +253,7 @@ impl Shard {
             }
 
             for (to, range) in self.forwarded_by(topic, &new, &selected) {
-                visit.forwarded.push(range);
+                visit.forwarded.push((to, range));
                 pending.entry(to).or_default().push(range);
                 earlier_windows.extend(visit.deduplicated_by.map(|by| (to, by)));
             }
@@ -260,7 +268,8 @@ impl Shard {
         for (id, Visit { received, selected, forwarded, deduplicated_by }) in
             visits.remove_entry(&source).into_iter().chain(visits)
         {
-            let reached = TopicRouting::new(id, received, &union_by_target(selected), union(forwarded));
+            let reached =
+                TopicRouting::new(id, received, &union_by_target(selected), union_by_target(forwarded));
             topics.push(TopicRouting { deduplicated_by, ..reached });
         }
 

@@ -2,8 +2,9 @@
 
 use crate::common::{self, Driver, SHARD, create_topic, publish_with, topic};
 use quorate_machine::{KeyHash, MessageOptions, Op, Reply, ShardOp};
-use quorate_topology::TopicConfig;
+use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{Limits, Reason, SessionId};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 fn config_with_window(window_ms: u64) -> TopicConfig {
@@ -84,4 +85,105 @@ fn expired_ids_never_match_and_are_removed_in_bounded_steps() {
     driver.advance(0);
     driver.check();
     assert_eq!(remembered(&driver), 1);
+}
+
+/// The topic `t` forwards everything to a topic with a window, whose queue `q` receives only the routing key `bound`.
+fn forwarding_to_a_window() -> (Driver, SessionId) {
+    let (mut driver, session) = Driver::shard();
+    let window = TopicConfig { retention_bytes: None, ..config_with_window(1_000) };
+
+    driver.run_ok(session, create_topic("t", TopicConfig::default()));
+    driver.run_ok(session, create_topic("once", window));
+    driver.run_ok(session, common::create_queue("q", QueueConfig::default()));
+    driver.run_ok(session, common::bind("once", "q", "bound"));
+    driver.run_ok(
+        session,
+        ShardOp::BindTopic { from: topic("t"), to: topic("once"), selectors: vec![common::selector("#")] },
+    );
+
+    (driver, session)
+}
+
+#[test]
+fn discarded_message_makes_no_other_message_of_its_commit_a_duplicate() {
+    let kinds = [("bound", "a"), ("bound", "b"), ("unbound", "a"), ("unbound", "b")];
+
+    // Every sequence of three messages, with every division into two publishes or one.
+    for number in 0..kinds.len().pow(3) {
+        let messages = [number % 4, number / 4 % 4, number / 16].map(|index| kinds[index]);
+        let runs = messages.map(|(routing_key, id)| {
+            (routing_key, 1, MessageOptions { message_id: KeyHash::of(id.as_bytes()), ..Default::default() })
+        });
+        let wanted = BTreeSet::from_iter(messages.iter().filter(|(routing_key, _)| *routing_key == "bound"));
+
+        for split in 0..3 {
+            let (mut driver, session) = forwarding_to_a_window();
+            let parts = [&runs[..split], &runs[split..]].into_iter().filter(|part| !part.is_empty());
+            let (op, fragment) = common::commit(Vec::new(), parts.map(|part| publish_with("t", part)));
+
+            let step = driver.step(session, op);
+            let refusal = common::reason(&driver.run_step(&common::Step { fragment, ..step }).0);
+            let routed = driver.queue("q").counters.routed;
+
+            if refusal.is_none() {
+                assert_eq!(routed, wanted.len() as u64, "{messages:?}, split at {split}");
+                continue;
+            }
+
+            let repeats_unbound_id = |part: &[(&str, &str)]| {
+                (0..part.len()).any(|index| {
+                    let (routing_key, id) = part[index];
+                    routing_key == "unbound" && part[index + 1..].iter().any(|(_, later)| *later == id)
+                })
+            };
+            assert_eq!((refusal, routed), (Some(Reason::InvalidArgument), 0));
+            assert!(repeats_unbound_id(&messages[..split]) || repeats_unbound_id(&messages[split..]));
+        }
+    }
+}
+
+#[test]
+fn commit_stores_an_id_once_whichever_topics_it_passes() {
+    let options = MessageOptions { message_id: KeyHash::of(b"a"), ..Default::default() };
+
+    for topics in [["t", "once"], ["once", "t"], ["t", "t"], ["once", "once"]] {
+        for first_key in ["bound", "unbound"] {
+            let (mut driver, session) = forwarding_to_a_window();
+            let parts = topics.into_iter().zip([first_key, "bound"]);
+            let publishes = parts.map(|(name, routing_key)| publish_with(name, &[(routing_key, 1, options)]));
+            let (op, fragment) = common::commit(Vec::new(), publishes);
+
+            let step = driver.step(session, op);
+            driver.run_step(&common::Step { fragment, ..step }).0.unwrap();
+            assert_eq!(driver.queue("q").counters.routed, 1, "{topics:?}, first to {first_key}");
+        }
+    }
+}
+
+#[test]
+fn window_remembers_an_id_only_if_a_queue_behind_it_has_the_message() {
+    let options = MessageOptions { message_id: KeyHash::of(b"a"), ..Default::default() };
+    let attempts =
+        ["unbound", "far", "bound"].map(|routing_key| publish_with("t", &[(routing_key, 1, options)]));
+
+    for is_commit in [false, true] {
+        let (mut driver, session) = forwarding_to_a_window();
+        driver.run_ok(session, create_topic("behind", TopicConfig::default()));
+        for (from, to) in [("once", "behind"), ("behind", "once")] {
+            let selectors = vec![common::selector("#")];
+            driver.run_ok(session, ShardOp::BindTopic { from: topic(from), to: topic(to), selectors });
+        }
+        for (source, queue, filter) in [("t", "audit", "#"), ("behind", "far", "far")] {
+            driver.run_ok(session, common::create_queue(queue, QueueConfig::default()));
+            driver.run_ok(session, common::bind(source, queue, filter));
+        }
+
+        let parts = attempts.clone().into_iter();
+        let (op, fragment) =
+            if is_commit { common::commit(Vec::new(), parts) } else { common::publish_each(parts) };
+        let step = driver.step(session, op);
+        driver.run_step(&common::Step { fragment, ..step }).0.unwrap();
+
+        assert_eq!(["audit", "far", "q"].map(|name| driver.queue(name).counters.routed), [3, 1, 0]);
+    }
 }
