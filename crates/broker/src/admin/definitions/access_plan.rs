@@ -57,8 +57,14 @@ pub(super) async fn plan(
     report: &mut Report,
 ) -> Result<[Vec<Step>; 2], Refusal> {
     let current = read_system(&service.gateway, Access::of).await?;
-    let mut planner =
-        Planner { current, origin, report, users: BTreeMap::new(), skipped_users: BTreeSet::new() };
+    let mut planner = Planner {
+        roles: current.roles.iter().map(|role| role.name.clone()).collect(),
+        current,
+        origin,
+        report,
+        users: BTreeMap::new(),
+        skipped_users: BTreeSet::new(),
+    };
 
     let mut steps = Vec::new();
     steps.extend(file.cluster.list("roles").into_iter().filter_map(|fields| planner.role(fields)));
@@ -68,7 +74,9 @@ pub(super) async fn plan(
         let name = fields.label("name");
         let added = final_outcome(planner.add_user(fields, file.default_digest, &service.passwords).await)?;
 
-        if planner.report.unless_skipped(&Object::of("users", "", fields), added).is_none() {
+        // A node's own file means the existing user, so a mistake in that user's entry must not hold back a revocation.
+        let is_skipped = planner.report.unless_skipped(&Object::of("users", "", fields), added).is_none();
+        if is_skipped && origin != Origin::Settings {
             planner.skipped_users.insert(name.to_owned());
         }
     }
@@ -89,6 +97,8 @@ struct Planner<'a> {
     current: Access,
     origin: Origin,
     report: &'a mut Report,
+    /// The roles of the cluster and of the file, except for the built-in one.
+    roles: BTreeSet<RoleName>,
     /// The state that the file asks for.
     users: BTreeMap<UserName, UserChange>,
     skipped_users: BTreeSet<String>,
@@ -99,6 +109,7 @@ impl Planner<'_> {
         let object = Object::of("roles", "", fields);
         let role =
             self.report.unless_skipped(&object, fields.deserialize().and_then(|role| parse_role(&role)))?;
+        self.roles.insert(role.name.clone());
 
         let is_equal = self
             .current
@@ -145,6 +156,10 @@ impl Planner<'_> {
         change.tags.get_or_insert_default();
         change.roles = fields.words("roles")?.map(|names| roles(&names)).transpose()?;
 
+        let is_unknown = |role: &&RoleName| role.as_str() != RoleName::ADMIN && !self.roles.contains(*role);
+        if let Some(role) = change.roles.iter().flatten().find(is_unknown) {
+            return Err(Refusal::invalid(format_args!("role {role} does not exist")));
+        }
         if let Some(Some(hash)) = &change.password
             && name.as_str() == GUEST
             && self.origin != Origin::Backup
@@ -155,8 +170,7 @@ impl Planner<'_> {
                 "it has the default password, which RabbitMQ accepts only from localhost",
             ));
         }
-        if self.origin != Origin::Backup
-            && current.is_some_and(|current| takes_over_roles(current, &change, self.origin))
+        if self.origin == Origin::Unknown && current.is_some_and(|current| takes_over_roles(current, &change))
         {
             return Err(Refusal::invalid(
                 "a user with this name has another password, and roles that the file does not grant",
@@ -283,14 +297,15 @@ async fn has_guest_password(user: Option<&UserRecord>, passwords: &Passwords) ->
 
 /// Whether the holder of the file's password would receive the roles of an existing user with the same name. An administrator
 /// gains nothing by that.
-fn takes_over_roles(current: &UserRecord, change: &UserChange, origin: Origin) -> bool {
+fn takes_over_roles(current: &UserRecord, change: &UserChange) -> bool {
     let new = current.with(change);
     let keeps_roles = change.roles.is_none() && !current.roles.is_empty();
     let locks_out_administrator =
         new.password.is_none() && current.roles.iter().any(|role| role.as_str() == RoleName::ADMIN);
-    let is_trusted = origin == Origin::Settings || tags::is_administrator(&new.tags);
 
-    new.password != current.password && keeps_roles && (!is_trusted || locks_out_administrator)
+    new.password != current.password
+        && keeps_roles
+        && (!tags::is_administrator(&new.tags) || locks_out_administrator)
 }
 
 fn topic_permission_object(fields: Fields<'_>) -> Object {

@@ -38,4 +38,5 @@ def test_last_administrator_is_neither_deleted_nor_demoted(cluster, admin):
     assert_command_fails(ann.try_command("role put operator observe@*"), "last administrator")
 
     successors = [{"name": "ann", "roles": []}, {"name": "bob", "password": "word", "tags": "administrator"}]
+    assert_kept(ann, "POST", "definitions", {"users": [successors[0], successors[1] | {"roles": ["absent"]}]})
     ann.call("POST", "definitions", {"users": successors})
