@@ -3,12 +3,12 @@
 use super::failure::{Failure, FailureSignal};
 use super::first_user::create_first_user;
 use crate::admin::access::AccessService;
-use crate::admin::definitions::{Entries, Origin, unavailable_hosts};
+use crate::admin::definitions::{Entries, Object, Origin, unavailable_hosts};
 use crate::admin::node_status::{NodeStatus, placed_groups};
 use crate::admin::{definitions, read_system};
 use crate::auth::Caller;
 use crate::config::Config;
-use quorate_machine::{AppliedDefinitions, Fingerprint, Op, System, SystemOp};
+use quorate_machine::{AppliedDefinitions, Op, System, SystemOp};
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::v1;
 use std::collections::BTreeSet;
@@ -47,15 +47,6 @@ pub(super) struct Provisioning {
     pub(super) failure: FailureSignal,
     /// Cancelled when logins no longer need to wait.
     pub(super) ready: CancellationToken,
-}
-
-/// The part of a file that an import has left for later.
-#[derive(Default)]
-struct Postponed {
-    /// The virtual hosts that were unavailable.
-    hosts: BTreeSet<String>,
-    /// Their new entries. Only this process knows that they have had no attempt yet.
-    entries: BTreeSet<Fingerprint>,
 }
 
 impl Provisioning {
@@ -179,16 +170,14 @@ impl Provisioning {
 
     /// An unavailable virtual host delays only its own entries.
     async fn import_every_host(&self, path: &Path) {
-        let mut postponed = Postponed::default();
-
         loop {
-            postponed = self.repeat(NOT_IMPORTED, || self.try_import(path, &postponed)).await;
-            if postponed.hosts.is_empty() {
+            let postponed = self.repeat(NOT_IMPORTED, || self.try_import(path)).await;
+            if postponed.is_empty() {
                 return;
             }
 
-            tracing::warn!(vhosts = ?postponed.hosts, "the definitions file waits for unavailable virtual hosts");
-            while unavailable_hosts(&self.service.gateway, postponed.hosts.clone()).await == postponed.hosts {
+            tracing::warn!(vhosts = ?postponed, "the definitions file waits for unavailable virtual hosts");
+            while unavailable_hosts(&self.service.gateway, postponed.clone()).await == postponed {
                 sleep(PAUSE_MAX).await;
             }
         }
@@ -202,16 +191,19 @@ impl Provisioning {
         self.is_founder && applied.is_empty()
     }
 
-    async fn try_import(&self, path: &Path, earlier: &Postponed) -> Result<Postponed, Refusal> {
+    /// Returns the virtual hosts that were unavailable.
+    async fn try_import(&self, path: &Path) -> Result<BTreeSet<String>, Refusal> {
         let applied = self.read_applied().await?;
         if self.is_restart {
             self.wait_for_sessions().await;
         }
 
-        match self.import_changes(path, &applied, earlier).await {
+        match self.import_changes(path, &applied).await {
+            // Messages have arrived since the dry run. The next attempt leaves out the entries that would delete them.
+            Err(refusal) if refusal.reason == Reason::WouldDeleteMessages => Err(refusal),
             Err(refusal) if !self.is_first(&applied) && !refusal.is_retryable() => {
                 tracing::error!(%refusal, "kept the existing definitions: correct the file, and restart a node");
-                Ok(Postponed::default())
+                Ok(BTreeSet::new())
             }
             outcome => outcome,
         }
@@ -236,38 +228,44 @@ impl Provisioning {
         &self,
         path: &Path,
         applied: &AppliedDefinitions,
-        earlier: &Postponed,
-    ) -> Result<Postponed, Refusal> {
+    ) -> Result<BTreeSet<String>, Refusal> {
         let gateway = &self.service.gateway;
         let unreadable = |error| Refusal::invalid(format!("cannot read {}: {error}", path.display()));
         let text = tokio::fs::read(path).await.map_err(unreadable)?;
-        let mut entries = Entries::parse(&text, applied, &earlier.entries, &self.service.passwords).await?;
+        let mut entries = Entries::parse(&text, applied, &self.service.passwords).await?;
 
         let node = self.config.node;
         let file = entries.fingerprint();
         let is_change = applied.is_change(node, file);
 
-        let mut postponed = Postponed::default();
+        let mut postponed = BTreeSet::new();
         let mut record = Vec::new();
         if is_change || applied.is_newest(file) {
             if !self.is_first(applied) {
-                postponed.hosts = unavailable_hosts(gateway, entries.hosts()).await;
-                postponed.entries = entries.hold_hosts(&postponed.hosts);
+                postponed = unavailable_hosts(gateway, entries.hosts()).await;
+                entries.hold_hosts(&postponed);
             }
-            self.hold_old_entries(&mut entries, is_change).await?;
+            // A mere restart must not undo a revocation.
+            if !is_change {
+                entries.hold_access();
+            }
 
-            let report = self.import_entries(&mut entries, applied).await?;
+            let report = self.import_entries(&mut entries, self.is_first(applied)).await?;
             let changes = report.iter().filter(|object| !is_skipped(object)).count();
             if is_change || changes > 0 {
                 tracing::info!(target: "audit", file = %path.display(), changes, "imported the definitions");
             }
             record = entries.record_after(&report);
+        } else {
+            tracing::warn!(
+                "ignored the definitions file, because another node has started with a newer one: to return to this file, restart that node with it"
+            );
         }
 
         // Without users, the operator must correct the settings. The next start then applies the whole file.
         let auth = &self.config.auth;
         if auth.enabled && auth.needs_first_user() && !read_system(gateway, System::has_users).await? {
-            return Ok(Postponed::default());
+            return Ok(BTreeSet::new());
         }
         let op = SystemOp::RecordDefinitions { node, file, entries: record };
         gateway.call(GroupId::SYSTEM, Op::System(op), gateway.deadline()).await?;
@@ -275,54 +273,67 @@ impl Provisioning {
         Ok(postponed)
     }
 
-    /// Holds back the entries that could undo a change by hand. Others get a new attempt, because their obstacle may be gone.
-    async fn hold_old_entries(&self, entries: &mut Entries, is_change: bool) -> Result<(), Refusal> {
-        entries.hold_old_access(is_change);
-        let plan = self.dry_run(entries.waiting()).await?;
-        entries.hold_overwriting(&plan.objects);
-
-        let waiting = entries.still_waiting();
-        if !waiting.is_empty() {
-            tracing::error!(
-                count = waiting.len(),
-                "no start has applied {}: unless you have done so, run `quorate definitions import`, or correct the file",
-                list_some(waiting.iter().cloned())
-            );
-        }
-        Ok(())
-    }
-
     /// Returns the lines of the report.
     async fn import_entries(
         &self,
         entries: &mut Entries,
-        applied: &AppliedDefinitions,
+        is_first: bool,
     ) -> Result<Vec<v1::ImportedObject>, Refusal> {
-        let plan = self.dry_run(entries.candidates()).await?;
+        let mut plan = self.dry_run(entries.candidates()).await?;
+        while entries.set_plan(&plan.objects) {
+            plan = self.dry_run(entries.candidates()).await?;
+        }
 
         // The first file is tried until it is complete. Its parts would conflict with its correction, or undo changes by hand.
-        if plan.missing_objects > 0 && self.is_first(applied) {
+        if plan.missing_objects > 0 && is_first {
             return Err(incomplete(&plan.objects));
         }
 
-        let report = match self.import_and_recheck(entries.changes(&plan.objects)).await {
-            Err(refusal) if self.is_restart && refusal.reason == Reason::WouldDeleteMessages => {
-                tracing::error!(%refusal, "kept the existing definitions, except for access: apply the file with `quorate definitions import --yes`");
-
-                // A revoked permission must not wait for that.
-                entries.hold_unapplied();
-                self.import_and_recheck(entries.changes(&plan.objects)).await?
+        let mut deleting = BTreeSet::new();
+        let report = match self.import_and_recheck(entries.changes_without(&deleting)).await {
+            Err(refusal) if refusal.reason == Reason::WouldDeleteMessages => {
+                deleting = self.find_deleting(entries).await?;
+                self.import_and_recheck(entries.changes_without(&deleting)).await?
             }
             outcome => outcome?,
         };
-        if report.missing_objects > 0 && (!self.is_restart || self.is_first(applied)) {
+        if report.missing_objects > 0 && (!self.is_restart || is_first) {
             return Err(incomplete(&report.objects));
         }
 
+        for object in deleting {
+            tracing::error!(
+                "the import left out {object} in order to delete no message: correct the file, and run `quorate definitions import`"
+            );
+        }
+        for object in entries.given_up() {
+            tracing::error!(
+                "the import left out {object}, which exists with other settings: change its entry, or run `quorate definitions import`"
+            );
+        }
         for object in report.objects.iter().filter(|object| is_skipped(object)) {
             tracing::warn!("the import skipped {}", describe(object));
         }
         Ok(report.objects)
+    }
+
+    /// Finds objects without whose entries the import deletes no message. It bisects, because a file can change thousands of queues.
+    async fn find_deleting(&self, entries: &Entries) -> Result<BTreeSet<Object>, Refusal> {
+        let risky = entries.risky_objects();
+        let mut left_out = BTreeSet::from_iter(risky.iter().cloned());
+        let mut untested = vec![risky.as_slice()];
+
+        while let Some(group) = untested.pop() {
+            let rest = &left_out - &BTreeSet::from_iter(group.iter().cloned());
+            let file = entries.changes_without(&entries.with_hidden_policies(&rest));
+
+            if self.dry_run(file).await?.removed_messages == 0 {
+                left_out = rest;
+            } else if group.len() > 1 {
+                untested.extend(group.chunks(group.len().div_ceil(2)).rev());
+            }
+        }
+        Ok(entries.with_hidden_policies(&left_out))
     }
 
     async fn dry_run(&self, file: String) -> Result<v1::ImportDefinitionsResponse, Refusal> {
@@ -359,24 +370,15 @@ fn is_skipped(object: &v1::ImportedObject) -> bool {
 }
 
 fn incomplete(report: &[v1::ImportedObject]) -> Refusal {
-    let skipped = list_some(report.iter().filter(|object| is_skipped(object)).map(describe));
-
-    Refusal::invalid(format!("correct the file, because the import skips {skipped}"))
-}
-
-fn list_some(descriptions: impl Iterator<Item = String>) -> String {
     /// Keeps the line in the log and in `/readyz` readable.
     const NAMED_MAX: usize = 10;
 
-    Vec::from_iter(descriptions.take(NAMED_MAX)).join("; ")
+    let skipped = report.iter().filter(|object| is_skipped(object)).take(NAMED_MAX);
+    let list = Vec::from_iter(skipped.map(describe)).join("; ");
+
+    Refusal::invalid(format!("correct the file, because the import skips {list}"))
 }
 
-fn describe(object: &v1::ImportedObject) -> String {
-    let v1::ImportedObject { kind, name, virtual_host, detail, .. } = object;
-
-    if virtual_host.is_empty() {
-        format!("the {kind} {name:?} ({detail})")
-    } else {
-        format!("the {kind} {name:?} in {virtual_host:?} ({detail})")
-    }
+fn describe(line: &v1::ImportedObject) -> String {
+    format!("{} ({})", Object::reported(line), line.detail)
 }

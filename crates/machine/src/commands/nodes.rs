@@ -61,6 +61,7 @@ impl System {
         }
         if has_lost_data {
             self.place_arriving_groups(record.node, ctx);
+            self.definitions.forget_node(record.node, ctx);
         }
         Ok(Answer::Done)
     }
@@ -206,6 +207,7 @@ impl System {
         let Some(record) = self.nodes.remove(&node) else { return };
         ctx.touch(RowKey::Node(node));
         self.removed.insert(node, record.incarnation);
+        self.definitions.forget_node(node, ctx);
         ctx.touch_and_notify(RowKey::RemovedNode(node));
         self.node_statuses.remove(&node);
         ctx.touch(RowKey::NodeStatus(node));

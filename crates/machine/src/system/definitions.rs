@@ -79,6 +79,13 @@ impl AppliedDefinitions {
         Ok(Answer::Done)
     }
 
+    /// The next machine with this node ID may have an older file, which must not count as a change.
+    pub(crate) fn forget_node(&mut self, node: NodeId, ctx: &mut Context) {
+        if self.files.by_node.remove(&node).is_some() {
+            ctx.touch(RowKey::DefinitionFiles);
+        }
+    }
+
     pub(super) fn keys(&self) -> impl Iterator<Item = RowKey> {
         let files = (!self.is_empty()).then_some(RowKey::DefinitionFiles);
 

@@ -12,6 +12,7 @@ QUEUE = {"vhost": "/", "name": "mail", "durable": True}
 BINDING = {"vhost": "/", "source": "events", "destination": "mail", "destination_type": "queue", "routing_key": ""}
 ADA = {"name": "ada", "password": "a long password", "tags": []}
 PERMISSION = {"user": "ada", "vhost": "/", "configure": "", "write": ".*", "read": ".*"}
+SENDERS = {"quorate": {"roles": [{"name": "senders", "grants": []}]}}
 EXPIRY = {"pattern": "^m", "definition": {"expires": 10**7}}
 
 
@@ -73,6 +74,17 @@ def test_each_changed_entry_is_applied_once(cluster):
     assert limits(cluster) == [100, 2], "after the return to the first file"
 
 
+def test_replaced_node_brings_back_no_older_file(cluster):
+    first, second, _ = cluster.nodes
+    for node in (first, second):
+        restart(node, policies(one=1, two=20))
+
+    restart(second, FIRST, loses_disk=True)
+    restart(second, FIRST)
+    assert limits(cluster) == [1, 20]
+    assert "ignored the definitions file" in second.log.read_text()
+
+
 def test_mistakes_stop_no_node_and_their_correction_applies_what_was_skipped(cluster):
     first, second, _ = cluster.nodes
     exchange = {"vhost": "/", "name": "events", "type": "fanout", "durable": True}
@@ -94,15 +106,40 @@ def test_queue_beyond_a_limit_is_created_when_the_limit_is_raised(cluster):
     assert [queue["name"] for queue in export(cluster)["queues"]] == ["mail", "news"]
 
 
-def test_file_that_would_delete_messages_still_changes_users(cluster):
-    cluster.run("queue create two --type classic")
-    cluster.run("publish --queue two kept")
+def test_only_the_entries_that_would_delete_messages_are_left_out(cluster):
+    for name in ("five", "two"):
+        cluster.run(f"queue create {name} --type classic")
+        cluster.run(f"publish --queue {name} kept")
+    queues = [QUEUE, {"vhost": "/", "name": "five", "durable": True, "settings": {"max-length": 0}}]
 
     for node in cluster.nodes[:2]:
-        restart(node, {**policies(one=1, two=0), "users": [ADA], "queues": [QUEUE]})
-    assert [queue["name"] for queue in export(cluster)["queues"]] == ["two"], "no queue may precede its policy"
-    assert limits(cluster) == [1, 2]
+        restart(node, policies(one=10, two=0, zero=30) | {"users": [ADA], "queues": queues})
+
+    assert limits(cluster) == [10, 2, 30]
+    assert [queue["name"] for queue in export(cluster)["queues"]] == ["five", "mail", "two"]
     assert [user["name"] for user in export(cluster)["users"]] == ["ada", "admin"]
+
+    for name, kind in [("five", "queue"), ("two", "policy")]:
+        assert f'the import left out the {kind} "{name}"' in cluster.nodes[0].log.read_text()
+        assert "kept" in cluster.run(f"consume {name} --count 1")
+
+
+def test_corrected_policy_finds_its_dead_letter_queue(cluster):
+    def file_with(limit):
+        limited = {"max-length": limit, "dead-letter-exchange": "events"}
+        exchange = {"vhost": "/", "name": "events", "type": "fanout", "durable": True}
+        entries = [{"vhost": "/", "name": "jobs", "pattern": "jobs", "definition": limited}, *policies(mail=100)["policies"]]
+
+        return {"policies": entries, "exchanges": [exchange], "queues": [QUEUE], "bindings": [BINDING]}
+
+    cluster.run("queue create jobs --type classic")
+    cluster.run("publish --queue jobs oldest")
+    for limit in (0, 1):
+        restart(cluster.nodes[0], file_with(limit))
+
+    cluster.run("publish --queue jobs newest")
+    assert [binding["destination"] for binding in export(cluster)["bindings"]] == ["mail"]
+    assert "oldest" in cluster.run("consume mail --count 1")
 
 
 def test_refused_file_overwrites_nothing_later_and_still_declares_missing_queues(cluster):
@@ -129,8 +166,7 @@ def test_next_change_of_a_refused_file_keeps_a_change_by_hand(cluster):
     cluster.run("definitions import -", stdin=json.dumps(policies(two=200)))
     cluster.run("queue purge two --yes")
     restart(cluster.nodes[0], policies(one=10, two=0, zero=5))
-    assert limits(cluster) == [1, 200, 5]
-    assert 'no start has applied the policy "one"; the policy "two"' in cluster.nodes[0].log.read_text()
+    assert limits(cluster) == [10, 200, 5]
 
 
 def test_correction_of_a_refused_file_creates_its_objects_and_keeps_a_revocation(cluster):
@@ -146,16 +182,91 @@ def test_correction_of_a_refused_file_creates_its_objects_and_keeps_a_revocation
     assert entries_of_ada(cluster, "permissions") == []
 
 
-def test_skipped_user_waits_until_the_file_has_its_role(cluster):
-    file = {"users": [ADA | {"roles": ["senders"]}], "permissions": [PERMISSION]}
-    restart(cluster.nodes[0], file)
-    cluster.run("role put senders publish@/")
+def test_policy_that_is_left_out_exposes_no_queue_to_a_lower_one(cluster):
+    cluster.run("queue create mail --type classic")
+    cluster.run("publish --queue mail kept")
+    entries = policies(high=9, mail=0, m=7)["policies"]
 
-    restart(cluster.nodes[0], file | {"queues": [QUEUE]})
+    restart(cluster.nodes[0], {"policies": [entry | {"priority": -index} for index, entry in enumerate(entries)]})
+    assert limits(cluster) == [9, 1, 2]
+
+
+def test_new_role_brings_back_no_deleted_user(cluster):
+    users = {"users": [ADA | {"roles": ["senders"]}]}
+    restart(cluster.nodes[0], users | SENDERS)
+    cluster.run("user delete ada --yes")
+    cluster.run("role delete senders")
+
+    restart(cluster.nodes[0], users | {"quorate": {"roles": [{"name": "senders", "grants": [], "topic_permissions": []}]}})
+    assert [user["name"] for user in export(cluster)["users"]] == ["admin"]
+
+
+def test_skipped_topic_permission_follows_its_user(cluster):
+    restriction = {"user": "ada", "vhost": "/", "exchange": "amq.topic", "write": "^ok", "read": "^ok"}
+    restart(cluster.nodes[0], {"topic_permissions": [restriction]})
+    cluster.run("definitions import -", stdin=json.dumps({"users": [ADA], "permissions": [PERMISSION | {"write": ""}]}))
+
+    restart(cluster.nodes[0], {"permissions": [PERMISSION], "topic_permissions": [restriction]})
+    assert entries_of_ada(cluster, "topic_permissions") == [restriction]
+
+
+def test_skipped_user_undoes_no_later_revocation(cluster):
+    user = ADA | {"roles": ["senders"]}
+    file = {"users": [user], "permissions": [PERMISSION]}
+    restart(cluster.nodes[0], file)
+    cluster.run("definitions import -", stdin=json.dumps(file | SENDERS))
+
+    cluster.run("permission clear ada --vhost /")
+    file["users"] = [user | {"password": "another long password"}]
+    restart(cluster.nodes[0], file)
     assert entries_of_ada(cluster, "permissions") == []
 
-    restart(cluster.nodes[0], file | {"quorate": export(cluster)["quorate"]})
-    assert entries_of_ada(cluster, "permissions") == [PERMISSION]
+    cluster.run("user delete ada --yes")
+    restart(cluster.nodes[0], file | SENDERS)
+    assert [user["name"] for user in export(cluster)["users"]] == ["admin"]
+
+
+@pytest.mark.parametrize("change", [{"password_hash": ""}, {"password": ADA["password"], "roles": ["absent"]}])
+def test_file_revokes_a_permission_whatever_it_does_to_the_user(cluster, change):
+    restart(cluster.nodes[0], {"users": [ADA], "permissions": [PERMISSION]})
+    cluster.run("user roles ada admin")
+
+    revoked = PERMISSION | {"write": "", "read": "^none$"}
+    restart(cluster.nodes[0], {"users": [{"name": "ada", "tags": [], **change}], "permissions": [revoked]})
+    assert entries_of_ada(cluster, "permissions") == [revoked]
+
+
+def test_invalid_topic_permission_still_forbids_in_a_new_virtual_host(cluster):
+    restriction = {"user": "ada", "vhost": "shop", "exchange": "amq.topic", "write": "^(ok", "read": "^ok"}
+    file = {"users": [ADA], "permissions": [PERMISSION | {"vhost": "shop"}], "topic_permissions": [restriction]}
+    restart(cluster.nodes[0], file | {"vhosts": [{"name": "shop"}]})
+    cluster.run("vhost delete shop --yes")
+
+    restart(cluster.nodes[0], file | {"vhosts": [{"name": "shop", "description": "again"}]})
+    assert entries_of_ada(cluster, "topic_permissions") == [restriction | {"write": "", "read": ""}]
+
+
+def test_contents_of_a_skipped_virtual_host_overwrite_nothing(cluster):
+    def in_shop(**limits):
+        return {"policies": [policy | {"vhost": "shop"} for policy in policies(**limits)["policies"]]}
+
+    restart(cluster.nodes[0], in_shop(mail=3, news=4))
+    cluster.run("vhost create shop")
+    cluster.run("definitions import -", stdin=json.dumps(in_shop(mail=300)))
+
+    restart(cluster.nodes[0], in_shop(mail=3, news=4))
+    assert limits(cluster) == [1, 2, 300, 4]
+    assert 'the import left out the policy "mail" in "shop"' in cluster.nodes[0].log.read_text()
+
+
+def test_new_binding_does_not_bring_back_one_with_other_arguments(cluster):
+    first, second = (BINDING | {"source": "amq.headers", "arguments": {"tenant": name}} for name in "ab")
+    restart(cluster.nodes[0], {"queues": [QUEUE], "bindings": [first]})
+    cluster.run("queue delete mail --yes")
+    cluster.run("queue create mail --type classic")
+
+    restart(cluster.nodes[0], {"queues": [QUEUE], "bindings": [first, second]})
+    assert [binding["arguments"]["tenant"] for binding in export(cluster)["bindings"]] == ["b"]
 
 
 def test_permission_returns_with_its_topic_permission(cluster):

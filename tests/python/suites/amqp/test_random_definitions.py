@@ -13,11 +13,13 @@ from .test_definitions_file import file_of, restart
 pytestmark = pytest.mark.slow
 
 STEPS = 25
+# Neither an exchange type nor a role has this name.
 MISTYPED = "funout"
 # The policy limits the length of the queue "mailbox". A limit of 0 would delete its message.
-CAP = ("policies", "cap")
+CAP = ("policies", "mail")
 NO_ROOM = 0
 ACCESS = {("users", "ada"), ("permissions", "ada")}
+TOPOLOGY = {"exchanges", "queues", "bindings"}
 
 # Each object as its list and its name, with the values that a file can give it. Parents come first.
 OBJECTS = {
@@ -28,7 +30,8 @@ OBJECTS = {
     ("bindings", "events/q/news"): ["key"],
     ("bindings", "absent/q/mail"): ["key"],
     CAP: [NO_ROOM, NO_ROOM, 1, 2],
-    ("users", "ada"): ["management", "monitoring"],
+    ("policies", "news"): [1, 2],
+    ("users", "ada"): ["management", "monitoring", MISTYPED],
     ("permissions", "ada"): ["mail", "news"],
 }
 
@@ -38,34 +41,28 @@ class Model:
         self.objects = {}
         self.files = {node: {} for node in nodes}
         self.newest = {}
-        self.applied = set()
+        self.done = set()
         self.has_message = False
 
     def start(self, node, file):
         is_change = file not in (self.files[node], self.newest)
-        waiting = {key for key, _ in (file.items() & self.newest.items()) - self.applied}
         self.files[node] = file
         if is_change:
             self.newest = file
-            self.applied &= file.items()
+            self.done &= file.items()
         if file != self.newest:
             return
 
-        new = {key for key, _ in file.items() - self.applied} - waiting
-        held = set()
-        if CAP in waiting and self.objects.get(CAP) != file[CAP]:
-            held = waiting - ACCESS
-        if CAP in new and self.would_delete(CAP, file[CAP]):
-            held = (waiting | new) - ACCESS
-        if ("users", "ada") not in new:
-            held |= waiting & ACCESS
-
         missing = OBJECTS.keys() - self.objects.keys()
-        for key in (key for key in OBJECTS if key in file and key not in held):
+        for key in (key for key in OBJECTS if key in file and (is_change or key not in ACCESS)):
+            entry = (key, file[key])
             has_new_parent = any(parent in missing and parent in self.objects for parent in parents_of(key))
+            if entry in self.done and not has_new_parent:
+                continue
 
-            if (key in new | waiting or has_new_parent) and self.put(key, file[key]):
-                self.applied.add((key, file[key]))
+            is_applied = not self.would_delete(*entry) and self.put(*entry)
+            if is_applied or key[0] not in TOPOLOGY:
+                self.done.add(entry)
 
     def would_delete(self, key, value):
         return self.has_message and (key, value) == (CAP, NO_ROOM)
@@ -148,12 +145,12 @@ def entry_of(key, value):
     source, _, destination = name.partition("/q/")
 
     if kind == "users":
-        return {"name": name, "password_hash": "", "tags": [value]}
+        return {"name": name, "password_hash": "", "tags": [value]} | ({"roles": [value]} if value == MISTYPED else {})
     fields = {
         "exchanges": {"name": name, "type": value, "durable": True},
         "queues": {"name": name, "durable": True, "arguments": {"x-queue-type": value}},
         "bindings": {"source": source, "destination": destination, "destination_type": "queue", "routing_key": value},
-        "policies": {"name": name, "pattern": "mail", "definition": {"max-length": value}},
+        "policies": {"name": name, "pattern": name, "definition": {"max-length": value}},
         "permissions": {"user": name, "configure": "", "write": "", "read": value},
     }
     return {"vhost": "/", **fields[kind]}

@@ -1,7 +1,7 @@
 //! Finds the entries of a definitions file that have changed since the cluster last applied one.
 //!
-//! An entry is imported when it is new, and again whenever a parent is created. If its first attempt fails, it waits. The operator
-//! may have made other changes since then, so a waiting entry changes no object, and grants no access on its own.
+//! An entry gets one attempt when it is new, and another whenever the import creates its parent. A later attempt could undo a change
+//! by hand. So other starts only create the objects that are still missing.
 
 use super::fields::{Fields, decode_json};
 use super::file::{NATIVE, NATIVE_LISTS};
@@ -13,7 +13,8 @@ use quorate_types::{Refusal, VhostName};
 use quorate_wire::v1;
 use ring::digest::{SHA256, digest};
 use serde_json::Value as Json;
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An entry includes the name of its user, so equal passwords still get different hashes.
 const SALT: [u8; 16] = *b"definitions file";
@@ -23,14 +24,18 @@ pub(crate) struct Entries {
     /// The file with empty lists.
     outline: Json,
     entries: Vec<Entry>,
+    /// The objects that a dry run of the candidates creates.
+    created: BTreeSet<Object>,
+    /// The objects that this dry run changes.
+    changed: BTreeSet<Object>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     New,
-    /// An earlier import has skipped the entry, or held it back.
+    /// An earlier import has skipped its virtual host, or an object that [may wait](Object::may_wait). The entry can only create it.
     Waiting,
-    Applied,
+    Done,
 }
 
 struct Entry {
@@ -41,21 +46,18 @@ struct Entry {
     object: Object,
     parents: Vec<Object>,
     state: State,
-    /// Whether this import leaves the entry out.
+    /// Whether this import leaves the entry as it is.
     is_held: bool,
     /// Each start declares such an object if it is missing, as in RabbitMQ.
     deletes_itself: bool,
 }
 
 impl Entries {
-    /// The `untried` entries count as new, unless they have been applied.
-    ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the text is not a JSON object.
     pub(crate) async fn parse(
         text: &[u8],
         applied: &AppliedDefinitions,
-        untried: &BTreeSet<Fingerprint>,
         passwords: &Passwords,
     ) -> Result<Self, Refusal> {
         let mut outline = decode_json(text)?;
@@ -84,8 +86,8 @@ impl Entries {
                 let fingerprint = fingerprint_of(text.as_bytes());
                 let host = value["vhost"].as_str().unwrap_or(default_host);
                 let state = if applied.contains(fingerprint) {
-                    State::Applied
-                } else if applied.contains(waiting_mark(fingerprint)) && !untried.contains(&fingerprint) {
+                    State::Done
+                } else if applied.contains(waiting_mark(fingerprint)) {
                     State::Waiting
                 } else {
                     State::New
@@ -110,7 +112,7 @@ impl Entries {
         entries.retain(|entry| entry.object.is_topology() || seen.insert(entry.object.clone()));
         entries.reverse();
 
-        Ok(Self { outline, entries })
+        Ok(Self { outline, entries, created: BTreeSet::new(), changed: BTreeSet::new() })
     }
 
     /// Does not depend on the formatting of the file, or on the order of its entries.
@@ -120,113 +122,117 @@ impl Entries {
         fingerprint_of(&Vec::from_iter(sorted.iter().flat_map(|entry| entry.0.to_le_bytes())))
     }
 
-    /// Holds back the users, roles and permissions that could undo a revocation. A waiting one gets another attempt only if the
-    /// file corrects its user or its role.
-    pub(crate) fn hold_old_access(&mut self, is_change: bool) {
-        // A role can release a user, who then releases permissions. A permission never comes without its topic permissions.
-        for kind in ["role", "user", "permission"] {
-            let corrected = self.objects(|entry| entry.state == State::New && entry.object.kind == kind);
-
-            for entry in self.entries.iter_mut().filter(|entry| entry.state == State::Waiting) {
-                if entry.needs_one_of(&corrected) {
-                    entry.state = State::New;
-                }
-            }
-        }
-
-        self.hold(|entry| entry.object.is_access() && (!is_change || entry.state == State::Waiting));
-    }
-
-    /// Holds back everything that has not been applied, except for access.
-    pub(crate) fn hold_unapplied(&mut self) {
-        self.hold(|entry| !entry.object.is_access() && entry.state != State::Applied);
-    }
-
     /// The virtual hosts that the import needs.
     pub(crate) fn hosts(&self) -> BTreeSet<String> {
-        let homes = self.entries.iter().filter(|entry| entry.is_candidate()).map(|entry| entry.object.home());
+        let candidates = self.entries.iter().filter(|entry| self.is_candidate(entry));
+        let homes = candidates.map(|entry| entry.object.home());
 
         homes.filter(|home| !home.is_empty()).map(str::to_owned).collect()
     }
 
-    /// Holds back the contents of virtual hosts, and returns the new entries among them.
-    pub(crate) fn hold_hosts(&mut self, hosts: &BTreeSet<String>) -> BTreeSet<Fingerprint> {
-        let is_inside = |entry: &Entry| hosts.contains(entry.object.home());
-        self.hold(is_inside);
-
-        let untried = self.entries.iter().filter(|entry| is_inside(entry) && entry.state == State::New);
-        untried.map(|entry| entry.fingerprint).collect()
+    /// Holds back the users, roles and permissions.
+    pub(crate) fn hold_access(&mut self) {
+        self.hold(|entry| entry.object.is_access());
     }
 
-    /// A file with the waiting entries. Its dry run is the plan for [`Self::hold_overwriting`].
-    pub(crate) fn waiting(&self) -> String {
-        self.file_with(|entry| entry.state == State::Waiting)
+    /// Holds back virtual hosts and their contents.
+    pub(crate) fn hold_hosts(&mut self, hosts: &BTreeSet<String>) {
+        self.hold(|entry| hosts.contains(entry.object.home()));
     }
 
-    /// Holds back the waiting entries of each virtual host in which one of them would change an object, or add a policy, limit or
-    /// link. They stay together, because a queue may need its policy.
-    pub(crate) fn hold_overwriting(&mut self, plan: &[v1::ImportedObject]) {
-        let created = objects_with("create", plan);
-        let affects_others =
-            |object: &&Object| !object.is_topology() && !created.contains(&Object::host(object.home()));
-
-        let changed = objects_with("change", plan);
-        let homes = BTreeSet::from_iter(
-            changed.iter().chain(created.iter().filter(affects_others)).map(Object::home),
-        );
-        self.hold(|entry| entry.state == State::Waiting && homes.contains(entry.object.home()));
-    }
-
-    /// Describes the waiting entries that are held back.
-    pub(crate) fn still_waiting(&self) -> Vec<String> {
-        let objects = self.objects(|entry| entry.is_held && entry.state == State::Waiting);
-
-        objects.iter().map(|object| format!("the {} {:?}", object.kind, object.name)).collect()
-    }
-
-    /// A file with the entries whose objects may be missing. Its dry run is the plan for [`Self::changes`].
+    /// A file with the entries whose objects may be missing. Pass its dry run to [`Self::set_plan`].
     pub(crate) fn candidates(&self) -> String {
-        self.file_with(Entry::is_candidate)
+        self.file_with(|entry| self.is_candidate(entry))
     }
 
-    /// A file with the entries that must be imported.
-    pub(crate) fn changes(&self, plan: &[v1::ImportedObject]) -> String {
-        let created = objects_with("create", plan);
-        // The permissions of a waiting virtual host were applied before it, and may have been revoked since.
-        let created_on_time = &created - &self.objects(|entry| entry.state == State::Waiting);
+    /// Returns whether the plan creates a parent of further entries, which then need another dry run.
+    pub(crate) fn set_plan(&mut self, plan: &[v1::ImportedObject]) -> bool {
+        let count = self.count_candidates();
+        self.created.extend(objects_with("create", plan));
+        self.changed = objects_with("change", plan);
 
-        self.file_with(|entry| {
-            let created = if entry.object.is_access() { &created_on_time } else { &created };
-
-            entry.state != State::Applied
-                || created.contains(&entry.object)
-                || entry.parents.iter().any(|parent| created.contains(parent))
-        })
+        self.count_candidates() > count
     }
 
-    /// One fingerprint for each entry, which records its outcome in the import of [`Self::changes`].
+    /// The objects whose waiting entries are given up, because they now exist with other settings.
+    pub(crate) fn given_up(&self) -> impl Iterator<Item = &Object> {
+        let waiting = self.entries.iter().filter(|entry| entry.state == State::Waiting && !entry.is_held);
+
+        waiting.filter(|entry| !self.is_due(entry)).map(|entry| &entry.object)
+    }
+
+    /// The objects whose entries could delete messages: policies, and existing queues and exchanges. The highest priority is first.
+    pub(crate) fn risky_objects(&self) -> Vec<Object> {
+        let is_risky =
+            |object: &Object| object.is_policy() || (object.is_topology() && self.changed.contains(object));
+        let risky = self.due().filter(|entry| is_risky(&entry.object));
+        let sorted = BTreeSet::from_iter(risky.map(|entry| (Reverse(entry.priority()), &entry.object)));
+
+        sorted.into_iter().map(|(_, object)| object.clone()).collect()
+    }
+
+    /// Adds the policies that one of these objects may hide. Without it, they could reach queues for which they are not meant.
+    pub(crate) fn with_hidden_policies(&self, objects: &BTreeSet<Object>) -> BTreeSet<Object> {
+        let policies = Vec::from_iter(self.due().filter(|entry| entry.object.is_policy()));
+
+        let mut highest = BTreeMap::new();
+        for entry in policies.iter().filter(|entry| objects.contains(&entry.object)) {
+            let priority = highest.entry((entry.object.home(), &entry.object.kind)).or_insert(i64::MIN);
+            *priority = entry.priority().max(*priority);
+        }
+
+        let hidden = policies.iter().filter(|entry| {
+            highest.get(&(entry.object.home(), &entry.object.kind)).is_some_and(|&top| entry.priority() < top)
+        });
+        hidden.map(|entry| &entry.object).chain(objects).cloned().collect()
+    }
+
+    /// A file with the entries that must be imported, except for those of some objects.
+    pub(crate) fn changes_without(&self, objects: &BTreeSet<Object>) -> String {
+        self.file_with(|entry| self.is_due(entry) && !objects.contains(&entry.object))
+    }
+
+    /// The fingerprints that record the state of each entry after an import with this report. A new entry has none.
     pub(crate) fn record_after(&self, report: &[v1::ImportedObject]) -> Vec<Fingerprint> {
         let skipped = objects_with("skip", report);
 
-        let record = |entry: &Entry| {
-            // The report has only one line for all contents of a skipped virtual host.
-            let is_skipped = skipped.contains(&entry.object)
-                || (!entry.object.is_access() && skipped.contains(&Object::host(entry.object.home())));
-            let waits = entry.state != State::Applied && (entry.is_held || is_skipped);
+        let records = self.entries.iter().filter_map(|entry| match entry.state_after(&skipped) {
+            State::New => None,
+            State::Waiting => Some(waiting_mark(entry.fingerprint)),
+            State::Done => Some(entry.fingerprint),
+        });
+        records.collect()
+    }
 
-            if waits { waiting_mark(entry.fingerprint) } else { entry.fingerprint }
-        };
-        self.entries.iter().map(record).collect()
+    fn is_candidate(&self, entry: &Entry) -> bool {
+        entry.state != State::Done || entry.deletes_itself || self.has_new_parent(entry)
+    }
+
+    fn count_candidates(&self) -> usize {
+        self.entries.iter().filter(|entry| self.is_candidate(entry)).count()
+    }
+
+    fn due(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| !entry.is_held && self.is_due(entry))
+    }
+
+    fn is_due(&self, entry: &Entry) -> bool {
+        self.has_new_parent(entry)
+            || match entry.state {
+                State::New => true,
+                State::Waiting => !self.changed.contains(&entry.object),
+                State::Done => entry.deletes_itself && self.created.contains(&entry.object),
+            }
+    }
+
+    fn has_new_parent(&self, entry: &Entry) -> bool {
+        entry.parents.iter().any(|parent| self.created.contains(parent))
     }
 
     fn hold(&mut self, is_held: impl Fn(&Entry) -> bool) {
         for entry in &mut self.entries {
             entry.is_held |= is_held(entry);
         }
-    }
-
-    fn objects(&self, is_wanted: impl Fn(&Entry) -> bool) -> BTreeSet<Object> {
-        self.entries.iter().filter(|entry| is_wanted(entry)).map(|entry| entry.object.clone()).collect()
     }
 
     fn file_with(&self, is_wanted: impl Fn(&Entry) -> bool) -> String {
@@ -242,15 +248,25 @@ impl Entries {
 }
 
 impl Entry {
-    fn is_candidate(&self) -> bool {
-        self.deletes_itself || self.state != State::Applied
+    /// The priority of a policy, and 0 for other entries. An operator policy is the value of a parameter.
+    fn priority(&self) -> i64 {
+        let policy = Fields(self.value.get("value").unwrap_or(&self.value));
+
+        policy.integer("priority").ok().flatten().unwrap_or(0)
     }
 
-    fn needs_one_of(&self, objects: &BTreeSet<Object>) -> bool {
-        let roles = Fields(&self.value).words("roles").ok().flatten().unwrap_or_default();
+    fn state_after(&self, skipped: &BTreeSet<Object>) -> State {
+        let home = self.object.home();
+        // The report has only one line for all contents of a skipped virtual host.
+        let is_host_skipped = !home.is_empty() && skipped.contains(&Object::host(home));
 
-        self.parents.iter().any(|parent| objects.contains(parent))
-            || roles.iter().any(|role| objects.contains(&Object::new("role", "", role)))
+        if self.is_held || self.state == State::Done {
+            self.state
+        } else if is_host_skipped || (self.object.may_wait() && skipped.contains(&self.object)) {
+            State::Waiting
+        } else {
+            State::Done
+        }
     }
 }
 

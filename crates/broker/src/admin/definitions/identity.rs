@@ -4,11 +4,11 @@ use super::fields::Fields;
 use super::host_plan::OPERATOR_POLICY;
 use super::link_plan::link_kind_of;
 use quorate_wire::v1;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 
 /// An object of the file, as the report names it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Object {
+pub(crate) struct Object {
     pub(super) virtual_host: String,
     pub(super) kind: String,
     pub(super) name: String,
@@ -23,7 +23,7 @@ impl Object {
         Self::new("virtual host", "", name)
     }
 
-    pub(super) fn reported(line: &v1::ImportedObject) -> Self {
+    pub(crate) fn reported(line: &v1::ImportedObject) -> Self {
         Self::new(&line.kind, &line.virtual_host, &line.name)
     }
 
@@ -86,9 +86,26 @@ impl Object {
         ["user", "role", "permission", "topic permission"].contains(&self.kind.as_str())
     }
 
+    pub(super) fn is_policy(&self) -> bool {
+        ["policy", "operator policy"].contains(&self.kind.as_str())
+    }
+
+    /// Whether a skipped entry gets further attempts. Creating such an object later removes no message, and admits no user.
+    pub(super) fn may_wait(&self) -> bool {
+        self.is_topology() || self.kind == "topic permission"
+    }
+
     /// Whether messages could go nowhere without this object.
     pub(super) fn is_topology(&self) -> bool {
         ["virtual host", "queue", "exchange", "binding"].contains(&self.kind.as_str())
+    }
+}
+
+impl Display for Object {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "the {} {:?}", self.kind, self.name)?;
+
+        if self.virtual_host.is_empty() { Ok(()) } else { write!(formatter, " in {:?}", self.virtual_host) }
     }
 }
 

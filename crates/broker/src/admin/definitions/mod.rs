@@ -34,6 +34,7 @@ use vhost_plan::VhostPlan;
 
 pub(crate) use access_plan::Origin;
 pub(crate) use entries::Entries;
+pub(crate) use identity::Object;
 pub(crate) use steps::call_all;
 pub(crate) use vhost_plan::unavailable_hosts;
 
