@@ -25,10 +25,10 @@ async fn add_learner(cluster: &mut Cluster) {
 }
 
 /// Publishes messages as fast as the voters allow, and returns the indexes of their entries.
-async fn publish(cluster: &Cluster, publisher: &mut Publisher, count: usize) -> Vec<u64> {
+async fn publish(cluster: &Cluster, publisher: &mut Publisher, count: usize, bytes: usize) -> Vec<u64> {
     let mut indexes = Vec::new();
     for _ in 0..count {
-        indexes.push(publisher.publish(cluster, &[7; MESSAGE_BYTES]).await.0.index);
+        indexes.push(publisher.publish(cluster, &vec![7; bytes]).await.0.index);
     }
     indexes
 }
@@ -41,8 +41,8 @@ async fn slow_learner_does_not_keep_the_leader_from_purging_its_log() {
     add_learner(&mut cluster).await;
     cluster.converge().await;
 
-    // The learner needs eight seconds for these, and the leader does not wait for it.
-    let indexes = publish(&cluster, &mut publisher, 400).await;
+    // The learner needs 36 seconds for these. With smaller messages, it could keep up with voters on a busy machine.
+    let indexes = publish(&cluster, &mut publisher, 400, 90_000).await;
     until("the leader has purged its log", || async {
         cluster.group(cluster.leader().await).status().purged.filter(|purged| purged.index > indexes[250])
     })
@@ -62,7 +62,7 @@ async fn snapshot_that_outlasts_its_time_limit_arrives_in_several_transfers() {
     };
     let mut cluster = start_voters(options).await;
     let mut publisher = Publisher::open(&cluster).await;
-    let indexes = publish(&cluster, &mut publisher, 250).await;
+    let indexes = publish(&cluster, &mut publisher, 250, MESSAGE_BYTES).await;
     until("the leader has purged its log", || async {
         cluster.group(cluster.leader().await).status().purged
     })
@@ -81,7 +81,7 @@ async fn slow_transfer_does_not_retain_a_deleted_backlog_on_a_full_disk() {
     let mut cluster = start_voters(node::options()).await;
     let mut publisher = Publisher::open(&cluster).await;
     // The learner needs twenty seconds for these.
-    let indexes = publish(&cluster, &mut publisher, 1_000).await;
+    let indexes = publish(&cluster, &mut publisher, 1_000, MESSAGE_BYTES).await;
     add_learner(&mut cluster).await;
 
     let held_blocks = |node: u64| cluster.nodes[&node].storage().group(GROUP).held_blocks(u64::MAX).len();
