@@ -187,7 +187,7 @@ impl Entries {
         hidden.map(|entry| &entry.object).chain(objects).cloned().collect()
     }
 
-    /// A file with the entries that must be imported, except for those of some objects.
+    /// A file with the entries that must be imported. It leaves out the given objects.
     pub(crate) fn changes_without(&self, objects: &BTreeSet<Object>) -> String {
         self.file_with(|entry| self.is_due(entry) && !objects.contains(&entry.object))
     }
