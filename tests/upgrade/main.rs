@@ -45,11 +45,11 @@ struct Arguments {
     newer_bin: Option<PathBuf>,
 
     /// Duration of the load. The upgrade must finish within this time.
-    #[arg(long, value_name = "DURATION", default_value = "3m", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "4m", value_parser = humantime::parse_duration)]
     duration: Duration,
 
-    /// Messages per second from the clients of each version.
-    #[arg(long, value_name = "N", default_value_t = 300)]
+    /// Messages per second from the clients of each version. More would overload unoptimised nodes on two cores.
+    #[arg(long, value_name = "N", default_value_t = 30)]
     rate: u32,
 
     /// Keep data and logs even if the test passes.
