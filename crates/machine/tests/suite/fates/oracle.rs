@@ -193,7 +193,13 @@ impl Change<'_> {
             copy.awaits_move() && self.ledger.settings_of(queue, copy)[0].dead_letter_at_least_once
         });
 
-        let is_justified = queue.copies.iter().all(|copy| copy.awaits_move() && self.has_moved(queue, copy))
+        // An auto-delete topic stays only for its delayed messages, and ends with the last one.
+        let has_left = |copy: &QueuedCopy| {
+            (copy.awaits_move() && self.has_moved(queue, copy))
+                || (config.queue_type == QueueType::Delay && self.is_requested(queue, copy))
+        };
+
+        let is_justified = queue.copies.iter().all(has_left)
             || self.requests.deleted.as_deref() == Some(delayed_topic(name).unwrap_or(name))
             || config.lifetime.delete_when_unused
             || (config.lifetime.expires_after.is_some()
@@ -303,9 +309,10 @@ impl Change<'_> {
     fn may_be_dropped(&self, queue: &QueueContent, copy: &QueuedCopy, expiry: Option<Millis>) -> bool {
         let config = &queue.view.config;
         if config.queue_type == QueueType::StreamReader {
+            // A reader that was unbound outlives the deletion of its stream, which has ended all of these messages.
             let stream = self.after.topic(copy.stored.topic);
             return self.verdict_on(queue.view.id, copy).is_some()
-                || stream.is_some_and(|stream| copy.stored.offset < stream.view.first_offset);
+                || stream.is_none_or(|stream| copy.stored.offset < stream.view.first_offset);
         }
 
         self.reasons_to_die(queue, copy, expiry).into_iter().any(|reason| {
@@ -348,14 +355,23 @@ impl Change<'_> {
 
     fn is_beyond_dead_letter_limits(&self, queue: &QueueContent, copy: &QueuedCopy) -> bool {
         let limits = queue.view.config.dead_letters;
-        let is_too_old = matches!(copy.state, PeekedState::Dead { dead_lettered_at, .. } if dead_lettered_at.after(limits.age) <= self.now);
+        let is_too_old = |copy: &QueuedCopy| matches!(copy.state, PeekedState::Dead { dead_lettered_at, .. } if dead_lettered_at.after(limits.age) <= self.now);
 
-        let kept =
-            Vec::from_iter(queue.copies.iter().filter(|other| other.is_dead() && !other.awaits_move()));
+        // A letter that gave up its move is kept later than its successors. They still count when it is dropped, and end next.
+        let earlier = self.before.queue(queue.view.id).into_iter().flat_map(|earlier| &earlier.copies);
+        let ended = earlier.filter(|other| {
+            copy.is_dead()
+                && other.position > copy.position
+                && is_too_old(other)
+                && !queue.copies.contains(other)
+        });
+        let kept = Vec::from_iter(
+            queue.copies.iter().chain(ended).filter(|other| other.is_dead() && !other.awaits_move()),
+        );
         let bytes: u64 = kept.iter().map(|other| self.ledger.size_of(&other.stored)).sum();
         let is_full = kept.len() as u64 >= limits.messages_max || bytes >= limits.bytes_max;
 
-        is_too_old || (is_full && !limits.keeps_all && limits.messages_max > 0)
+        is_too_old(copy) || (is_full && !limits.keeps_all && limits.messages_max > 0)
     }
 
     fn may_be_parked(&self, queue: &QueueContent, copy: &QueuedCopy) -> bool {
@@ -411,7 +427,9 @@ impl Change<'_> {
         let mut queues = routes.queues.iter().filter_map(|(id, from)| Some((self.after.queue(*id)?, from)));
 
         topics.all(|topic| self.has_stored(arrival.number, topic))
-            && queues.all(|(queue, from)| self.has_entered(arrival, queue, from))
+            && queues.all(|(queue, from)| {
+                routes.deduplicated.contains(&queue.view.id) || self.has_entered(arrival, queue, from)
+            })
     }
 
     fn has_stored(&self, number: usize, topic: &TopicContent) -> bool {

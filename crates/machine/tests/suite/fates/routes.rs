@@ -27,6 +27,8 @@ pub(super) struct Routes {
     pub(super) queues: BTreeMap<QueueId, Vec<TopicId>>,
     /// The message would have no destination after its delay.
     pub(super) is_dead_end: bool,
+    /// The queues behind a window that knows the message's ID. After a retry they know it too, whichever other path leads to them.
+    pub(super) deduplicated: BTreeSet<QueueId>,
 }
 
 /// The next stop of a message.
@@ -55,7 +57,14 @@ impl Snapshot {
                 Hop::Topic(topic) if routes.topics.contains(&topic.id) => {}
                 Hop::Topic(topic) => {
                     if sending.may_be_duplicate && topic.config.message_id_window.is_some() {
-                        unfinished.push((routes.clone(), hops.clone()));
+                        let onward =
+                            Sending { topic: topic.name.as_str(), may_be_duplicate: false, ..sending };
+                        let behind =
+                            self.routes(onward).into_iter().flat_map(|routes| routes.queues.into_keys());
+
+                        let mut stopped = routes.clone();
+                        stopped.deduplicated.extend(behind);
+                        unfinished.push((stopped, hops.clone()));
                     }
                     routes.topics.insert(topic.id);
                     choices = self.choices(topic, sending);
