@@ -5,6 +5,7 @@ use super::first_user::create_first_user;
 use crate::admin::access::AccessService;
 use crate::admin::definitions::{Entries, Object, Origin, unavailable_hosts};
 use crate::admin::node_status::{NodeStatus, placed_groups};
+use crate::admin::topology::listing::catalog::Catalog;
 use crate::admin::{definitions, read_system};
 use crate::auth::Caller;
 use crate::config::Config;
@@ -301,9 +302,12 @@ impl Provisioning {
             return Err(incomplete(&report.objects));
         }
 
-        for object in deleting {
+        let left_out = deleting.iter().map(|object| ("left out", object));
+        let weakened = entries.weakened().filter(|policy| !deleting.contains(policy));
+
+        for (precaution, object) in left_out.chain(weakened.map(|policy| ("raised the limits of", policy))) {
             tracing::error!(
-                "the import left out {object} in order to delete no message: correct the file, and run `quorate definitions import`"
+                "the import {precaution} {object} in order to delete no message: correct the file, and run `quorate definitions import`"
             );
         }
         for object in entries.given_up() {
@@ -317,23 +321,31 @@ impl Provisioning {
         Ok(report.objects)
     }
 
-    /// Finds objects without whose entries the import deletes no message. It bisects, because a file can change thousands of queues.
-    async fn find_deleting(&self, entries: &Entries) -> Result<BTreeSet<Object>, Refusal> {
+    /// Weakens the policies that would delete messages, and returns the objects whose entries would even then. It bisects, because
+    /// a file can change thousands of queues.
+    async fn find_deleting(&self, entries: &mut Entries) -> Result<BTreeSet<Object>, Refusal> {
         let risky = entries.risky_objects();
         let mut left_out = BTreeSet::from_iter(risky.iter().cloned());
         let mut untested = vec![risky.as_slice()];
 
         while let Some(group) = untested.pop() {
             let rest = &left_out - &BTreeSet::from_iter(group.iter().cloned());
-            let file = entries.changes_without(&entries.with_hidden_policies(&rest));
 
-            if self.dry_run(file).await?.removed_messages == 0 {
+            if self.dry_run(entries.changes_without(&rest)).await?.removed_messages == 0 {
                 left_out = rest;
             } else if group.len() > 1 {
                 untested.extend(group.chunks(group.len().div_ceil(2)).rev());
+            } else if let Some(policy) = group.first().filter(|object| object.is_policy()) {
+                let current = Catalog::fetch_settings(&self.service.gateway, policy.home()).await?;
+
+                if entries.weaken(policy, current.config()) {
+                    untested.push(group);
+                } else {
+                    entries.weaken_below(policy, current.config());
+                }
             }
         }
-        Ok(entries.with_hidden_policies(&left_out))
+        Ok(left_out)
     }
 
     async fn dry_run(&self, file: String) -> Result<v1::ImportDefinitionsResponse, Refusal> {

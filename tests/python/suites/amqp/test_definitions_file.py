@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import time
 import urllib.request
 
 import pytest
@@ -14,11 +15,17 @@ ADA = {"name": "ada", "password": "a long password", "tags": []}
 PERMISSION = {"user": "ada", "vhost": "/", "configure": "", "write": ".*", "read": ".*"}
 SENDERS = {"quorate": {"roles": [{"name": "senders", "grants": []}]}}
 EXPIRY = {"pattern": "^m", "definition": {"expires": 10**7}}
+UNREACHABLE = 2**63 - 1
+NO_LIMITS = {"max-length": UNREACHABLE, "max-length-bytes": UNREACHABLE}
 
 
 def policies(**limits):
     entries = [{"vhost": "/", "name": name, "pattern": name, "definition": {"max-length": limit}} for name, limit in limits.items()]
     return {"policies": entries}
+
+
+def ranked(**limits):
+    return [entry | {"priority": -index} for index, entry in enumerate(policies(**limits)["policies"])]
 
 
 FIRST = policies(one=1, two=2)
@@ -119,9 +126,65 @@ def test_only_the_entries_that_would_delete_messages_are_left_out(cluster):
     assert [queue["name"] for queue in export(cluster)["queues"]] == ["five", "mail", "two"]
     assert [user["name"] for user in export(cluster)["users"]] == ["ada", "admin"]
 
-    for name, kind in [("five", "queue"), ("two", "policy")]:
-        assert f'the import left out the {kind} "{name}"' in cluster.nodes[0].log.read_text()
+    for name, precaution in [("five", "left out the queue"), ("two", "raised the limits of the policy")]:
+        assert f'the import {precaution} "{name}"' in cluster.nodes[0].log.read_text()
         assert "kept" in cluster.run(f"consume {name} --count 1")
+
+
+@pytest.mark.parametrize(
+    ("before", "limits_after"),
+    [
+        ({"name": "other", "pattern": "other"}, NO_LIMITS),
+        ({"definition": {"max-length": 5, "max-length-bytes": 500}}, {"max-length": 5, "max-length-bytes": 900}),
+        ({"pattern": "other", "definition": {"max-length": 0}}, NO_LIMITS),
+    ],
+)
+def test_policy_whose_limit_would_delete_messages_still_routes_dead_letters(cluster, before, limits_after):
+    route = {"dead-letter-exchange": "amq.fanout"}
+    policy = {"vhost": "/", "name": "jobs", "pattern": "jobs", "definition": {"max-length": 0, "max-length-bytes": 900} | route}
+    restart(cluster.nodes[0], {"policies": [policy | before]})
+    cluster.run("queue create jobs --type classic")
+    cluster.run("publish --queue jobs kept")
+
+    queues = [QUEUE, QUEUE | {"name": "new-jobs", "arguments": {"x-max-length": 1}}]
+    restart(cluster.nodes[0], {"policies": [policy], "queues": queues, "bindings": [BINDING | {"source": "amq.fanout"}]})
+    for payload in ("oldest", "newest"):
+        cluster.run(f"publish --queue new-jobs {payload}")
+
+    assert export(cluster)["policies"][0]["definition"] == limits_after | route
+    assert "oldest" in cluster.run("consume mail --count 1")
+    assert "kept" in cluster.run("consume jobs --count 1")
+
+
+@pytest.mark.parametrize(("name", "age_after"), [("retention", "1D"), ("new", "100Y")])
+def test_raised_age_limit_retains_a_stream_and_spares_the_policy_of_a_queue(cluster, name, age_after):
+    retention = {"vhost": "/", "name": "retention", "pattern": "log", "priority": 5, "definition": {"max-age": "1D"}}
+    route = {"vhost": "/", "name": "route", "pattern": "jobs", "definition": {"dead-letter-exchange": "amq.fanout"}}
+    stream = QUEUE | {"name": "log", "arguments": {"x-queue-type": "stream"}}
+    queues = [QUEUE, stream, QUEUE | {"name": "jobs", "arguments": {"x-max-length": 1}}]
+    restart(cluster.nodes[0], {"policies": [retention, route], "queues": queues, "bindings": [BINDING | {"source": "amq.fanout"}]})
+    for payload in ("oldest", "newest"):
+        cluster.run(f"publish --queue log {payload}")
+    time.sleep(1)
+
+    shorter = retention | {"name": name, "pattern": ".*", "priority": 6, "definition": {"max-age": "1s"}}
+    restart(cluster.nodes[0], {"policies": [shorter]})
+    for payload in ("oldest", "newest"):
+        cluster.run(f"publish --queue jobs {payload}")
+
+    assert [policy["definition"] for policy in export(cluster)["policies"] if policy["name"] == name] == [{"max-age": age_after}]
+    assert "oldest" in cluster.run("consume mail --count 1")
+
+
+def test_operator_policy_expires_no_queue_with_messages(cluster):
+    cluster.run("queue create mail --type classic")
+    cluster.run("publish --queue mail kept")
+    expiry = {"pattern": "mail", "definition": {"expires": 1}}
+
+    restart(cluster.nodes[0], {"parameters": [{"vhost": "/", "name": "idle", "component": "operator_policy", "value": expiry}]})
+    assert 'the import raised the limits of the operator policy "idle"' in cluster.nodes[0].log.read_text()
+    assert [parameter["value"]["definition"] for parameter in export(cluster)["parameters"]] == [{"max-length": UNREACHABLE}]
+    assert "kept" in cluster.run("consume mail --count 1")
 
 
 def test_corrected_policy_finds_its_dead_letter_queue(cluster):
@@ -182,13 +245,25 @@ def test_correction_of_a_refused_file_creates_its_objects_and_keeps_a_revocation
     assert entries_of_ada(cluster, "permissions") == []
 
 
-def test_policy_that_is_left_out_exposes_no_queue_to_a_lower_one(cluster):
+def test_policy_with_a_raised_limit_still_hides_a_lower_one(cluster):
     cluster.run("queue create mail --type classic")
     cluster.run("publish --queue mail kept")
-    entries = policies(high=9, mail=0, m=7)["policies"]
 
-    restart(cluster.nodes[0], {"policies": [entry | {"priority": -index} for index, entry in enumerate(entries)]})
-    assert limits(cluster) == [9, 1, 2]
+    restart(cluster.nodes[0], {"policies": ranked(mail=0, m=0)})
+    assert limits(cluster) == [0, UNREACHABLE, 1, 2]
+    assert "kept" in cluster.run("consume mail --count 1")
+
+
+def test_policy_that_is_left_out_holds_back_only_the_tighter_limits_of_lower_ones(cluster):
+    high, mail, ma, news, one = ranked(high=9, mail=5, ma=0, news=7, one=1000)
+    restart(cluster.nodes[0], {"policies": [mail, ma], "queues": [QUEUE]})
+    cluster.run("publish --queue mail kept")
+
+    # With another pattern, the policy would leave its queue to the limit of 0.
+    restart(cluster.nodes[0], {"policies": [high, mail | {"pattern": "news-of-today"}, ma, news, one]})
+    assert limits(cluster) == [9, 0, 5, UNREACHABLE, 1000, 2]
+    assert 'the import left out the policy "mail"' in cluster.nodes[0].log.read_text()
+    assert "kept" in cluster.run("consume mail --count 1")
 
 
 def test_new_role_brings_back_no_deleted_user(cluster):

@@ -8,16 +8,17 @@ import pytest
 from support.user import User
 from support.waiting import eventually
 
-from .test_definitions_file import file_of, restart
+from .test_definitions_file import UNREACHABLE, file_of, restart
 
 pytestmark = pytest.mark.slow
 
 STEPS = 25
 # Neither an exchange type nor a role has this name.
 MISTYPED = "funout"
-# The policy limits the length of the queue "mailbox". A limit of 0 would delete its message.
+# The policy gives the queue "mailbox" a maximum length and a dead-letter exchange. A length of 0 would delete its message.
 CAP = ("policies", "mail")
 NO_ROOM = 0
+POLICY_KEYS = ("max-length", "dead-letter-exchange")
 ACCESS = {("users", "ada"), ("permissions", "ada")}
 TOPOLOGY = {"exchanges", "queues", "bindings"}
 
@@ -29,8 +30,8 @@ OBJECTS = {
     ("bindings", "events/q/mail"): ["key"],
     ("bindings", "events/q/news"): ["key"],
     ("bindings", "absent/q/mail"): ["key"],
-    CAP: [NO_ROOM, NO_ROOM, 1, 2],
-    ("policies", "news"): [1, 2],
+    CAP: [(NO_ROOM, "first"), (NO_ROOM, "second"), (1, "first"), (2, "second")],
+    ("policies", "news"): [(1, "first"), (2, "first")],
     ("users", "ada"): ["management", "monitoring", MISTYPED],
     ("permissions", "ada"): ["mail", "news"],
 }
@@ -60,12 +61,15 @@ class Model:
             if entry in self.done and not has_new_parent:
                 continue
 
-            is_applied = not self.would_delete(*entry) and self.put(*entry)
-            if is_applied or key[0] not in TOPOLOGY:
+            value = (self.length_max(), file[key][1]) if self.would_delete(*entry) else file[key]
+            if self.put(key, value) or key[0] not in TOPOLOGY:
                 self.done.add(entry)
 
+    def length_max(self):
+        return self.objects[CAP][0] if CAP in self.objects else UNREACHABLE
+
     def would_delete(self, key, value):
-        return self.has_message and (key, value) == (CAP, NO_ROOM)
+        return self.has_message and key == CAP and value[0] == NO_ROOM
 
     def put(self, key, value):
         """Returns whether the import of one entry succeeds."""
@@ -95,7 +99,7 @@ def test_cluster_follows_the_model(start_cluster, seed):
         cluster.run("queue create mailbox --type classic")
 
         for _ in range(STEPS):
-            model.has_message = model.objects.get(CAP) != NO_ROOM and choices.random() < 0.7
+            model.has_message = model.length_max() != NO_ROOM and choices.random() < 0.7
             cluster.run("queue purge mailbox --yes")
             if model.has_message:
                 cluster.run("publish --queue mailbox kept")
@@ -146,11 +150,12 @@ def entry_of(key, value):
 
     if kind == "users":
         return {"name": name, "password_hash": "", "tags": [value]} | ({"roles": [value]} if value == MISTYPED else {})
+    if kind == "policies":
+        return {"vhost": "/", "name": name, "pattern": name, "definition": dict(zip(POLICY_KEYS, value))}
     fields = {
         "exchanges": {"name": name, "type": value, "durable": True},
         "queues": {"name": name, "durable": True, "arguments": {"x-queue-type": value}},
         "bindings": {"source": source, "destination": destination, "destination_type": "queue", "routing_key": value},
-        "policies": {"name": name, "pattern": name, "definition": {"max-length": value}},
         "permissions": {"user": name, "configure": "", "write": "", "read": value},
     }
     return {"vhost": "/", **fields[kind]}
@@ -164,4 +169,5 @@ def objects_in(export):
     def has(key, value):
         return any(entry == entry | entry_of(key, value) for entry in export[key[0]])
 
-    return {key: value for key, values in OBJECTS.items() for value in values if has(key, value)}
+    policies = {("policies", entry["name"]): tuple(map(entry["definition"].get, POLICY_KEYS)) for entry in export["policies"]}
+    return {key: value for key, values in OBJECTS.items() for value in values if has(key, value)} | policies

@@ -6,15 +6,17 @@
 use super::fields::{Fields, decode_json};
 use super::file::{NATIVE, NATIVE_LISTS};
 use super::identity::Object;
+use super::policies::raise_limits;
 use crate::auth::Passwords;
 use fancy_regex::Regex;
-use quorate_machine::{AppliedDefinitions, Fingerprint};
+use quorate_machine::{AppliedDefinitions, Fingerprint, VhostConfig};
+use quorate_topology::Settings;
 use quorate_types::{Refusal, VhostName};
 use quorate_wire::v1;
 use ring::digest::{SHA256, digest};
 use serde_json::Value as Json;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// An entry includes the name of its user, so equal passwords still get different hashes.
 const SALT: [u8; 16] = *b"definitions file";
@@ -48,6 +50,8 @@ struct Entry {
     state: State,
     /// Whether this import leaves the entry as it is.
     is_held: bool,
+    /// Whether `value` has higher limits than the file.
+    is_weakened: bool,
     /// Each start declares such an object if it is missing, as in RabbitMQ.
     deletes_itself: bool,
 }
@@ -100,6 +104,7 @@ impl Entries {
                     parents: Object::parents_of(name, host, Fields(&value)),
                     state,
                     is_held: false,
+                    is_weakened: false,
                     deletes_itself: deletes_itself(&list, &value, &expiring),
                     value,
                 });
@@ -171,20 +176,31 @@ impl Entries {
         sorted.into_iter().map(|(_, object)| object.clone()).collect()
     }
 
-    /// Adds the policies that one of these objects may hide. Without it, they could reach queues for which they are not meant.
-    pub(crate) fn with_hidden_policies(&self, objects: &BTreeSet<Object>) -> BTreeSet<Object> {
-        let policies = Vec::from_iter(self.due().filter(|entry| entry.object.is_policy()));
+    /// Raises the limits of a policy by one step, so that the import can still apply its other keys, such as a dead-letter exchange.
+    ///
+    /// After the first step, no limit is lower than in `current`. After the second, no queue reaches one. Returns `false` if no step
+    /// is left.
+    pub(crate) fn weaken(&mut self, policy: &Object, current: &VhostConfig) -> bool {
+        let entry = self.entries.iter_mut().find(|entry| entry.object == *policy);
 
-        let mut highest = BTreeMap::new();
-        for entry in policies.iter().filter(|entry| objects.contains(&entry.object)) {
-            let priority = highest.entry((entry.object.home(), &entry.object.kind)).or_insert(i64::MIN);
-            *priority = entry.priority().max(*priority);
+        entry.is_some_and(|entry| entry.raise_limits(current) || entry.raise_limits(&VhostConfig::default()))
+    }
+
+    /// Takes the first step for the policies that this one may hide. Without it, they could reach queues for which they are not meant.
+    pub(crate) fn weaken_below(&mut self, policy: &Object, current: &VhostConfig) {
+        let top = self.entries.iter().find(|entry| entry.object == *policy).map(Entry::priority);
+
+        for entry in &mut self.entries {
+            let is_rival = entry.object.kind == policy.kind && entry.object.home() == policy.home();
+            if is_rival && Some(entry.priority()) < top {
+                entry.raise_limits(current);
+            }
         }
+    }
 
-        let hidden = policies.iter().filter(|entry| {
-            highest.get(&(entry.object.home(), &entry.object.kind)).is_some_and(|&top| entry.priority() < top)
-        });
-        hidden.map(|entry| &entry.object).chain(objects).cloned().collect()
+    /// The policies whose limits this import has raised.
+    pub(crate) fn weakened(&self) -> impl Iterator<Item = &Object> {
+        self.due().filter(|entry| entry.is_weakened).map(|entry| &entry.object)
     }
 
     /// A file with the entries that must be imported. It leaves out the given objects.
@@ -253,6 +269,20 @@ impl Entry {
         let policy = Fields(self.value.get("value").unwrap_or(&self.value));
 
         policy.integer("priority").ok().flatten().unwrap_or(0)
+    }
+
+    /// Raises the limits of a policy to their values in `floor`. Returns whether that changes the entry.
+    fn raise_limits(&mut self, floor: &VhostConfig) -> bool {
+        let pointer = if self.list == "/policies" { "/definition" } else { "/value/definition" };
+        let Some(Json::Object(definition)) = self.value.pointer_mut(pointer) else { return false };
+        let policy = self.object.policy_kind().and_then(|kind| floor.policy(kind, &self.object.name));
+
+        let before = definition.clone();
+        raise_limits(definition, policy.map_or(&Settings::new(), |policy| &policy.definition));
+
+        let has_changed = *definition != before;
+        self.is_weakened |= has_changed;
+        has_changed
     }
 
     fn state_after(&self, skipped: &BTreeSet<Object>) -> State {

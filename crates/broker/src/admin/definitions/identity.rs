@@ -3,6 +3,7 @@
 use super::fields::Fields;
 use super::host_plan::OPERATOR_POLICY;
 use super::link_plan::link_kind_of;
+use quorate_topology::PolicyKind;
 use quorate_wire::v1;
 use std::fmt::{self, Display};
 
@@ -74,7 +75,7 @@ impl Object {
     }
 
     /// The virtual host that stores this object. It is empty for the objects of the whole cluster.
-    pub(super) fn home(&self) -> &str {
+    pub(crate) fn home(&self) -> &str {
         match self.kind.as_str() {
             "virtual host" => &self.name,
             _ if self.is_access() => "",
@@ -86,8 +87,16 @@ impl Object {
         ["user", "role", "permission", "topic permission"].contains(&self.kind.as_str())
     }
 
-    pub(super) fn is_policy(&self) -> bool {
-        ["policy", "operator policy"].contains(&self.kind.as_str())
+    pub(crate) fn is_policy(&self) -> bool {
+        self.policy_kind().is_some()
+    }
+
+    pub(super) fn policy_kind(&self) -> Option<PolicyKind> {
+        match self.kind.as_str() {
+            "policy" => Some(PolicyKind::User),
+            "operator policy" => Some(PolicyKind::Operator),
+            _ => None,
+        }
     }
 
     /// Whether a skipped entry gets further attempts. Creating such an object later removes no message, and admits no user.
