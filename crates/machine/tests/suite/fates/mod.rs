@@ -67,8 +67,9 @@ fn size_limit_drops_the_first_dead_letter_before_later_ones_end_by_age() {
 }
 
 #[test]
-fn queue_that_took_a_retry_skips_its_duplicate_on_every_path() {
+fn queue_or_stream_that_took_an_attempt_skips_its_retry_on_every_path() {
     run(2_664_674_610);
+    run(2_664_693_062);
 }
 
 /// `SEED` chooses the first seed.

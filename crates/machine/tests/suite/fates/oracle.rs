@@ -426,9 +426,9 @@ impl Change<'_> {
         let mut topics = routes.topics.iter().filter_map(|id| self.after.topic(*id));
         let mut queues = routes.queues.iter().filter_map(|(id, from)| Some((self.after.queue(*id)?, from)));
 
-        topics.all(|topic| self.has_stored(arrival.number, topic))
+        topics.all(|topic| routes.topic_may_know_id(topic.view.id) || self.has_stored(arrival.number, topic))
             && queues.all(|(queue, from)| {
-                routes.deduplicated.contains(&queue.view.id) || self.has_entered(arrival, queue, from)
+                routes.queue_may_know_id(queue.view.id) || self.has_entered(arrival, queue, from)
             })
     }
 

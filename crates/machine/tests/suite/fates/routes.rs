@@ -27,8 +27,19 @@ pub(super) struct Routes {
     pub(super) queues: BTreeMap<QueueId, Vec<TopicId>>,
     /// The message would have no destination after its delay.
     pub(super) is_dead_end: bool,
-    /// The queues behind a window that knows the message's ID. After a retry they know it too, whichever other path leads to them.
-    pub(super) deduplicated: BTreeSet<QueueId>,
+    /// The routes behind each window that knows the message's ID. A destination that has taken a refused attempt knows the ID too,
+    /// whichever other path leads to it.
+    pub(super) behind_windows: Vec<Routes>,
+}
+
+impl Routes {
+    pub(super) fn topic_may_know_id(&self, id: TopicId) -> bool {
+        self.behind_windows.iter().any(|behind| behind.topics.contains(&id))
+    }
+
+    pub(super) fn queue_may_know_id(&self, id: QueueId) -> bool {
+        self.behind_windows.iter().any(|behind| behind.queues.contains_key(&id))
+    }
 }
 
 /// The next stop of a message.
@@ -59,11 +70,9 @@ impl Snapshot {
                     if sending.may_be_duplicate && topic.config.message_id_window.is_some() {
                         let onward =
                             Sending { topic: topic.name.as_str(), may_be_duplicate: false, ..sending };
-                        let behind =
-                            self.routes(onward).into_iter().flat_map(|routes| routes.queues.into_keys());
 
                         let mut stopped = routes.clone();
-                        stopped.deduplicated.extend(behind);
+                        stopped.behind_windows.extend(self.routes(onward));
                         unfinished.push((stopped, hops.clone()));
                     }
                     routes.topics.insert(topic.id);
