@@ -27,8 +27,7 @@ pub(super) fn grant_by_key(queue: &mut Queue, consumers: &mut Consumers, ctx: &m
 
         // A consumer may have stopped at a message that must be delivered alone, or at the end of a full key window. It can
         // continue after others have taken messages.
-        let may_have_stopped = queue.config.max_attempts.is_some() || queue.has_runs_beyond_key_window();
-        if !may_have_stopped || queue.counters.ready == ready_before {
+        if queue.counters.ready == 0 || queue.counters.ready == ready_before {
             return;
         }
     }

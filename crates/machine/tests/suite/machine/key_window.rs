@@ -81,6 +81,17 @@ fn key_within_the_window_passes_the_keys_of_a_busy_consumer() {
 }
 
 #[test]
+fn consumer_that_stopped_at_a_full_window_gets_the_last_message_behind_it() {
+    let (mut driver, session) = key_ordered_with_window(1);
+    let (first, _) = driver.attach(session, 1, "s", 10);
+    let (second, _) = driver.attach(session, 2, "s", 10);
+    publish(&mut driver, session, "ab", 0);
+
+    publish(&mut driver, session, "ba", 0);
+    assert_eq!([first, second].map(|consumer| held(&driver, consumer)), [[0, 3], [1, 2]]);
+}
+
+#[test]
 fn scheduled_messages_that_overfill_the_window_keep_their_order_across_a_restore() {
     let (mut driver, session) = key_ordered_with_window(3);
     publish(&mut driver, session, "abcabcabca", 1_000);
