@@ -7,7 +7,7 @@ use crate::error::CallError;
 use bytes::Bytes;
 use quorate_types::Refusal;
 use quorate_wire::v1;
-use serde_json::{Map, Value as Json};
+use serde_json::{Map, Value as Json, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +77,7 @@ impl Client {
         let mut report = v1::ImportDefinitionsResponse::default();
         let parts = request.virtual_host.is_none().then(|| split(&request.file, PART_BYTES)).flatten();
 
-        for file in parts.unwrap_or_else(|| vec![request.file.clone()]) {
+        for (index, file) in parts.unwrap_or_else(|| vec![request.file.clone()]).into_iter().enumerate() {
             if file.len() > FILE_BYTES_MAX {
                 let text = format!(
                     "apart from its users, the file is larger than {} MiB: split it by virtual host",
@@ -90,7 +90,10 @@ impl Client {
             let part =
                 client.call(request, async |node, r| node.definitions().import_definitions(r).await).await?;
 
-            report.objects.extend(part.objects);
+            // Every part repeats the roles.
+            report
+                .objects
+                .extend(part.objects.into_iter().filter(|object| index == 0 || object.kind != "role"));
             report.removed_messages += part.removed_messages;
             report.missing_objects += part.missing_objects;
         }
@@ -144,6 +147,11 @@ fn split(text: &[u8], part_bytes: usize) -> Option<Vec<Bytes>> {
         VERSION_FIELDS.iter().filter_map(|field| Some(((*field).to_owned(), file.get(*field)?.clone()))),
     );
 
+    // In a dry run, the first part creates no role that the users of a later one could have.
+    if let Some(roles) = file.get("quorate").and_then(|native| native.get("roles")) {
+        empty.insert("quorate".to_owned(), json!({ "roles": roles }));
+    }
+
     let mut parts = vec![Json::Object(file).to_string().into()];
     let mut users = by_user.into_values().peekable();
     while users.peek().is_some() {
@@ -164,7 +172,6 @@ fn split(text: &[u8], part_bytes: usize) -> Option<Vec<Bytes>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn fuzz_definition_parts() {
@@ -192,11 +199,12 @@ mod tests {
     }
 
     #[test]
-    fn parts_keep_each_user_with_its_permissions_and_join_again() {
+    fn parts_keep_each_user_with_its_permissions_and_roles_and_join_again() {
         let list = |field: &str| (10..99).map(|user| json!({ field: format!("u{user}") })).collect::<Json>();
         let file = json!({
             "rabbit_version": "3.5.0",
             "queues": [{ "name": "orders" }],
+            "quorate": { "roles": [{ "name": "device" }], "quotas": [] },
             "users": list("name"),
             "permissions": list("user"),
             "topic_permissions": list("user"),
@@ -207,6 +215,7 @@ mod tests {
         for part in &parts[1..] {
             let part: Json = serde_json::from_slice(part).unwrap();
             assert_eq!(part["users"][0]["name"], part["topic_permissions"][0]["user"]);
+            assert_eq!(part["quorate"], json!({ "roles": [{ "name": "device" }] }));
             assert_eq!((&part["rabbit_version"], part.get("queues")), (&file["rabbit_version"], None));
         }
         assert_eq!(join(&parts).unwrap(), file.to_string());
