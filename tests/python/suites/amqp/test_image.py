@@ -111,7 +111,7 @@ def test_definitions_are_imported_before_the_node_is_ready(container):
     file.write_text(json.dumps({**definitions, "policies": [limit]}))
     with container.ready(variables), container.connect("guest", "guest", "shop") as connection:
         assert length(connection.channel(), "jobs") == 2, "the messages after a restart with a lower limit"
-        assert_line_with(container.log.read_text(), 'the import left out the policy "limit"')
+        assert_line_with(container.log.read_text(), 'the import raised the limits of the policy "limit"')
 
 
 def test_guest_manages_a_node_without_authentication(container):
