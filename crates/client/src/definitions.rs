@@ -65,8 +65,9 @@ impl Client {
     /// Imports a definitions file, and reports what has changed and what was skipped. The changes are durable when this returns.
     ///
     /// # Errors
-    /// [`CallError`]: `INVALID_ARGUMENT`, `WOULD_DELETE_MESSAGES` and `PERMISSION_DENIED` change nothing. After a timeout, a part
-    /// of the file may be imported, and you can repeat the call.
+    /// [`CallError`]: `INVALID_ARGUMENT`, `WOULD_DELETE_MESSAGES` and `PERMISSION_DENIED` change nothing, unless the file has more
+    /// than 2 MiB: its users then follow in separate requests. After such an error or a timeout, a part of the file may be imported, and
+    /// you can repeat the call.
     pub async fn import_definitions(
         &self,
         request: v1::ImportDefinitionsRequest,
