@@ -184,11 +184,15 @@ impl NodeStatus {
             .then(|| format!("this node is {lag} entries behind the leader of group {id}"))
     }
 
-    /// Answers count as well as heartbeats, because the others may not know this node's new address yet.
+    /// Answers count as well as heartbeats, because the others may not know this node's new address yet. A node that has returned
+    /// with an empty disk is not the voter that the group needs.
     fn hears_majority_of(&self, group: &Group) -> bool {
         let liveness = self.gateway.liveness();
-        let voters = group.voting_nodes();
-        let heard = voters.iter().copied().filter(|&node| {
+        let voters = group.members().voters;
+        let intact = voters
+            .iter()
+            .filter(|voter| self.record_of(voter.node).is_some_and(|record| record.voter() == **voter));
+        let heard = intact.map(|voter| voter.node).filter(|&node| {
             node == self.me()
                 || liveness.silence_of(node) < liveness.silence_max()
                 || self.gateway.health().report_of(node).is_some()
