@@ -390,16 +390,27 @@ async fn shard_that_lost_two_disks_is_recovered_while_five_nodes_keep_running() 
     .await?;
     for node in &mut cluster.nodes[..2] {
         node.kill().await?;
-        node.wipe()?;
     }
-    cluster.nodes[..2].iter_mut().try_for_each(Node::start)?;
+
+    // The disks of the stopped nodes could have newer messages.
+    cluster.expect_refusal(&["recover", "--group", "1", "--yes"], 1, "on node 1 does not answer").await?;
+
+    for node in &mut cluster.nodes[..2] {
+        node.wipe()?;
+        node.start()?;
+    }
     wait_until("the advice to recover the group", async || {
         ensure!(wait_for_problem(&client, "NO_MAJORITY").await?.contains("cluster recover --group 1"));
         Ok(())
     })
     .await?;
 
+    // Load balancers must keep this node for the other virtual hosts.
+    cluster.nodes[2].wait_ready().await?;
+
     cluster.run_command(&["recover", "--group", "1", "--yes"]).await?;
+    let repeated = cluster.command(&["recover", "--group", "1"]).await?;
+    ensure!(repeated.stdout.contains("is already recovered as group 2"), "{repeated:?}");
     wait_until("the shard to have three replicas again", async || {
         let status = client.status().await?;
         ensure!(status.problems.is_empty() && group(&status, 2)?.voters.len() == 3, "{status:?}");

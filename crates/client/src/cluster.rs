@@ -80,7 +80,8 @@ impl Client {
     /// messages that had not reached the surviving replica are lost.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the group has a majority or no replica with data answers; [`CallError::TimedOut`].
+    /// `INVALID_ARGUMENT` if the group has a majority, if no replica has data, or if a replica does not answer;
+    /// [`CallError::TimedOut`].
     pub async fn recover_group(
         &self,
         group: u64,

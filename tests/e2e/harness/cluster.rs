@@ -159,7 +159,8 @@ impl Cluster {
         self.nodes.iter().filter(|node| node.is_running()).map(Node::address).collect()
     }
 
-    async fn command(&self, arguments: &[&str]) -> Result<CommandOutput> {
+    /// Runs `quorate cluster …` against the running nodes.
+    pub async fn command(&self, arguments: &[&str]) -> Result<CommandOutput> {
         let nodes = self.addresses().join(",");
         run(&[&["cluster"], arguments, &["--nodes", &nodes]].concat()).await
     }

@@ -8,7 +8,7 @@ use crate::data::links::LinkReport;
 use futures::future::join_all;
 use quorate_consensus::Role;
 use quorate_machine::{Machine, NodeRecord, System};
-use quorate_types::{GroupId, NodeId, Reason};
+use quorate_types::{GroupId, LogId, NodeId, Reason};
 use quorate_wire::peer::peers_client::PeersClient;
 use quorate_wire::{peer, v1};
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,6 +95,12 @@ impl Reports {
         self.get(node)?.replicas.iter().find(|replica| replica.group == group.get())
     }
 
+    /// The last entry in a node's log of a group. The highest ID marks the newest log, which can have confirmed entries that its
+    /// replica has not applied yet.
+    pub(super) fn last_log_id(&self, node: NodeId, group: GroupId) -> Option<LogId> {
+        self.replica(node, group).map(|replica| LogId { term: replica.last_term, index: replica.last_index })
+    }
+
     /// Whether a node leads a group or follows its leader.
     pub(crate) fn is_leader_or_follower(&self, node: NodeId, group: GroupId) -> bool {
         let roles = [v1::Role::Leader, v1::Role::Follower];
@@ -140,6 +146,7 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
     let standbys = status.state.read(System::standbys).unwrap_or_default();
     let replicas = status.registry.groups().into_iter().map(|group| {
         let replica = group.status();
+        let last = status.storage.group(replica.group).last().unwrap_or_default();
         let lag_ms =
             |standby: &NodeRecord| Some((standby.node.get(), millis(status.lag_of(standby, &group)?)));
 
@@ -148,7 +155,8 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
             role: role(replica.role) as u32,
             term: replica.leadership.term,
             leader: replica.leadership.leader.map_or(0, |v| v.node.get()),
-            last_index: replica.last_index.unwrap_or_default(),
+            last_index: last.index,
+            last_term: last.term,
             commit_index: replica.committed.map_or(0, |id| id.index),
             applied_index: replica.applied.map_or(0, |id| id.index),
             snapshot_index: replica.snapshot.map_or(0, |id| id.index),

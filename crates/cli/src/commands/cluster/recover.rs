@@ -103,13 +103,17 @@ async fn recover_group(group: u64, args: RecoverArgs, output: Output) -> Result<
         );
         return output.result(text, &document);
     }
+    if new_group > 0 {
+        let text = format!("group {group} of virtual host {vhost} is already recovered as group {new_group}");
+        return output.result(text, &document);
+    }
 
     let text = format!(
         "group {group} of virtual host {vhost} has no majority. Node {node} has its newest replica, up to entry {last_index}.\n\n\
          With --yes, the shard continues as a new group with that data. All other shards keep running.\n\
          - Confirmed messages that did not reach node {node} are lost.\n\
          - Messages whose ack did not reach node {node} are delivered again.\n\
-         - If another node returns with its replica of group {group}, it deletes that replica."
+         - All other nodes delete their replicas of group {group}."
     );
     output.result(text, &document)?;
     Err(Failure::Usage("nothing was changed: add --yes to recover the group".to_owned()))
