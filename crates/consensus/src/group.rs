@@ -556,3 +556,7 @@ pub(crate) fn members_of(membership: &Membership) -> Members {
         addresses: membership.nodes().map(|(voter, address)| (*voter, address.clone())).collect(),
     }
 }
+
+#[cfg(test)]
+#[path = "group_tests.rs"]
+mod tests;

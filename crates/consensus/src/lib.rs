@@ -31,6 +31,8 @@ mod status;
 #[cfg(test)]
 mod suite;
 mod supervisor;
+#[cfg(test)]
+mod test_support;
 mod tick_schedule;
 mod timers;
 mod type_config;

@@ -13,7 +13,6 @@ mod placement;
 mod pressure;
 mod rare_faults;
 mod reconnects;
-mod regressions;
 mod replicas;
 mod restores;
 mod routing;

@@ -1,4 +1,4 @@
-//! Scenarios for faults whose effect few seeds expose. Each runs twice: it must succeed normally, and fail with a
+//! Scenarios for faults whose effect few seeds expose. Most run twice: they must succeed normally, and fail with a
 //! planted bug.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -9,11 +9,13 @@ use quorate_client::{
 use quorate_node::{Config, ConsensusOptions};
 use quorate_sim::Scenario;
 use quorate_storage::SimDisk;
-use quorate_types::GroupId;
+use quorate_types::{GroupId, NodeId};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 const MESSAGES: u8 = 30;
 const PAYLOAD_BYTES: usize = 3_000;
@@ -368,4 +370,105 @@ fn follower_that_lost_acknowledged_entries_catches_up_under_the_same_leader() {
         });
         assert_eq!(scenario.run_client(stored_payloads).len(), usize::from(MESSAGES) + 1);
     });
+}
+
+/// Flips one bit in every occurrence of `text` in the log segments. Returns the number of occurrences.
+async fn damage_log(disk: SimDisk, text: String) -> usize {
+    let mut count = 0;
+
+    for (path, len, _) in disk.files().into_iter().filter(|(path, ..)| path.ends_with(".seg")) {
+        let file = disk.mount().open(&path, false).await.unwrap();
+        let bytes = file.read_at(0, usize::try_from(len).unwrap()).await.unwrap();
+
+        for (offset, _) in
+            bytes.windows(text.len()).enumerate().filter(|(_, window)| *window == text.as_bytes())
+        {
+            disk.flip_bit(&path, offset, 0).unwrap();
+            count += 1;
+        }
+    }
+    count
+}
+
+#[test]
+fn joined_node_is_repaired_although_the_damage_hides_its_membership() {
+    let _core = one_core();
+    Scenario::run(1, log_only, |scenario| {
+        let joined = scenario.join();
+        scenario.wait_until(|scenario| scenario.is_ready(joined));
+        scenario.kill(joined);
+        scenario.expect_damage(joined);
+
+        // Every membership entry contains the address of node 1.
+        let record = scenario.system(1, |system| system.node(NodeId::new(1)).cloned()).flatten().unwrap();
+        let disk = scenario.disk(joined);
+        assert!(scenario.run_client(|_| damage_log(disk, record.peer_address)) > 0);
+
+        scenario.start(joined);
+        scenario.wait_until(|scenario| scenario.groups(joined).contains(&GroupId::SYSTEM));
+    });
+}
+
+/// Purges the queue `s` while the traffic between `node` and the other nodes is held. Returns whether the client has tried that
+/// node first, and then retried through another one.
+fn purge_while_held(scenario: &mut Scenario, node: u64) -> bool {
+    let has_session = Rc::new(Cell::new(false));
+    let is_held = Rc::new(Notify::new());
+
+    let purging = scenario.spawn(None, {
+        let has_session = Rc::clone(&has_session);
+        let is_held = Rc::clone(&is_held);
+
+        async move |client: Client| {
+            // The first change opens the session, so the second one is a single call.
+            client.purge_queue("s").await.unwrap();
+            has_session.set(true);
+            is_held.notified().await;
+
+            let started = Instant::now();
+            client.purge_queue("s").await.unwrap();
+            started.elapsed()
+        }
+    });
+
+    scenario.wait_until(|_| has_session.get());
+    (1..=3).filter(|other| *other != node).for_each(|other| scenario.hold(node, other));
+    is_held.notify_one();
+
+    scenario.finish(&purging) > Duration::from_millis(500)
+}
+
+#[test]
+fn late_attempt_of_a_retried_purge_removes_no_newer_message() {
+    let _core = one_core();
+    Scenario::run(
+        1,
+        |_| {},
+        |scenario| {
+            scenario.run_client(async |client: Client| {
+                client.create_topic("t", Settings::new()).await.unwrap();
+                client.create_queue("s", Settings::new(), &[("t", "#")]).await.unwrap();
+            });
+
+            // A client picks a random node for each call, so repeat until it has picked the held one.
+            let has_retried = (0..50).any(|_| {
+                let leader = scenario.leader(GroupId::new(1)).unwrap();
+                let held = leader % 3 + 1;
+                let has_retried = purge_while_held(scenario, held);
+
+                let publishing = scenario.spawn(Some(leader), async |client: Client| {
+                    client.publisher(PublisherOptions::default()).publish("t", Message::new("newer")).await
+                });
+                scenario.finish(&publishing).unwrap();
+
+                (1..=3).filter(|other| *other != held).for_each(|other| scenario.release(held, other));
+                has_retried
+            });
+            assert!(has_retried);
+            scenario.advance(Duration::from_secs(3));
+
+            let queues = scenario.run_client(async |client: Client| client.queues().await.unwrap());
+            assert_eq!(queues[0].counters.unwrap().ready, 1);
+        },
+    );
 }

@@ -14,10 +14,10 @@ use crate::observe::queue_report::{QueueReport, QueueSelection};
 use crate::observe::sessions::is_mqtt_session;
 use crate::observe::stats::{GroupStats, NodeStats};
 use parking_lot::Mutex;
-use quorate_consensus::{Group, Lag, Registry};
+use quorate_consensus::{Group, Lag, Members, Registry};
 use quorate_machine::{Machine, NodeRecord, Shard, System};
 use quorate_storage::Storage;
-use quorate_types::{GroupId, Millis, NodeId};
+use quorate_types::{GroupId, Millis, NodeId, Voter};
 use quorate_wire::ServerTls;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -147,22 +147,10 @@ impl NodeStatus {
         }
         // Read first, so that the memberships are at least as new.
         let applied = *group.applied().borrow();
-        // Until the previous incarnation of this node is removed from the voters, its vote is missing. Stopping another
-        // node because this one is ready could then lose the majority. A membership change takes effect when it is
-        // appended (Raft §6) and is complete when it is applied, so check both.
-        for members in [group.members(), group.applied_members()] {
-            if !must_vote && !members.learners.contains(&me) && !members.voters.contains(&me) {
-                return Some(format!("this node is not a member of group {id} yet"));
-            }
-            if must_vote && !members.voters.contains(&me) {
-                return Some(format!("this node is not a voter of group {id} yet"));
-            }
-            if must_vote && members.is_changing {
-                return Some(format!("the voters of group {id} are changing"));
-            }
-            if members.voters.iter().any(|voter| voter.node == me.node && *voter != me) {
-                return Some(format!("group {id} still has a previous incarnation of this node as a voter"));
-            }
+        if let Some(reason) =
+            membership_unready_reason(id, me, must_vote, &group.members(), &group.applied_members())
+        {
+            return Some(reason);
         }
         if self.gateway.health().is_stalled(id) {
             return Some(format!("this node makes no progress in group {id}"));
@@ -322,6 +310,34 @@ impl NodeStatus {
     }
 }
 
+/// Why the members of group `id` keep the node `me` from being ready, if they do.
+fn membership_unready_reason(
+    id: GroupId,
+    me: Voter,
+    must_vote: bool,
+    appended: &Members,
+    applied: &Members,
+) -> Option<String> {
+    // Until the previous incarnation of this node is removed from the voters, its vote is missing. Stopping another
+    // node because this one is ready could then lose the majority. A membership change takes effect when it is
+    // appended (Raft §6) and is complete when it is applied, so check both.
+    for members in [appended, applied] {
+        if !must_vote && !members.learners.contains(&me) && !members.voters.contains(&me) {
+            return Some(format!("this node is not a member of group {id} yet"));
+        }
+        if must_vote && !members.voters.contains(&me) {
+            return Some(format!("this node is not a voter of group {id} yet"));
+        }
+        if must_vote && members.is_changing {
+            return Some(format!("the voters of group {id} are changing"));
+        }
+        if members.voters.iter().any(|voter| voter.node == me.node && *voter != me) {
+            return Some(format!("group {id} still has a previous incarnation of this node as a voter"));
+        }
+    }
+    None
+}
+
 /// Whether a node should vote in a group of which it has a replica. Group 0 has a limited number of voters, and all
 /// other nodes are learners. A node to which a group is moving is a learner too.
 fn should_vote(system: &System, group: &Group, node: NodeId) -> bool {
@@ -335,4 +351,47 @@ fn should_vote(system: &System, group: &Group, node: NodeId) -> bool {
 pub(crate) fn placed_groups(system: &System, node: NodeId) -> Vec<GroupId> {
     let placements = system.groups().into_iter().filter(|placement| placement.nodes.contains(&node));
     placements.map(|placement| placement.group).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_types::Incarnation;
+
+    const ME: Voter = Voter { node: NodeId::new(1), incarnation: Incarnation::new(7) };
+
+    /// A group whose voters are nodes 2 and 3, and `more`.
+    fn voters_with(more: &[Voter]) -> Members {
+        let voters = [2, 3].map(Voter::from).into_iter().chain(more.iter().copied());
+
+        Members { voters: voters.collect(), ..Members::default() }
+    }
+
+    /// Asserts that the node is not ready if `unready` is either its appended or its applied membership.
+    fn assert_unready(unready: &Members, expected: &str) {
+        let ready = voters_with(&[ME]);
+        assert_eq!(membership_unready_reason(GroupId::SYSTEM, ME, true, &ready, &ready), None);
+
+        for (appended, applied) in [(unready, &ready), (&ready, unready)] {
+            let reason = membership_unready_reason(GroupId::SYSTEM, ME, true, appended, applied);
+            assert!(reason.as_ref().is_some_and(|reason| reason.contains(expected)), "{reason:?}");
+        }
+    }
+
+    #[test]
+    fn node_is_not_ready_until_its_vote_is_appended_and_applied() {
+        assert_unready(&Members { learners: [ME].into(), ..voters_with(&[]) }, "not a voter");
+    }
+
+    #[test]
+    fn node_is_not_ready_while_the_voters_are_changing() {
+        assert_unready(&Members { is_changing: true, ..voters_with(&[ME]) }, "are changing");
+    }
+
+    #[test]
+    fn node_is_not_ready_while_its_previous_incarnation_is_a_voter() {
+        let previous = Voter { incarnation: Incarnation::new(6), ..ME };
+
+        assert_unready(&voters_with(&[ME, previous]), "previous incarnation");
+    }
 }

@@ -164,3 +164,41 @@ impl Pipeline {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::network::Peers;
+    use crate::test_support::{ADDRESS, CLUSTER, DeadNetwork, GROUP, isolated_node};
+    use crate::type_config::{Vote, raft_log_id};
+    use quorate_types::{LogId, Voter};
+    use std::sync::Arc;
+
+    fn empty_request_after(index: u64) -> AppendRequest {
+        AppendRequest {
+            vote: Vote::new_committed(1, Voter::from(1)),
+            prev_log_id: Some(raft_log_id(LogId { term: 1, index })),
+            entries: Vec::new(),
+            leader_commit: None,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stream_fails_once_the_entries_that_its_follower_needs_are_purged() {
+        let me = Voter::from(1);
+        let registry = isolated_node(me).await;
+        let group = registry.start_group(GROUP, None).await.unwrap();
+
+        let peers = Arc::new(Peers::new(me, CLUSTER, Arc::new(DeadNetwork), Default::default()));
+        let client = Client::new(&peers, group.replica(), Voter::from(2), ADDRESS);
+        let connection = AppendConnection::try_open(&client).await.unwrap();
+        let mut pipeline = Pipeline::new(client, connection);
+        pipeline.queue(&empty_request_after(4)).unwrap();
+
+        group.replica().storage.purge(LogId { term: 1, index: 5 }).await.unwrap();
+
+        assert!(pipeline.queue(&empty_request_after(5)).is_ok(), "this follower needs no purged entry");
+        let error = pipeline.queue(&empty_request_after(4)).unwrap_err();
+        assert!(error.to_string().contains("needs a snapshot"), "{error}");
+    }
+}

@@ -4,13 +4,14 @@ use super::checkpoint::snapshot_delay;
 use super::{Image, Replica};
 use crate::codec;
 use crate::effects::{EffectSink, GroupEvent};
+use crate::log_store::LogStore;
 use crate::maintenance::purge_point;
 use crate::options::ConsensusOptions;
 use crate::state_machine::StateMachine;
 use crate::type_config::{Entry, EntryData, Payload, SnapshotMeta, log_id, raft_log_id};
 use bytes::Bytes;
 use futures::FutureExt;
-use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+use openraft::storage::{RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
 use quorate_machine::{
     Answer, Batch, Declare, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, Publish, PublishRun,
@@ -545,4 +546,28 @@ async fn replica_that_lacks_a_needed_block_does_not_start() {
     let reopened =
         Storage::open(fixture.disk.mount(), fixture.store.mount(), StorageOptions::default()).await;
     assert!(reopened.is_err_and(|error| error.is_damage()));
+}
+
+/// With a missing block, a leader could not send its state as a snapshot, and so might never commit again.
+#[tokio::test]
+async fn start_applies_the_log_until_the_rows_lack_no_block() {
+    let mut fixture = Fixture::new().await;
+    let index = fixture.publish(b"purged later").await;
+    fixture.replica.checkpoint().await.unwrap();
+
+    fixture.execute(ShardOp::Purge { queue: queue(), before: None }).await.unwrap();
+    let purge = fixture.replica.read(Machine::applied);
+    fixture.publish(b"possibly uncommitted").await;
+
+    // Rows that are rebuilt from a snapshot are older than the release of the block.
+    let storage = fixture.storage.group(GROUP);
+    let (applied, meta) = storage.checkpoint_metadata().await;
+    let rebuilt =
+        Checkpoint { applied: applied.unwrap(), meta: meta.unwrap(), rows: Vec::new(), dropped: vec![index] };
+    storage.checkpoint(rebuilt).await.unwrap();
+
+    let replica =
+        Replica::recover(Voter::from(1), GROUP, storage, fixture.events, Arc::default()).await.unwrap();
+    let mut log = LogStore { replica, node_storage: fixture.storage };
+    assert_eq!(log.read_committed().await.unwrap(), purge.map(raft_log_id));
 }

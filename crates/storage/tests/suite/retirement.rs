@@ -5,9 +5,11 @@ use crate::support::{
     GROUP, Host, append, block, body, entry, eventually, id, read_all, small_options, start_append,
 };
 use bytes::Bytes;
+use futures::FutureExt;
 use quorate_storage::{Checkpoint, GroupStorage, SimDisk, SimStore, Storage, StorageOptions};
 use quorate_types::GroupId;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
 async fn checkpoint(group: &GroupStorage, applied: u64, dropped: Vec<u64>) {
@@ -198,6 +200,35 @@ async fn blocks_are_readable_during_relocation() {
     append_and_purge(&storage, 10, 2990).await;
     assert!(reader.await.unwrap() > 0);
     assert!(storage.stats().relocated_bytes > 0);
+}
+
+#[tokio::test]
+async fn read_that_fails_because_its_segment_was_deleted_continues_at_the_new_location() {
+    let disk = SimDisk::new(1);
+    let host = Host::Simulated(disk.clone(), SimStore::new(1));
+    let storage = host.start(&StorageOptions { cache_bytes: 0, spare_segments: 0, ..small_options() }).await;
+    let group = storage.group(GROUP);
+    append_and_purge(&storage, 0, 10).await;
+
+    let (path, ..) = disk.files().into_iter().find(|(path, ..)| path.ends_with(".seg")).unwrap();
+    let segment = disk.mount().open(&path, false).await.unwrap();
+
+    // The read reaches the disk, and is not polled again until the segment is gone.
+    disk.stall(true);
+    let mut read = pin!(group.entry(0));
+    assert!(read.as_mut().now_or_never().is_none());
+    disk.stall(false);
+
+    // The simulated disk keeps a deleted file readable until many more have been deleted.
+    let mut next = 10;
+    while segment.size().await.is_ok() {
+        assert!(next < 10_000, "the segment is still readable");
+        append_and_purge(&storage, next, 10).await;
+        next += 10;
+    }
+
+    assert_eq!(read.await.unwrap(), Some(body(1, 0, 400)));
+    assert!(storage.failed().borrow().is_none());
 }
 
 #[tokio::test]
