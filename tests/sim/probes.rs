@@ -105,6 +105,7 @@ pub const PROBES: &[&str] = &[
     "scheduled message cancelled",
     "seek with unsettled messages",
     "segment retired",
+    "sent messages reported",
     "sequence gap refused",
     "session not found",
     "settled and published in one commit",

@@ -1,7 +1,6 @@
 //! The attached consumers of one AMQP connection, and the reading of their messages.
 
 use crate::event::{Attachment, Events, OpenEvent, wait_for};
-use crate::flow::Congestion;
 use crate::lines::Lines;
 use crate::slot::{Mode, Slot, Turn, limit_credit};
 use crate::virtual_host::{VirtualHost, unavailable};
@@ -11,9 +10,8 @@ use quorate_amqp::topology::QueueDeclaration;
 use quorate_amqp::{AttachedConsumer, Connection, ConsumeRequest, Exception};
 use quorate_machine::ShardOp;
 use quorate_types::{ConsumerId, QueueName, Refusal};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use tokio::time::Instant;
 
 /// The most calls of `basic.get` that a connection runs at a time. Each can read a message of the largest size, whether or not
 /// the client reads its socket.
@@ -26,9 +24,8 @@ pub(crate) struct Consumers {
     /// The consumers that have granted messages, in the order of their turns. Some may have been removed since.
     ready: VecDeque<ConsumerId>,
     lines: Lines,
-    congestion: Congestion,
-    /// The consumers that have released their messages, and wait for room in the socket.
-    stalled: BTreeSet<ConsumerId>,
+    /// See [`Turn::awaiting_socket`]. Some may have been removed since.
+    awaiting_socket: VecDeque<ConsumerId>,
     running_gets: usize,
 }
 
@@ -39,8 +36,7 @@ impl Consumers {
             slots: BTreeMap::new(),
             ready: VecDeque::new(),
             lines: Lines::default(),
-            congestion: Congestion::default(),
-            stalled: BTreeSet::new(),
+            awaiting_socket: VecDeque::new(),
             running_gets: 0,
         }
     }
@@ -138,7 +134,6 @@ impl Consumers {
 
     fn remove_slot(&mut self, id: ConsumerId) -> Option<Slot> {
         let slot = self.slots.remove(&id)?;
-        self.stalled.remove(&id);
         self.lines.leave(slot.channel, id);
 
         Some(slot)
@@ -239,26 +234,12 @@ impl Consumers {
         }
     }
 
-    /// Records whether the socket has room for messages. Returns whether [`Self::deliver`] has work now.
-    pub(crate) fn update_flow(&mut self, protocol: &Connection, has_room: bool, now: Instant) -> bool {
-        while has_room && let Some(id) = self.stalled.pop_first() {
-            if let Some(slot) = self.slots.get_mut(&id) {
-                slot.restart(protocol);
-                self.ready.push_back(id);
-            }
-        }
-
-        let has_ready = !self.ready.is_empty();
-        self.congestion.update(has_ready, has_room, now);
-        has_ready && self.release_deadline().is_none_or(|deadline| deadline <= now)
+    /// Whether [`Self::deliver`] has work now.
+    pub(crate) fn has_work(&self, socket_has_room: bool) -> bool {
+        !self.ready.is_empty() || (socket_has_room && !self.awaiting_socket.is_empty())
     }
 
-    /// When the messages that wait for the socket must be released.
-    pub(crate) fn release_deadline(&self) -> Option<Instant> {
-        self.congestion.deadline()
-    }
-
-    /// Gives ready consumers their turns, until about `bytes_max` bytes of messages are read. With 0, they release their messages.
+    /// Gives consumers their turns. They read about `bytes_max` bytes of messages in total.
     ///
     /// # Errors
     /// The node cannot deliver.
@@ -271,21 +252,22 @@ impl Consumers {
         let mut turn = Turn {
             protocol,
             lines: &mut self.lines,
-            stalled: &mut self.stalled,
+            awaiting_socket: &mut self.awaiting_socket,
             events,
             bytes_left: bytes_max,
         };
 
-        while (turn.bytes_left > 0 || bytes_max == 0)
-            && let Some(id) = self.ready.pop_front()
-        {
-            if let Some(slot) = self.slots.get_mut(&id)
-                && slot.take_turn(&mut turn).await?
-            {
+        loop {
+            let resumed = turn.awaiting_socket.pop_front_if(|_| turn.bytes_left > 0);
+            let Some(id) = resumed.or_else(|| self.ready.pop_front()) else { return Ok(()) };
+            let Some(slot) = self.slots.get_mut(&id) else { continue };
+
+            if resumed.is_some() {
+                slot.awaits_socket = false;
+            }
+            if slot.take_turn(&mut turn).await? {
                 self.ready.push_back(id);
             }
         }
-
-        Ok(())
     }
 }

@@ -11,7 +11,6 @@
 
 mod consumers;
 mod event;
-mod flow;
 mod lines;
 mod open_connection;
 

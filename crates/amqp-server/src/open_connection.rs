@@ -13,7 +13,6 @@ use quorate_types::{ConsumerId, simulation};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use tokio::time::Instant;
 
 /// An open connection's use of its virtual host. Dropping it detaches the consumers and deletes the exclusive queues.
 pub(crate) struct OpenConnection {
@@ -188,13 +187,9 @@ impl OpenConnection {
         self.consumers.resume_waiting(protocol);
     }
 
-    /// See [`Consumers::update_flow`].
-    pub(crate) fn update_flow(&mut self, protocol: &Connection, has_room: bool, now: Instant) -> bool {
-        self.consumers.update_flow(protocol, has_room, now)
-    }
-
-    pub(crate) fn release_deadline(&self) -> Option<Instant> {
-        self.consumers.release_deadline()
+    /// Whether [`Self::deliver`] has work now.
+    pub(crate) fn has_delivery_work(&self, socket_has_room: bool) -> bool {
+        self.consumers.has_work(socket_has_room)
     }
 
     /// Passes up to about `bytes_max` bytes of messages to the protocol. Waits for the disk, but not for new messages.

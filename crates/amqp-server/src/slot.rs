@@ -1,18 +1,22 @@
 //! One attached consumer of an AMQP connection, and what it does in its turn.
 
 use crate::event::{Attachment, Events, OpenEvent, Wait, wait_for};
-use crate::flow::HOLD_TIME;
 use crate::lines::Lines;
 use crate::virtual_host::deliveries_of;
 use futures::FutureExt;
 use quorate_amqp::Connection;
 use quorate_broker::ReadLimits;
 use quorate_types::{ConsumerId, Refusal};
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
+use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// The most messages that one consumer gets before the next consumer of the connection has its turn.
 const TURN_MESSAGES_MAX: u64 = 1_000;
+
+/// How long granted messages wait for room on their channel before they are released to other consumers. Short tasks make room
+/// within this time, and long tasks hardly notice the delay.
+const HOLD_TIME: Duration = Duration::from_millis(100);
 
 /// A consumer of a channel.
 pub(crate) struct Slot {
@@ -25,6 +29,8 @@ pub(crate) struct Slot {
     /// Set until the local replica has applied `submitted_credit`. The consumer has no turn in that time: a release would miss
     /// the last grants, and those messages would then overtake the released ones.
     pub(crate) is_changing_credit: bool,
+    /// Set while the consumer is in [`Turn::awaiting_socket`].
+    pub(crate) awaits_socket: bool,
     /// Set while the connection waits for the consumer's messages, or for the end of the [`HOLD_TIME`].
     wait: Option<Wait>,
 }
@@ -38,7 +44,7 @@ pub(crate) enum Mode {
     Held,
     /// They are released, and the credit is 0 until the channel has room.
     Paused,
-    /// They are released, and the credit is 0 until the socket and the node have room.
+    /// They are released, and the credit is 0 until the node has memory for them.
     Stalled,
     /// They stay unsent, because the consumer is about to be detached or to become passive.
     Stopping,
@@ -51,9 +57,9 @@ pub(crate) struct Turn<'a> {
     pub(crate) protocol: &'a mut Connection,
     pub(crate) lines: &'a mut Lines,
     pub(crate) events: &'a mut Events,
-    /// The consumers that wait for room in the socket.
-    pub(crate) stalled: &'a mut BTreeSet<ConsumerId>,
-    /// Number of bytes that may still be read. A turn begins with 0 only if the socket is congested.
+    /// The consumers whose messages wait for room in the socket, in the order of their turns.
+    pub(crate) awaiting_socket: &'a mut VecDeque<ConsumerId>,
+    /// Number of bytes that may still be read.
     pub(crate) bytes_left: usize,
 }
 
@@ -61,8 +67,15 @@ impl Slot {
     /// Creates a consumer that waits for its first messages.
     pub(crate) fn new(channel: u16, attachment: Attachment, mode: Mode, events: &Events) -> Self {
         let submitted_credit = attachment.consumer.credit();
-        let mut slot =
-            Self { channel, attachment, mode, submitted_credit, is_changing_credit: false, wait: None };
+        let mut slot = Self {
+            channel,
+            attachment,
+            mode,
+            submitted_credit,
+            is_changing_credit: false,
+            awaits_socket: false,
+            wait: None,
+        };
 
         slot.wait_for_messages(events);
         slot
@@ -74,23 +87,13 @@ impl Slot {
     }
 
     /// Does the consumer's next piece of work. Returns whether it needs another turn at once. Otherwise an event, or room on
-    /// its channel, gives it the next one.
+    /// its channel or socket, gives it the next one.
     pub(crate) async fn take_turn(&mut self, turn: &mut Turn<'_>) -> Result<bool, Refusal> {
         if self.is_changing_credit {
             return Ok(false);
         }
 
-        let consumer = &self.attachment.consumer;
-        let is_congested = turn.bytes_left == 0 && consumer.has_runs();
-        if self.mode == Mode::Active && is_congested && consumer.keeps_unsent() {
-            turn.stalled.insert(self.id());
-            return Ok(false);
-        }
-        if self.mode == Mode::Active
-            && (is_congested || consumer.release_deadline().is_some_and(|at| at <= Instant::now()))
-        {
-            self.mode = Mode::Stalled;
-        }
+        self.check_memory();
 
         let credit = self.wanted_credit();
         if credit != self.submitted_credit && self.is_consuming() {
@@ -105,35 +108,28 @@ impl Slot {
 
         match self.mode {
             Mode::Active => return self.deliver_or_hold(turn).await,
-            Mode::Paused | Mode::Stalled | Mode::Passive => {
+            Mode::Paused | Mode::Passive => {
                 self.attachment.consumer.release_unsent().await?;
                 self.wait_for_messages(turn.events);
-                if self.mode == Mode::Stalled {
-                    self.wait_for_restart(turn);
-                }
+            }
+            Mode::Stalled => {
+                self.attachment.consumer.release_unsent().await?;
+                self.wait_for_memory(turn.events);
             }
             Mode::Held | Mode::Stopping => {}
         }
         Ok(false)
     }
 
-    fn wait_for_restart(&mut self, turn: &mut Turn<'_>) {
-        let consumer = self.id();
+    /// Stalls a consumer that has waited too long for memory, and resumes it when the node has some again.
+    fn check_memory(&mut self) {
+        let consumer = &mut self.attachment.consumer;
 
-        if self.attachment.consumer.waits_for_room() {
-            let room = self.attachment.consumer.room();
-            self.wait(turn.events, room.map(move |()| OpenEvent::ConsumerReady { consumer, result: Ok(()) }));
-        } else {
-            turn.stalled.insert(consumer);
-        }
-    }
-
-    /// Lets a stalled consumer continue, because its socket has room.
-    pub(crate) fn restart(&mut self, protocol: &Connection) {
-        if self.mode == Mode::Stalled {
+        if self.mode == Mode::Active && consumer.release_deadline().is_some_and(|at| at <= Instant::now()) {
+            self.mode = Mode::Stalled;
+        } else if self.mode == Mode::Stalled && !consumer.waits_for_room() {
             self.mode = Mode::Active;
-            let held = protocol.unsettled(self.channel, self.id());
-            self.attachment.consumer.restart(held);
+            consumer.resume();
         }
     }
 
@@ -143,6 +139,13 @@ impl Slot {
 
     async fn deliver_or_hold(&mut self, turn: &mut Turn<'_>) -> Result<bool, Refusal> {
         let consumer = self.id();
+        if turn.bytes_left == 0 && self.attachment.consumer.has_runs() {
+            if !std::mem::replace(&mut self.awaits_socket, true) {
+                turn.awaiting_socket.push_back(consumer);
+            }
+            return Ok(false);
+        }
+
         let room = match turn.protocol.room(self.channel, consumer) {
             None => TURN_MESSAGES_MAX,
             Some(room) if turn.lines.is_next(self.channel, consumer) => room.min(TURN_MESSAGES_MAX),
@@ -207,6 +210,13 @@ impl Slot {
             }
             None => self.wait(events, granted.map(event)),
         }
+    }
+
+    fn wait_for_memory(&mut self, events: &Events) {
+        let consumer = self.id();
+        let room = self.attachment.consumer.room();
+
+        self.wait(events, room.map(move |()| OpenEvent::ConsumerReady { consumer, result: Ok(()) }));
     }
 
     /// Replaces the consumer's current wait.

@@ -160,8 +160,7 @@ impl ConnectionTask {
         self.socket.count_memory(self.protocol.buffered_bytes());
 
         let has_room = self.socket.delivery_room() > 0;
-        self.has_delivery_work =
-            self.open.as_mut().is_some_and(|open| open.update_flow(&self.protocol, has_room, now));
+        self.has_delivery_work = self.open.as_ref().is_some_and(|open| open.has_delivery_work(has_room));
         has_progressed |= self.poll_timer(context, now);
 
         if has_progressed || self.has_delivery_work || self.protocol.is_closed() {
@@ -223,9 +222,7 @@ impl ConnectionTask {
     }
 
     fn poll_timer(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
-        let of_protocol = self.protocol.next_deadline().map(|deadline| self.started_at + deadline);
-        let of_release = self.open.as_ref().and_then(OpenConnection::release_deadline);
-        let deadline = of_protocol.into_iter().chain(of_release).min();
+        let deadline = self.protocol.next_deadline().map(|deadline| self.started_at + deadline);
 
         self.socket.poll_timer(context, now, deadline, self.protocol.is_blocked()).is_ready()
     }

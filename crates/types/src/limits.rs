@@ -37,6 +37,11 @@ pub struct Limits {
     pub consumers_max: u32,
     /// Maximum credit with which a consumer attaches. Default 65,535, the largest prefetch of AMQP.
     pub credit_max: u32,
+    /// Maximum messages that are leased to one consumer, but not yet sent to it. Default 32,000, which a fast consumer takes during a
+    /// few commits. A new consumer starts with a sixteenth.
+    pub unsent_messages_max: u32,
+    /// Maximum stored size of those messages. The last one may exceed it. Default 10 MiB, which is a few socket buffers.
+    pub unsent_bytes_max: u32,
     /// A replay pauses while its queue has this many ready runs. Default 100,000. A run is one message, or
     /// consecutive messages with the same key and options, and takes up to 16 bytes of memory.
     pub replay_runs_max: u32,
@@ -99,6 +104,8 @@ impl Default for Limits {
             keys_max: 1_000_000,
             consumers_max: 10_000,
             credit_max: 65_535,
+            unsent_messages_max: records(32_000),
+            unsent_bytes_max: 10 << 20,
             replay_runs_max: 100_000,
             key_window_runs_max: records(100_000),
             page_records_max: records(256),

@@ -77,7 +77,7 @@ attempts! {
             Amqp("commit TOPIC KEY KEY"),
             Http(r#"POST /v1/vhosts/HOST/queues/eve.inbox/settle {"publish": [{"topic": "TOPIC", "routing_key": "KEY", "payload": ""}]}"#),
         ],
-        ShardOp::Attach { .. } | ShardOp::SetCredit { .. } | ShardOp::Settle { .. } | ShardOp::Detach { .. } => [
+        ShardOp::Attach { .. } | ShardOp::SetCredit { .. } | ShardOp::ReportSent { .. } | ShardOp::Settle { .. } | ShardOp::Detach { .. } => [
             Command("consume QUEUE --idle=100ms --reject"),
         ],
         ShardOp::MakePassive { .. } => [Amqp("consume QUEUE")],

@@ -96,6 +96,7 @@ impl<E> Rules<'_, E> {
             // These name a consumer of the same client, which is closed when it loses its permission.
             ShardOp::Detach { .. }
             | ShardOp::SetCredit { .. }
+            | ShardOp::ReportSent { .. }
             | ShardOp::MakePassive { .. }
             | ShardOp::Pull { .. }
             | ShardOp::Settle { .. } => Ok(()),

@@ -28,9 +28,6 @@ const UNANSWERED_MAX: usize = 1_024;
 /// How often to check whether a consumer that has reached its `messages_max` has settled all of its messages.
 const FINISHED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Messages are released to other consumers if the client reads no response for this long. A response can have a megabyte.
-const STALL_TIME: Duration = Duration::from_secs(1);
-
 /// The stream of an attached consumer.
 pub(super) struct Connection {
     consumer: Consumer,
@@ -43,8 +40,6 @@ pub(super) struct Connection {
     pending_credit: Option<BoxFuture<'static, bool>>,
     flow: Flow,
 
-    /// When the messages that wait for the client are released.
-    stall_at: Option<Instant>,
     /// Number of messages that may still be sent to the consumer.
     remaining: u64,
     /// The credit was set to 0, because the consumer has stopped deliveries or has reached its `messages_max`.
@@ -69,7 +64,7 @@ enum Flow {
     Stopped,
     /// The new credit is being committed. No request is read until then, so deliveries wait: the client could not stop them.
     Resuming,
-    /// The client reads nothing, or the node has no room for its messages. The credit is 0 until that changes.
+    /// The node has no room for the consumer's messages. The credit is 0 until that changes.
     Stalled,
 }
 
@@ -84,7 +79,6 @@ impl Connection {
             pending_credit: None,
 
             flow: Flow::Sending,
-            stall_at: None,
             remaining: if attach.messages_max == 0 { u64::MAX } else { attach.messages_max },
             is_credit_zeroed: false,
             is_input_closed: false,
@@ -136,8 +130,6 @@ impl Connection {
             let may_read = self.may_read_request();
             let may_restart = self.may_restart();
             let has_output = !self.answers.is_empty() || (may_deliver && has_runs) || may_restart;
-            let is_blocked = may_deliver && has_runs && self.outbox.tx.capacity() == 0;
-            self.stall_at = is_blocked.then(|| self.stall_at.unwrap_or_else(|| Instant::now() + STALL_TIME));
             let check_at = self.consumer.next_check().filter(|_| is_caught_up && self.flow == Flow::Sending);
             let room = (self.flow == Flow::Stalled && !may_restart).then(|| self.consumer.room());
 
@@ -167,7 +159,6 @@ impl Connection {
                         drop(slot.send(outgoing));
                     }
                 }
-                Some(()) = OptionFuture::from(self.stall_at.map(sleep_until)) => Box::pin(self.stall()).await?,
                 ready = self.consumer.ready(), if !has_runs => ready?,
                 Some(()) = OptionFuture::from(check_at.map(|at| Box::pin(sleep_until(at)))) => {}
                 Some(()) = OptionFuture::from(room) => {}
@@ -229,10 +220,9 @@ impl Connection {
     /// Builds the next response. Answers have priority over deliveries, because the client may be waiting for a settle
     /// result.
     async fn next_response(&mut self) -> Result<Option<Outgoing>, Refusal> {
-        self.stall_at = None;
         if self.may_restart() {
             self.flow = Flow::Resuming;
-            self.consumer.restart(self.consumer.held());
+            self.consumer.resume();
             self.submit_credit()?;
         }
 

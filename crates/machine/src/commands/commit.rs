@@ -206,7 +206,7 @@ impl Shard {
 
         for (publish, admitted) in publishes.iter().zip(admitted) {
             if let Some(routing) = admitted.routing.as_ref().filter(|_| !admitted.is_duplicate) {
-                self.project_publish(publish.runs, routing, &mut projection, now)?;
+                self.project_publish(&publish, routing, &mut projection, now)?;
             }
         }
         Ok(())

@@ -11,7 +11,7 @@ use crate::op::applied::{Answer, Effect, Reply};
 use crate::op::settlement::LeaseRange;
 use crate::op::{ConsumerIdentity, ConsumerMode};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{Consumer, Queue, Shard};
+use crate::shard::{Consumer, Queue, SendWindow, Shard};
 use quorate_topology::{QueueKind, QueueType};
 use quorate_types::{ConsumerId, NodeId, QueueId, QueueName, simulation};
 
@@ -79,6 +79,7 @@ impl Shard {
             node,
             queue,
             credit,
+            send_window: SendWindow::new(&ctx.limits),
             priority,
             attach_order,
             identity,
@@ -222,9 +223,29 @@ impl Shard {
     /// receives no more messages until it has settled enough. The credit may exceed [`quorate_types::Limits::credit_max`],
     /// because a node raises it step by step for a client without a limit.
     pub(crate) fn set_credit(&mut self, id: ConsumerId, credit: u32, ctx: &mut Context) -> Reply {
+        self.change_consumer(id, ctx, |consumer| consumer.credit = credit)
+    }
+
+    /// Makes room in a consumer's [`SendWindow`].
+    pub(crate) fn report_sent(&mut self, id: ConsumerId, sent: u64, ctx: &mut Context) -> Reply {
+        simulation::reached("sent messages reported");
+
+        self.change_consumer(id, ctx, |consumer| {
+            consumer.send_window.record_sent(sent.min(consumer.granted));
+        })
+    }
+
+    /// Applies a change to the number of messages that a consumer can be granted.
+    fn change_consumer(
+        &mut self,
+        id: ConsumerId,
+        ctx: &mut Context,
+        change: impl FnOnce(&mut Consumer),
+    ) -> Reply {
         let consumer = self.consumers.get_mut(&id).ok_or(OpError::ConsumerNotFound(id))?;
-        consumer.credit = credit;
+        change(consumer);
         ctx.touch(consumer.row_key());
+
         if let Some(queue) = self.queues.get_mut(&consumer.queue) {
             queue.update_credit_of(consumer);
             ctx.touch_queue(queue.id);

@@ -55,7 +55,7 @@ impl Shard {
                 let Some(part) = queue.and_then(|state| take_if_held(state, position, range, ctx)) else {
                     continue;
                 };
-                self.restore_credit(id, &part);
+                self.restore_credit(id, &part, ctx);
                 kept.parts.push(part);
             }
         }
@@ -87,5 +87,6 @@ impl KeptLeases {
             consumer.lease_starts.insert(position);
             consumer.holding = self.holding;
         }
+        consumer.send_window.record_sent(consumer.granted);
     }
 }

@@ -206,7 +206,7 @@ impl Shard {
             // The consumer keeps the messages, so it gets no credit back.
             Verdict::Extend => return self.extend_lease(queue_id, &part, ctx),
         }
-        self.restore_credit(queue_id, &part);
+        self.restore_credit(queue_id, &part, ctx);
         lease.count
     }
 

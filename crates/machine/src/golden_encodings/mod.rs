@@ -8,7 +8,7 @@
 //! `golden.txt`, which this command writes:
 //!
 //! ```sh
-//! QUORATE_BLESS=1 cargo test -p quorate-machine --lib -- --ignored write_golden_file
+//! QUORATE_BLESS=1 cargo test --workspace --lib -- --ignored write_golden_file
 //! ```
 //!
 //! Until 1.0 an existing format may be replaced. The same command then rewrites its line, and the baseline commit in

@@ -299,6 +299,7 @@ fn message_ops() -> Vec<ShardOp> {
         ShardOp::Pull { consumer: consumer() },
         ShardOp::Detach { consumer: consumer(), written: 70_000, is_lost: false },
         ShardOp::SetCredit { consumer: consumer(), credit: 10 },
+        ShardOp::ReportSent { consumer: consumer(), sent: 2_000 },
         ShardOp::Settle {
             consumer: consumer(),
             settlements: vec![

@@ -55,7 +55,7 @@ variants! {
     "session_op" SessionOp { OpenNodeSession OpenSession OpenProducer DeleteProducer CloseSession ExpireNode SetNodeFailure }
     "shard_op" ShardOp {
         Declare Configure DeleteTopic DeleteQueue RenewQueue Bind Unbind
-        BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit MakePassive Pull Settle SetPaused Purge Seek PreviewSeek Mark DeleteMark
+        BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit ReportSent MakePassive Pull Settle SetPaused Purge Seek PreviewSeek Mark DeleteMark
         ResolveDeadLetters Backfill Rewrite MoveDeadLetters CloseShard CloseForRestore OpenShard Restore
         ConfigureVhost Measure ChangeLink Mqtt BeginTimeline
     }

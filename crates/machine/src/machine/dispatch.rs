@@ -117,6 +117,9 @@ impl Machine {
             ShardOp::SetCredit { consumer, credit } => {
                 self.require_shard()?.set_credit(*consumer, *credit, ctx)
             }
+            ShardOp::ReportSent { consumer, sent } => {
+                self.require_shard()?.report_sent(*consumer, *sent, ctx)
+            }
             ShardOp::MakePassive { consumer } => self.require_shard()?.make_passive(*consumer, ctx),
             ShardOp::Pull { consumer } => self.require_shard()?.pull(*consumer, ctx),
             ShardOp::Settle { consumer, settlements } => {
@@ -296,6 +299,7 @@ fn check_shard_origin(op: &ShardOp, origin: Option<SessionId>, sessions: &Sessio
         ShardOp::Attach { consumer, .. }
         | ShardOp::Detach { consumer, .. }
         | ShardOp::SetCredit { consumer, .. }
+        | ShardOp::ReportSent { consumer, .. }
         | ShardOp::MakePassive { consumer }
         | ShardOp::Pull { consumer }
         | ShardOp::Settle { consumer, .. } => node_of_consumer(*consumer, origin, sessions).map(drop),

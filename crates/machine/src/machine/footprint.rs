@@ -195,6 +195,7 @@ impl Shard {
             ShardOp::Attach { .. }
             | ShardOp::Detach { .. }
             | ShardOp::SetCredit { .. }
+            | ShardOp::ReportSent { .. }
             | ShardOp::MakePassive { .. }
             | ShardOp::Pull { .. }
             | ShardOp::Settle { .. }

@@ -106,6 +106,10 @@ impl Machine {
             ShardOp::SetCredit { consumer, credit } => {
                 1 + shard.queue_of(*consumer).map_or(0, |queue| steps_of_grants(queue, *credit))
             }
+            ShardOp::ReportSent { consumer, .. } => {
+                let granted_max = self.limits.unsent_messages_max;
+                1 + shard.queue_of(*consumer).map_or(0, |queue| steps_of_grants(queue, granted_max))
+            }
             ShardOp::SetPaused { queue, paused: false, .. } => {
                 let leases = shard.find_queue(queue.as_str()).map_or(0, |s| {
                     // Each new lease takes the rest of a ready run or completes a consumer's share, and needs credit.

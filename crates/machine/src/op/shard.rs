@@ -165,6 +165,14 @@ pub enum ShardOp {
         /// The most unsettled messages that the consumer may hold. 0 stops deliveries.
         credit: u32,
     },
+    /// Reports how many messages a consumer's node has sent to it, so that it can be granted more than
+    /// [`quorate_types::Limits::unsent_messages_max`] without settling any. [`crate::Shard::needs_sent_report`] says when.
+    ReportSent {
+        /// The consumer that has received the messages.
+        consumer: ConsumerId,
+        /// Number of messages since the consumer attached, in the order in which they were leased.
+        sent: u64,
+    },
     /// Makes a consumer [passive](ConsumerMode::Passive). It keeps its leases, but is granted no more.
     MakePassive {
         /// The consumer to change.

@@ -91,7 +91,7 @@ impl Shard {
 
             let sent_count = written.saturating_sub(run.granted_before);
             self.requeue((queue, run.position), &part.lease, sent_count, LeaseEndReason::Detached, ctx);
-            self.restore_credit(queue, &part);
+            self.restore_credit(queue, &part, ctx);
         }
 
         self.close_consumers(

@@ -53,6 +53,7 @@ pub use pages::entries_in_row;
 
 pub(crate) use delivery::consumer::{Consumer, Holding};
 pub(crate) use delivery::requeue::LeaseEndReason;
+pub(crate) use delivery::send_window::SendWindow;
 pub(crate) use events::Source;
 pub(crate) use gate::Removed;
 pub use gate::UnroutedKey;

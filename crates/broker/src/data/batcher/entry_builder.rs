@@ -69,8 +69,10 @@ impl EntryBuilder {
         let messages = self.size.messages.saturating_add(queued.size.messages);
         if (bytes <= max.bytes && messages <= max.messages) || self.queued.is_empty() {
             self.size = Size { bytes, messages };
-            self.is_latency_sensitive |=
-                !matches!(queued.submission.envelope.op, Op::Shard(ShardOp::Settle { .. }));
+            self.is_latency_sensitive |= !matches!(
+                queued.submission.envelope.op,
+                Op::Shard(ShardOp::Settle { .. } | ShardOp::ReportSent { .. })
+            );
             self.queued.push(queued);
         } else {
             self.overflow = Some(queued);
@@ -87,7 +89,7 @@ impl EntryBuilder {
         self.queued.is_empty()
     }
 
-    /// Returns whether only settlements (such as acks) are queued. They may be delayed: no publisher waits for
+    /// Returns whether only settlements (such as acks) and reports of sent messages are queued. They may be delayed: no publisher waits for
     /// them, and a consumer waits only if it has used up its credit.
     pub(super) fn can_linger(&self) -> bool {
         !self.is_latency_sensitive

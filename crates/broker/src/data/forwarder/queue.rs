@@ -386,6 +386,7 @@ fn reply_for_stale_consumer(op: &Op, session: SessionId) -> Option<RenderedReply
         Op::Shard(ShardOp::Detach { consumer, .. }) if consumer.session != session => Some(Ok(Answer::Done)),
         Op::Shard(
             ShardOp::SetCredit { consumer, .. }
+            | ShardOp::ReportSent { consumer, .. }
             | ShardOp::Settle { consumer, .. }
             | ShardOp::MakePassive { consumer }
             | ShardOp::Pull { consumer },

@@ -44,6 +44,8 @@ pub struct Consumer {
     runs: GrantedRuns,
     /// Number of messages that the consumer kept from its former attachment.
     kept: u64,
+    /// The number in the last [`ShardOp::ReportSent`].
+    reported: u64,
     listed: ListedConsumer,
     active: ActiveGuard,
     /// The newest extension of the leases of unsent messages. Only one is in flight at a time.
@@ -122,6 +124,7 @@ impl Consumer {
             lacks_room_since: None,
             runs: GrantedRuns::default(),
             kept: 0,
+            reported: 0,
             access_watch: None,
             active,
             pending_extension: None,
@@ -200,21 +203,10 @@ impl Consumer {
         self.lacks_room_since.filter(|_| !self.has_room()).map(|since| since + MEMORY_WAIT)
     }
 
-    /// The credit that the consumer should have now. It is below the requested one while the connection is slow, or memory is
-    /// short. The caller submits each change.
+    /// The credit that the consumer should have now. It is below the requested one while memory is short, and grows
+    /// step by step for a client without a limit. The caller submits each change.
     pub fn credit(&self) -> u32 {
         self.window.credit()
-    }
-
-    /// Whether the consumer keeps its unsent messages while its client is busy. It does so if the client has limited their number, or
-    /// if the queue could drop them once they are released.
-    pub fn keeps_unsent(&self) -> bool {
-        let could_drop = |shard: &quorate_machine::Shard| {
-            let state = shard.queue_state(self.active.consumer.queue.as_str());
-            state.is_some_and(|state| state.config.ttl.is_some() || state.config.backlog.evicts_oldest())
-        };
-
-        self.window.is_bounded() || self.shard.read(could_drop) == Ok(true)
     }
 
     /// Changes the credit that the client asks for.
@@ -232,10 +224,9 @@ impl Consumer {
         }
     }
 
-    /// Continues with a small credit after unsent messages were released. The client has not settled `held` messages.
-    pub fn restart(&mut self, held: u64) {
+    /// Continues after the unsent messages were released for lack of room.
+    pub fn resume(&mut self) {
         self.lacks_room_since = None;
-        self.window.restart(held);
     }
 
     /// When to check [`Self::release_deadline`] and call [`Self::record_caught_up`] again, even if nothing is granted.
@@ -299,7 +290,8 @@ impl Consumer {
     /// Not cancel safe: the messages of a cancelled read stay leased, and are not returned again.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if this node has lost contact with the leader; `STORAGE_FAILED` if a block cannot be read.
+    /// `UNAVAILABLE` if this node has lost contact with the leader; `STORAGE_FAILED` if a block cannot be read;
+    /// `OVERLOADED` if the shard needs a report of the progress, and there is no room for it within the operation timeout.
     pub async fn read(&mut self, limits: ReadLimits) -> Result<Vec<DeliveryRun>, Refusal> {
         let deliveries = self.peek(limits).await?;
         self.record_delivered(&deliveries);
@@ -392,7 +384,22 @@ impl Consumer {
 
         self.runs.shrink();
         self.window.record_sent(messages);
+        if let Some(last) = deliveries.last() {
+            self.report_sent(last.granted_end()).await?;
+        }
         Ok(deliveries)
+    }
+
+    /// Tells the shard that the connection has taken the first `sent` granted messages, if it needs that to grant more.
+    async fn report_sent(&mut self, sent: u64) -> Result<(), Refusal> {
+        let consumer = self.id();
+
+        if self.shard.read(|shard| shard.needs_sent_report(consumer, self.reported, sent))? {
+            let op = Op::Shard(ShardOp::ReportSent { consumer, sent });
+            drop(Box::pin(self.shard.submit_when_room(op, self.shard.gateway.deadline())).await?);
+            self.reported = sent;
+        }
+        Ok(())
     }
 
     /// Number of granted messages, counted from the first, that the client may have received.

@@ -1,10 +1,10 @@
 //! The part of its requested credit that a consumer gets.
 //!
-//! It is smaller than the request if the connection has not taken its messages, or if the leases would need too much memory. It
-//! then doubles while the connection keeps up, like the window of TCP after a loss.
+//! It is smaller than the request if the leases would need too much memory, or if the client has set no limit. It then grows while
+//! the connection keeps up. The state machine separately bounds the messages that are leased but not yet sent.
 
-/// The messages that a consumer may be leased when its connection has room again. Few, because each may have 16 MiB.
-const RESTART_MESSAGES: u64 = 16;
+/// The least credit beyond the held messages that a consumer asks for when its credit grows.
+const HEADROOM_MIN: u64 = 16;
 
 /// The credit that a consumer gets even if no memory is left, so that it can drain its queue.
 const FREE_CREDIT: u64 = 100;
@@ -33,10 +33,6 @@ impl Window {
 
     pub(super) fn credit(&self) -> u32 {
         u32::try_from(self.credit).unwrap_or(u32::MAX)
-    }
-
-    pub(super) fn is_bounded(&self) -> bool {
-        self.requested <= self.headroom_max
     }
 
     pub(super) fn is_fully_open(&self) -> bool {
@@ -68,16 +64,8 @@ impl Window {
         if headroom > 2 * self.headroom_max {
             self.set(held + self.headroom_max, reserve);
         } else if headroom <= self.sent_since_change.min(self.headroom_max / 2) {
-            self.set(
-                held + (2 * self.sent_since_change).max(RESTART_MESSAGES).min(self.headroom_max),
-                reserve,
-            );
+            self.set(held + (2 * self.sent_since_change).max(HEADROOM_MIN).min(self.headroom_max), reserve);
         }
-    }
-
-    /// Shrinks the credit, because the connection has not taken its messages.
-    pub(super) fn restart(&mut self, held: u64) {
-        self.set(self.credit.min(held + RESTART_MESSAGES), |_| 0);
     }
 
     fn set(&mut self, credit: u64, reserve: impl FnOnce(u64) -> u64) {
@@ -95,16 +83,16 @@ mod tests {
     use super::*;
     use std::convert::identity;
 
-    fn restarted(headroom_max: u32) -> Window {
+    /// The window of a client without a limit, which has attached while no memory was free.
+    fn without_memory(headroom_max: u32) -> Window {
         let mut window = Window::new(headroom_max);
-        window.request(u32::MAX, identity);
-        window.restart(0);
+        window.request(u32::MAX, |_| 0);
         window
     }
 
     #[test]
     fn client_that_never_settles_always_has_credit() {
-        let mut window = restarted(1_000);
+        let mut window = without_memory(1_000);
 
         for held in 1..10_000 {
             window.record_sent(1);
@@ -118,9 +106,9 @@ mod tests {
 
     #[test]
     fn credit_doubles_while_the_connection_keeps_up() {
-        let mut window = restarted(100);
+        let mut window = without_memory(700);
 
-        for expected in [32, 64, 64] {
+        for expected in [200, 400, 400] {
             window.record_sent(window.credit().into());
             window.record_caught_up(0, identity);
             assert_eq!(window.credit(), expected);

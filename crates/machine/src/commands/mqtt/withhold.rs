@@ -64,7 +64,7 @@ impl Shard {
             ));
         }
         let part = queue.take_lease_part(start, (position, position), ctx)?;
-        self.restore_credit(id, &part);
+        self.restore_credit(id, &part, ctx);
         Some(Removed::Leased(position, part.lease))
     }
 }

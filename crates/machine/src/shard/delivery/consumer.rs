@@ -1,5 +1,6 @@
 //! A consumer that is attached to a queue: its credit, its priority and the leases that it holds.
 
+use super::send_window::SendWindow;
 use crate::op::{ConsumerIdentity, ConsumerMode};
 use crate::rows::RowKey;
 use quorate_types::{ConsumerId, NodeId, QueueId};
@@ -34,6 +35,7 @@ pub(crate) struct Consumer {
     pub(crate) credit: u32,
     /// Total number of messages ever granted to the consumer.
     pub(crate) granted: u64,
+    pub(crate) send_window: SendWindow,
     pub(crate) holding: Holding,
     /// Consumers with a higher priority are served first.
     pub(crate) priority: i32,
@@ -61,7 +63,14 @@ impl Consumer {
         if self.is_passive() || self.is_isolated() || self.suspended_after.is_some() {
             return 0;
         }
-        u64::from(self.credit).saturating_sub(self.outstanding)
+        u64::from(self.credit).saturating_sub(self.outstanding).min(self.send_window.free_messages())
+    }
+
+    /// Number of new messages that the consumer is certain to take, if they have `bytes` in total.
+    pub(crate) fn credit_for(&self, bytes: u64) -> u64 {
+        let credit = self.available_credit();
+
+        if bytes < self.send_window.free_bytes() { credit } else { credit.min(1) }
     }
 
     pub(crate) fn is_passive(&self) -> bool {

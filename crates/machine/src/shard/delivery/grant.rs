@@ -11,11 +11,12 @@ use super::requeue::LeaseEndReason;
 use crate::context::Context;
 use crate::op::applied::LeaseRun;
 use crate::rows::RowKey;
-use crate::shard::{Lease, LeasePart, Queue, QueuedRun, Shard};
-use quorate_types::{ConsumerId, Limits, Millis, QueueId, simulation};
+use crate::shard::{Lease, LeasePart, Queue, QueuedRun, Shard, Topic};
+use quorate_types::{ConsumerId, Limits, Millis, QueueId, TopicId, simulation};
 use std::collections::BTreeMap;
 
 pub(super) type Consumers = BTreeMap<ConsumerId, Consumer>;
+pub(super) type Topics = BTreeMap<TopicId, Topic>;
 
 impl Shard {
     /// Leases ready messages within the entry's grant budget. If the budget runs out, a tick continues.
@@ -23,9 +24,9 @@ impl Shard {
         let Some(queue) = self.queues.get_mut(&id) else { return };
 
         if !queue.config.kind.has_sticky_keys() {
-            grant_in_passes(queue, &mut self.consumers, ctx);
+            grant_in_passes(queue, &mut self.consumers, &self.topics, ctx);
         } else if turns_in_next_pass(queue, &self.consumers, ctx.now) > 0 {
-            grant_by_key(queue, &mut self.consumers, ctx);
+            grant_by_key(queue, &mut self.consumers, &self.topics, ctx);
         }
 
         if ctx.grant_budget.is_exhausted() && queue.counters.ready > 0 {
@@ -45,14 +46,15 @@ impl Shard {
         }
     }
 
-    /// Number of new messages that the consumers are certain to take at once, counted up to about `max`.
-    pub(crate) fn free_credit(&self, queue: &Queue, max: u64, now: Millis) -> u64 {
+    /// Number of new messages that the consumers are certain to take at once, counted up to about `max`. The messages have
+    /// `bytes` in total.
+    pub(crate) fn free_credit(&self, queue: &Queue, max: u64, bytes: u64, now: Millis) -> u64 {
         let kind = queue.config.kind;
         if queue.counters.ready > 0 || kind.has_sticky_keys() || queue.grants_are_blocked(now) {
             return 0;
         }
 
-        let credit_of = |id| self.consumers.get(&id).map_or(0, Consumer::available_credit);
+        let credit_of = |id| self.consumers.get(&id).map_or(0, |consumer| consumer.credit_for(bytes));
         if kind.has_single_active_consumer() {
             let active = grantable_active_consumer(queue, &self.consumers);
             return active.filter(|_| queue.delayed.is_empty()).map_or(0, credit_of);
@@ -168,19 +170,22 @@ impl Shard {
         let Some(part) = queue.take_lease(position, ctx) else { return };
 
         self.requeue((id, position), &part.lease, part.lease.count, reason, ctx);
-        self.restore_credit(id, &part);
+        self.restore_credit(id, &part, ctx);
     }
 
     /// Returns the credit for the removed part of a lease to its consumer.
     ///
     /// Does nothing if the consumer has left the queue: its ID may have been reused for another one.
-    pub(crate) fn restore_credit(&mut self, queue: QueueId, part: &LeasePart) {
+    pub(crate) fn restore_credit(&mut self, queue: QueueId, part: &LeasePart, ctx: &mut Context) {
         let consumer = self.consumers.get_mut(&part.lease.consumer);
         let Some(consumer) = consumer.filter(|c| c.queue == queue) else { return };
 
         consumer.lease_starts.remove(&part.position);
         consumer.lease_starts.extend(part.remainder_start);
         consumer.outstanding = consumer.outstanding.saturating_sub(part.lease.count);
+        if consumer.send_window.record_sent(part.lease.granted_before + part.lease.count) {
+            ctx.touch(consumer.row_key());
+        }
 
         if consumer.available_credit() > 0
             && let Some(queue) = self.queues.get_mut(&queue)
@@ -194,7 +199,7 @@ impl Shard {
 /// Leases ready messages to consumers with credit, in order of position, or by priority first if the queue has
 /// priorities. Each round-robin pass divides the ready messages evenly, so that one consumer does not receive a whole
 /// burst and none starves.
-fn grant_in_passes(queue: &mut Queue, consumers: &mut Consumers, ctx: &mut Context) {
+fn grant_in_passes(queue: &mut Queue, consumers: &mut Consumers, topics: &Topics, ctx: &mut Context) {
     // Found once, because no consumer becomes idle during a grant.
     let mut idle = None;
 
@@ -203,7 +208,7 @@ fn grant_in_passes(queue: &mut Queue, consumers: &mut Consumers, ctx: &mut Conte
         if turns == 0 {
             return;
         }
-        if grant_pass(queue, consumers, turns, ctx) {
+        if grant_pass(queue, consumers, topics, turns, ctx) {
             continue;
         }
 
@@ -217,20 +222,26 @@ fn grant_in_passes(queue: &mut Queue, consumers: &mut Consumers, ctx: &mut Conte
         // idle.
         let still_idle = idle.find(|id| consumers.get(id).is_some_and(|consumer| consumer.outstanding == 0));
         let Some(consumer) = still_idle.and_then(|id| consumers.get_mut(&id)) else { return };
-        if lease_run(queue, consumer, front, 1, ctx) == 0 {
+        if lease_run(queue, consumer, topics, front, 1, ctx) == 0 {
             return;
         }
     }
 }
 
 /// Gives `turns` consumers one turn each. Returns whether all of them had their turn.
-fn grant_pass(queue: &mut Queue, consumers: &mut Consumers, turns: u64, ctx: &mut Context) -> bool {
+fn grant_pass(
+    queue: &mut Queue,
+    consumers: &mut Consumers,
+    topics: &Topics,
+    turns: u64,
+    ctx: &mut Context,
+) -> bool {
     // If the messages cannot be divided evenly, the first consumers of the pass receive one more.
     let larger_shares = queue.counters.ready % turns;
     let mut last_with_larger_share = None;
 
     for turn in 0..turns {
-        if !grant_share(queue, consumers, turns - turn, ctx) {
+        if !grant_share(queue, consumers, topics, turns - turn, ctx) {
             return false;
         }
         if turn + 1 == larger_shares {
@@ -248,7 +259,13 @@ fn grant_pass(queue: &mut Queue, consumers: &mut Consumers, turns: u64, ctx: &mu
 
 /// Grants the next consumer its even share of the ready messages. `turns` is the number of turns left in this pass.
 /// Returns whether the pass can continue.
-fn grant_share(queue: &mut Queue, consumers: &mut Consumers, turns: u64, ctx: &mut Context) -> bool {
+fn grant_share(
+    queue: &mut Queue,
+    consumers: &mut Consumers,
+    topics: &Topics,
+    turns: u64,
+    ctx: &mut Context,
+) -> bool {
     let next = if queue.config.kind.has_single_active_consumer() {
         grantable_active_consumer(queue, consumers)
     } else {
@@ -257,12 +274,12 @@ fn grant_share(queue: &mut Queue, consumers: &mut Consumers, turns: u64, ctx: &m
     let Some(consumer) = next.and_then(|id| consumers.get_mut(&id)) else { return false };
 
     let mut remaining = queue.counters.ready.div_ceil(turns).min(consumer.available_credit());
-    while remaining > 0 {
+    while remaining > 0 && consumer.available_credit() > 0 {
         let Some(front) = queue.front().filter(|front| !queue.must_isolate(*front)) else {
             return false;
         };
 
-        let granted = lease_run(queue, consumer, front, remaining, ctx);
+        let granted = lease_run(queue, consumer, topics, front, remaining, ctx);
         if granted == 0 {
             return false;
         }
@@ -315,6 +332,7 @@ fn grantable_active_consumer(queue: &Queue, consumers: &Consumers) -> Option<Con
 pub(crate) fn lease_run(
     queue: &mut Queue,
     consumer: &mut Consumer,
+    topics: &Topics,
     position: u64,
     max: u64,
     ctx: &mut Context,
@@ -322,7 +340,15 @@ pub(crate) fn lease_run(
     if !ctx.grant_budget.spend() {
         return 0;
     }
-    let Some(run) = create_lease(queue, consumer, position, max, ctx) else { return 0 };
+    let Some((start, ready)) = queue.ready.containing(position) else { return 0 };
+    let topic = topics.get(&ready.topic);
+    let offset = ready.offset + (position - start);
+    let count = max.min(ready.count - (position - start));
+    let count = topic.map_or(count, |topic| consumer.send_window.lease_length(topic, offset, count));
+
+    let Some(run) = create_lease(queue, consumer, position, count, ctx) else { return 0 };
+    let bytes = topic.map_or(0, |topic| topic.bytes_in_range(run.offset, run.count));
+    consumer.send_window.record_granted(consumer.granted, bytes);
 
     if consumer.available_credit() == 0 {
         queue.with_credit.remove(consumer);

@@ -3,14 +3,14 @@
 //! key.
 
 use super::consumer::Consumer;
-use super::grant::{Consumers, lease_run};
+use super::grant::{Consumers, Topics, lease_run};
 use crate::context::Context;
 use crate::shard::{Queue, Shard};
 use quorate_types::Limits;
 
 /// Leases ready messages to the consumers that have credit and are eligible for them. Higher priorities are served
 /// first; consumers with equal priority take turns, one run at a time.
-pub(super) fn grant_by_key(queue: &mut Queue, consumers: &mut Consumers, ctx: &mut Context) {
+pub(super) fn grant_by_key(queue: &mut Queue, consumers: &mut Consumers, topics: &Topics, ctx: &mut Context) {
     loop {
         let ready_before = queue.counters.ready;
 
@@ -20,7 +20,7 @@ pub(super) fn grant_by_key(queue: &mut Queue, consumers: &mut Consumers, ctx: &m
                 same_priority.retain(|id| {
                     consumers
                         .get_mut(id)
-                        .is_some_and(|consumer| grant_run(queue, consumer, consumer_count, ctx))
+                        .is_some_and(|consumer| grant_run(queue, consumer, topics, consumer_count, ctx))
                 });
             }
         }
@@ -35,7 +35,13 @@ pub(super) fn grant_by_key(queue: &mut Queue, consumers: &mut Consumers, ctx: &m
 
 /// Grants a consumer one run, limited by its credit. A run without a key is divided among `consumer_count` consumers.
 /// Returns whether the consumer may be granted more.
-fn grant_run(queue: &mut Queue, consumer: &mut Consumer, consumer_count: u64, ctx: &mut Context) -> bool {
+fn grant_run(
+    queue: &mut Queue,
+    consumer: &mut Consumer,
+    topics: &Topics,
+    consumer_count: u64,
+    ctx: &mut Context,
+) -> bool {
     let Some(position) = queue.next_grantable_by_key(consumer.id, ctx) else { return false };
     let Some(run) = queue.ready.get(position).map(|run| *run) else {
         debug_assert!(false, "the key window has a run that is not ready");
@@ -50,7 +56,7 @@ fn grant_run(queue: &mut Queue, consumer: &mut Consumer, consumer_count: u64, ct
         run.count.div_ceil(consumer_count).min(consumer.available_credit())
     };
 
-    max > 0 && lease_run(queue, consumer, position, max, ctx) > 0 && consumer.available_credit() > 0
+    max > 0 && lease_run(queue, consumer, topics, position, max, ctx) > 0 && consumer.available_credit() > 0
 }
 
 impl Shard {

@@ -7,3 +7,4 @@ pub(super) mod key_affinity;
 mod key_window;
 pub(super) mod requeue;
 pub(super) mod round_robin;
+pub(super) mod send_window;

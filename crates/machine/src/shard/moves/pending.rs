@@ -141,7 +141,7 @@ impl Shard {
         }
 
         let mut room = Room::of(awaited);
-        let mut count = READ_AHEAD + self.free_credit(awaited, max, Millis::default());
+        let mut count = READ_AHEAD + self.free_credit(awaited, max, 0, Millis::default());
         for (_, dead) in blocked {
             let run = &dead.run;
             let fitting = self.topics.get(&run.topic).map_or(0, |topic| room.take_stored(topic, run));

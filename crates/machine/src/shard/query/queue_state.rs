@@ -57,9 +57,9 @@ impl Shard {
                 .any(|id| self.consumers.get(id).is_some_and(|consumer| consumer.priority >= 0))
     }
 
-    /// Number of messages that the consumers of a queue would take at once, up to about `max`.
+    /// Number of small messages that the consumers of a queue would take at once, up to about `max`.
     pub fn free_credit_of(&self, name: &str, max: u64, now: Millis) -> u64 {
-        self.find_queue(name).map_or(0, |queue| self.free_credit(queue, max, now))
+        self.find_queue(name).map_or(0, |queue| self.free_credit(queue, max, 0, now))
     }
 
     /// Whether a message of a consumer's queue ends if it fails after this many attempts.

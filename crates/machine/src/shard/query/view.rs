@@ -240,6 +240,11 @@ impl Shard {
         self.live_topics().map(|topic| &topic.name)
     }
 
+    /// The names of the queues that users have declared, in order of creation.
+    pub fn declared_queue_names(&self) -> impl Iterator<Item = &QueueName> {
+        self.live_queues().filter(|queue| !queue.config.queue_type.is_internal()).map(|queue| &queue.name)
+    }
+
     /// The topics that were created after the one with this ID, in order of creation.
     pub fn topics_after(&self, id: TopicId) -> impl Iterator<Item = (TopicId, &TopicName)> {
         let later = self.topics.range((Excluded(id), Unbounded));
@@ -385,6 +390,14 @@ impl Shard {
     /// The number of messages that a consumer holds. 0 if the consumer does not exist.
     pub fn outstanding_of(&self, consumer: ConsumerId) -> u64 {
         self.consumers.get(&consumer).map_or(0, |consumer| consumer.outstanding)
+    }
+
+    /// Whether a node that has sent the first `sent` messages of a consumer must now submit [`crate::ShardOp::ReportSent`].
+    /// `reported` is the number in its last report, which need not be applied yet.
+    pub fn needs_sent_report(&self, consumer: ConsumerId, reported: u64, sent: u64) -> bool {
+        self.consumers
+            .get(&consumer)
+            .is_some_and(|consumer| consumer.send_window.needs_report(reported, sent))
     }
 
     fn view_topic(&self, topic: &Topic) -> TopicView {

@@ -224,7 +224,7 @@ impl Shard {
         }
         let last = position.saturating_add(count - 1);
         let part = queue.take_lease_part(position, (position, last), ctx)?;
-        self.restore_credit(id, &part);
+        self.restore_credit(id, &part, ctx);
 
         Some(Removed::Leased(position, part.lease))
     }

@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::expected::Expected;
 use crate::op_error::refuse_if;
 use crate::shard::{Queue, ReadyRun};
-use crate::{DeathReason, OpError, Runs, Settlement, Shard, Verdict};
+use crate::{DeathReason, OpError, PublishView, Settlement, Shard, Verdict};
 use quorate_topology::BacklogLimit;
 
 /// The shortest time to live, which stands for AMQP's 0: the message expires unless a consumer takes it at once.
@@ -70,6 +70,8 @@ pub(crate) struct Projection {
     rooms: BTreeMap<QueueId, Room>,
     /// Number of published messages that consumers would have taken.
     delivered: BTreeMap<QueueId, u64>,
+    /// The stored size of all published messages.
+    bytes: u64,
     /// Whether queues that would evict their oldest messages refuse the new ones instead.
     pub(crate) forbids_eviction: bool,
 }
@@ -229,12 +231,13 @@ impl Shard {
     /// `BACKLOG_FULL` if a queue would refuse one of the messages.
     pub(crate) fn project_publish(
         &self,
-        runs: Runs<'_>,
+        publish: &PublishView<'_>,
         routing: &RoutingPlan,
         projection: &mut Projection,
         now: Millis,
     ) -> Result<(), OpError> {
-        let mut arrivals = Arrivals::new(runs, routing, now);
+        let mut arrivals = Arrivals::new(publish.runs, routing, now);
+        projection.bytes += u64::from(publish.fragment_bytes);
 
         for route in routing.topics.iter().flat_map(|reached| &reached.routes) {
             let Some(queue) = self.queues.get(&route.queue).expected() else { continue };
@@ -255,7 +258,7 @@ impl Shard {
 
             let room = projection.rooms.entry(queue.id).or_insert_with(|| Room::for_publishes(queue));
             let delivered = projection.delivered.entry(queue.id).or_default();
-            let credit = self.free_credit(queue, *delivered + route.messages.count, now);
+            let credit = self.free_credit(queue, *delivered + route.messages.count, projection.bytes, now);
 
             let parts = arrivals.of(route.messages, queue, None, &self.mqtt);
             for arrival in parts.iter().filter(|arrival| queue.skips(arrival, now).is_none()) {

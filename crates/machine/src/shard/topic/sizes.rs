@@ -140,17 +140,18 @@ impl Block {
 }
 
 impl Topic {
-    /// The stored size of the `count` messages from `offset` on, which must all be stored. Takes two lookups.
+    /// The stored size of the `count` messages from `offset` on, which must all be stored. Takes at most two lookups.
     pub(crate) fn bytes_in_range(&self, offset: u64, count: u64) -> u64 {
-        let appended_before = |inside: u64, end: u64| {
-            let (first, block) = self.block_at(inside)?;
-            block.bytes_before.checked_add(block.bytes_up_to(end - first).into())
-        };
+        let Some((first, block)) = self.block_at(offset) else { return 0 };
         let end = offset.saturating_add(count);
+        if end - first <= block.count.into() {
+            return block.bytes_of(offset - first, count);
+        }
 
-        let bounds =
-            appended_before(offset, offset).zip(appended_before(offset.max(end.saturating_sub(1)), end));
-        bounds.map_or(0, |(start, end)| end.saturating_sub(start))
+        let Some((last_first, last_block)) = self.block_at(end - 1) else { return 0 };
+        let before = block.bytes_before.saturating_add(block.bytes_up_to(offset - first).into());
+        let after = last_block.bytes_before.saturating_add(last_block.bytes_up_to(end - last_first).into());
+        after.saturating_sub(before)
     }
 
     /// How many of the `count` messages from `offset` on fit into `bytes`.

@@ -116,6 +116,7 @@ fn consumer_actions(names: &'static Names) -> Table {
         2 => (index(), index()).prop_map(|(node, consumer)| Action::MakePassive { node, consumer }),
         9 => (index(), index()).prop_map(|(node, consumer)| Action::Pull { node, consumer }),
         2 => (consumer(), credit()).prop_map(|(consumer, credit)| Action::SetCredit { consumer, credit }),
+        3 => (consumer(), position()).prop_map(|(consumer, sent)| Action::ReportSent { consumer, sent }),
         3 => (consumer(), position()).prop_map(|(consumer, written)| Action::Detach { consumer, written }),
         9 => (consumer(), vec(settlement(), 1..4))
             .prop_map(|(consumer, settlements)| Action::Settle { consumer, settlements }),

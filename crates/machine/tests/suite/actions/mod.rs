@@ -218,6 +218,10 @@ pub(crate) enum Action {
         consumer: ConsumerChoice,
         credit: u32,
     },
+    ReportSent {
+        consumer: ConsumerChoice,
+        sent: u64,
+    },
     Detach {
         consumer: ConsumerChoice,
         written: u64,

@@ -313,6 +313,10 @@ fn consumer_op(driver: &Driver, action: &Action, session: SessionId) -> Option<(
             let consumer = resolve_consumer(driver, session, consumer)?;
             Some((consumer, ShardOp::SetCredit { consumer, credit }))
         }
+        Action::ReportSent { consumer, sent } => {
+            let consumer = resolve_consumer(driver, session, consumer)?;
+            Some((consumer, ShardOp::ReportSent { consumer, sent }))
+        }
         Action::Detach { consumer, written } => {
             let consumer = resolve_consumer(driver, session, consumer)?;
             Some((consumer, ShardOp::Detach { consumer, written, is_lost: false }))

@@ -64,7 +64,12 @@ impl Driver {
 
     /// Creates a shard and opens a session for node 1.
     pub fn shard() -> (Self, SessionId) {
-        let mut driver = Self::new(SHARD);
+        Self::shard_with(Limits::default())
+    }
+
+    /// Like [`Self::shard`], with other limits.
+    pub fn shard_with(limits: Limits) -> (Self, SessionId) {
+        let mut driver = Self::with_limits(SHARD, limits);
         let session = driver.open_node_session(1, 1);
         (driver, session)
     }

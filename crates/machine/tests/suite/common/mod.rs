@@ -24,8 +24,8 @@ use quorate_machine::{
 use quorate_topology::{Backoff, ObjectType, QueueConfig, Settings, TopicConfig};
 use quorate_types::message::{Header, Headers};
 use quorate_types::{
-    ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, MarkName, MatchRule, Millis, NodeId, ProducerName,
-    QueueName, Reason, RoutingKey, Selector, SessionId, TopicId, TopicName,
+    ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, Limits, MarkName, MatchRule, Millis, NodeId,
+    ProducerName, QueueName, Reason, RoutingKey, Selector, SessionId, TopicId, TopicName,
 };
 use std::time::Duration;
 
@@ -428,4 +428,14 @@ fn resolve_dead_letters(
     ranges: Vec<DeadLetterRange>,
 ) -> Op {
     ShardOp::ResolveDeadLetters { queue, source, action, ranges }.into()
+}
+
+/// The CPU time of this thread. Unlike the clock, it does not advance while other programs run.
+pub fn cpu_time() -> Duration {
+    rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().unwrap()
+}
+
+/// Limits under which consumers are leased all that their credit allows, as if their node reported each message at once.
+pub fn without_send_window() -> Limits {
+    Limits { unsent_messages_max: u32::MAX, unsent_bytes_max: u32::MAX, ..Limits::default() }
 }

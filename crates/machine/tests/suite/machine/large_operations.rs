@@ -18,7 +18,7 @@ const LEASE_MS: u64 = 10_000;
 
 /// Creates a topic `t` and a queue `s` that selects routing key `a`.
 fn setup() -> (Driver, SessionId) {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::shard_with(common::without_send_window());
     driver.create_topic(session, "t");
     let config =
         QueueConfig { lease_timeout: Some(Duration::from_millis(LEASE_MS)), ..common::without_backoff() };
@@ -232,7 +232,7 @@ fn one_settle_of_many_leases_settles_each_once() {
 
 #[test]
 fn large_backfill_proceeds_in_steps_and_keeps_order() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::shard_with(common::without_send_window());
     let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
     driver.run_ok(session, create_topic("t", config));
     (0..MANY).for_each(|_| drop(driver.publish(session, "t", &[("a", 1)])));
@@ -266,7 +266,7 @@ fn large_backfill_proceeds_in_steps_and_keeps_order() {
 
 #[test]
 fn large_seek_pauses_delivery_and_then_delivers_in_order() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::shard_with(common::without_send_window());
     let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
     driver.run_ok(session, create_topic("t", config));
     driver.run_ok(session, create_topic("letters", TopicConfig::default()));
@@ -446,7 +446,7 @@ fn create_full_queue(driver: &mut Driver, session: SessionId, name: &str, from: 
 
 #[test]
 fn dead_letter_cycle_of_full_queues_ends_and_drops_nothing() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::shard_with(common::without_send_window());
     ["a", "b"].iter().for_each(|name| driver.create_topic(session, name));
     create_full_queue(&mut driver, session, "one", "a", "b");
     create_full_queue(&mut driver, session, "two", "b", "a");
@@ -463,7 +463,7 @@ fn dead_letter_cycle_of_full_queues_ends_and_drops_nothing() {
 
 #[test]
 fn backfill_with_a_backlog_limit_drops_the_oldest_in_steps() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::shard_with(common::without_send_window());
     let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
     driver.run_ok(session, create_topic("t", config));
     (0..MANY).for_each(|_| drop(driver.publish(session, "t", &[("a", 3)])));

@@ -1,6 +1,6 @@
 //! Tests of lifetimes and passive consumers that the scenarios cannot express: limits of work, backups and queries.
 
-use crate::common::{self, Driver, SHARD, bind, create_queue, delete_queue, queue_name, reason};
+use crate::common::{self, Driver, bind, create_queue, delete_queue, queue_name, reason};
 use crate::properties::backup::backup_and_restore;
 use quorate_machine::{Answer, ConsumerMode, DeleteConditions, Op, SessionOp, ShardOp, Verdict};
 use quorate_topology::{Lifetime, Owner, QueueConfig};
@@ -18,8 +18,7 @@ fn owned_by(session: SessionId) -> Lifetime {
 
 /// Creates a shard with these limits, a node session, and a topic `t`.
 fn shard_with(limits: Limits) -> (Driver, SessionId) {
-    let mut driver = Driver::with_limits(SHARD, limits);
-    let session = driver.open_node_session(1, 1);
+    let (mut driver, session) = Driver::shard_with(limits);
     driver.create_topic(session, "t");
     (driver, session)
 }
@@ -229,7 +228,7 @@ fn cost_of_a_delete_does_not_depend_on_other_topics_and_queues() {
 #[test]
 fn largest_prefetch_of_separate_leases_is_granted_and_requeued() {
     const PREFETCH: u16 = u16::MAX;
-    let limits = Limits { credit_max: PREFETCH.into(), ..Limits::default() };
+    let limits = Limits { credit_max: PREFETCH.into(), ..common::without_send_window() };
     let steps_max = u64::from(limits.steps_max);
     let (mut driver, session) = shard_with(limits);
     subscribe(&mut driver, session, "s", Lifetime::default());

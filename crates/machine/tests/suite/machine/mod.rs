@@ -30,6 +30,7 @@ mod restore;
 mod rules;
 mod scenarios;
 mod script;
+mod send_window;
 mod stats;
 mod summaries;
 mod takeover;

@@ -322,7 +322,7 @@ fn consumer_with_many_leases(driver: &mut Driver, session: SessionId) -> Consume
 
 #[test]
 fn settle_that_covers_too_many_leases_is_refused() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::shard_with(common::without_send_window());
     let consumer = consumer_with_many_leases(&mut driver, session);
     let all = Settlement { first: 0, last: u64::MAX, attempt: 1, verdict: Verdict::Extend, failure: None };
     let (reply, _) = driver.run(session, ShardOp::Settle { consumer, settlements: vec![all.clone(); 9] });
@@ -334,7 +334,7 @@ fn settle_that_covers_too_many_leases_is_refused() {
 
 #[test]
 fn second_extension_at_the_same_time_changes_no_lease() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::shard_with(common::without_send_window());
     let consumer = consumer_with_many_leases(&mut driver, session);
     let extend = |driver: &mut Driver| {
         driver.machine.take_changes();

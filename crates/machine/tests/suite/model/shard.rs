@@ -143,6 +143,9 @@ impl Model {
                 holder.credit = u64::from(*credit);
                 Ok(Answer::Done)
             }
+            ShardOp::ReportSent { consumer, .. } => {
+                self.consumers.get(consumer).map(|_| Answer::Done).ok_or(Reason::ConsumerNotFound)
+            }
             ShardOp::Detach { consumer, written, .. } => {
                 self.detach(*consumer, *written);
                 Ok(Answer::Done)

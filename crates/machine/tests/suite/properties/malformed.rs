@@ -89,6 +89,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
         })),
         (consumer(), any::<u32>())
             .prop_map(|(consumer, credit)| Op::Shard(ShardOp::SetCredit { consumer, credit })),
+        (consumer(), number()).prop_map(|(consumer, sent)| Op::Shard(ShardOp::ReportSent { consumer, sent })),
         (consumer(), any::<u32>(), any::<i32>(), 0u8..3, number()).prop_map(
             |(consumer, credit, priority, who, epoch)| Op::Shard(ShardOp::Attach {
                 consumer,

@@ -25,13 +25,18 @@ pub(crate) fn limits(transitions_max: u32) -> Limits {
     }
 }
 
+/// The consumers of a scenario also reach the limits of their send window.
+fn limits_of(scenario: &Scenario) -> Limits {
+    Limits { unsent_messages_max: 48, unsent_bytes_max: 70, ..limits(scenario.transitions_max) }
+}
+
 pub(crate) fn new_machine(scenario: &Scenario) -> Machine {
-    Machine::with_limits(SHARD, limits(scenario.transitions_max))
+    Machine::with_limits(SHARD, limits_of(scenario))
 }
 
 pub(crate) fn run_scenario(scenario: &Scenario) -> ScenarioRunner {
     let mut runner = ScenarioRunner {
-        driver: Driver::with_limits(SHARD, limits(scenario.transitions_max)),
+        driver: Driver::with_limits(SHARD, limits_of(scenario)),
         translator: Translator::default(),
         acked: BTreeSet::new(),
         applied: Vec::new(),
