@@ -8,6 +8,7 @@ use crate::harness::{
     Authority, Cluster, Location, Network, Node, Partition, ProveRun, SmallDisk, get_at, wait_until,
 };
 use anyhow::{Context, Result, ensure};
+use quorate_client::{Message, PublisherOptions};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -219,6 +220,43 @@ fn node_with_full_disk_recovers_without_data_loss() -> Result<()> {
         cluster.nodes[1].wait_ready().await?;
         prove_run.ensure_running()?;
         prove_run.verify().await?;
+        cluster.finish().await
+    })
+}
+
+#[test]
+#[ignore = "run by `cargo xtask check e2e`"]
+fn small_disk_blocks_publishers_before_it_is_full_and_recovers_when_drained() -> Result<()> {
+    const DISK_MIB: u32 = 512;
+
+    run_scenario(1, async |mut cluster| {
+        cluster.small_disk = Some(SmallDisk::mount(&cluster.nodes[0].directory, DISK_MIB)?);
+        start_nodes(&mut cluster).await?;
+        cluster.create_subscribed_topic("orders").await?;
+        let client = cluster.client(0)?;
+        let publisher =
+            client.publisher(PublisherOptions { timeout: Duration::from_secs(5), ..Default::default() });
+        let mebibyte = Message::new(vec![7; 1 << 20]);
+
+        for _ in 0..2 {
+            let mut confirmed = 0;
+            let error = loop {
+                match publisher.publish("orders", mebibyte.clone()).await {
+                    Ok(_) => confirmed += 1,
+                    Err(error) => break error,
+                }
+            };
+            ensure!(error.to_string().contains("DISK_LOW"), "{error}");
+            ensure!(confirmed > DISK_MIB / 2, "only {confirmed} MiB were confirmed");
+            ensure!(cluster.nodes[0].log().contains("disk_free_bytes_min is 128"));
+
+            client.purge_queue("orders").await?;
+            wait_until("the node to accept publishes", async || {
+                ensure!(!cluster.status().await?.nodes[0].disk_low);
+                Ok(())
+            })
+            .await?;
+        }
         cluster.finish().await
     })
 }

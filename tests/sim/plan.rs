@@ -227,7 +227,7 @@ impl Plan {
             },
             join: node.get() > self.voters,
             disk_free_bytes_min: match self.shortage {
-                Some(Shortage::LowDisk) => crate::faults::DISK_FREE_BYTES_MIN,
+                Some(Shortage::LowDisk) => Some(crate::faults::DISK_FREE_BYTES_MIN),
                 _ => self.config.disk_free_bytes_min,
             },
             peers: (1..=self.voters).map(|n| (NodeId::new(n), host(n))).collect(),
@@ -290,7 +290,7 @@ fn choose_config(rng: &mut Rng) -> Config {
         },
         session_timeout: rng.ms(1_000, 3_000),
         operation_timeout: rng.ms(1_000, 2_000),
-        disk_free_bytes_min: 64 << 10,
+        disk_free_bytes_min: Some(64 << 10),
         compaction_bytes_min: rng.between(200, 4_000),
         compaction_interval: Duration::from_millis(300),
         consensus: ConsensusOptions {

@@ -133,14 +133,10 @@ async fn nodes(request: &ApiRequest<'_>) -> Result<Vec<Json>, Refusal> {
     request.require(Observe)?;
 
     let status = status(request).await?;
-    Ok(status
-        .nodes
-        .iter()
-        .map(|node| node_json(node, request.api.broker.config().disk_free_bytes_min))
-        .collect())
+    Ok(status.nodes.iter().map(node_json).collect())
 }
 
-fn node_json(node: &v1::Node, disk_free_bytes_min: u64) -> Json {
+fn node_json(node: &v1::Node) -> Json {
     if !node.reachable {
         return json!({ "name": node_name(node.id), "type": "disc", "running": false, "being_drained": node.draining });
     }
@@ -155,7 +151,7 @@ fn node_json(node: &v1::Node, disk_free_bytes_min: u64) -> Json {
         "mem_limit": node.memory_limit_bytes,
         "mem_alarm": node.memory_high,
         "disk_free": node.free_bytes,
-        "disk_free_limit": disk_free_bytes_min,
+        "disk_free_limit": node.free_bytes_min,
         "disk_free_alarm": node.disk_low,
         "fd_used": node.open_files,
         "fd_total": node.open_files_max,

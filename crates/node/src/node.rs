@@ -37,7 +37,7 @@ impl Node {
     /// [`StartError`] if the configuration is invalid or leaves a port unprotected, a port cannot be bound, or the data
     /// directory is unusable.
     pub async fn start(config: Config, environment: Environment) -> Result<Self, StartError> {
-        let broker = Broker::new(config, &environment);
+        let broker = Broker::new(config, &environment).await;
 
         let amqp = AmqpServer::new(broker.clone(), Arc::clone(&environment.entropy));
         let mqtt = MqttServer::new(broker.clone(), Arc::clone(&environment.entropy));

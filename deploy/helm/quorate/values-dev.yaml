@@ -8,8 +8,6 @@ storage:
   size: 2Gi
 config:
   auto_create_topics: true
-  limits:
-    disk_free_bytes_min: 268435456
 drain:
   timeoutSeconds: 30
 networkPolicy:

@@ -153,7 +153,7 @@ fn assert_leader_hands_over(set_shortage: impl Fn(&Scenario, u64, bool) + Send +
         scenario.advance(Duration::from_secs(5));
         assert_eq!(scenario.leader(SHARD), Some(second), "leadership must not move back");
     };
-    Scenario::run(1, |config| config.disk_free_bytes_min = DISK_FREE_MIN, script);
+    Scenario::run(1, |config| config.disk_free_bytes_min = Some(DISK_FREE_MIN), script);
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn idle_vhosts_share_one_log_budget_and_give_it_up_in_a_disk_alarm() {
         config.consensus = ConsensusOptions { tail_bytes: 1 << 20, ..ConsensusOptions::default() };
         config.storage.segment_bytes = 128 << 10;
         config.storage.spare_segments = 2;
-        config.disk_free_bytes_min = 8 << 20;
+        config.disk_free_bytes_min = Some(8 << 20);
     };
 
     Scenario::run(1, configure, |scenario| {

@@ -19,7 +19,6 @@ use std::time::Duration;
 pub(crate) struct RabbitMqReporter {
     /// A follower votes for no other node for this long after it has acknowledged its leader.
     leader_lease: Duration,
-    disk_free_bytes_min: u64,
     queue_churn: Mutex<QueueChurn>,
 }
 
@@ -41,11 +40,7 @@ struct QueueChurn {
 
 impl RabbitMqReporter {
     pub(crate) fn new(config: &Config) -> Self {
-        Self {
-            leader_lease: config.consensus.election_timeout_max,
-            disk_free_bytes_min: config.disk_free_bytes_min,
-            queue_churn: Mutex::default(),
-        }
+        Self { leader_lease: config.consensus.election_timeout_max, queue_churn: Mutex::default() }
     }
 
     pub(crate) fn scrape(&self, status: &NodeStatus, endpoint: Endpoint) -> RabbitMqScrape {
@@ -101,7 +96,7 @@ impl RabbitMqReporter {
             memory_bytes_max: pressure.memory_bytes_max().unwrap_or(0),
             is_memory_high: shortage.memory || !pressure.groups_over_share().is_empty(),
             disk_free_bytes: pressure.free_bytes(),
-            disk_free_bytes_min: self.disk_free_bytes_min,
+            disk_free_bytes_min: pressure.disk_free_bytes_min(),
             is_disk_low: shortage.disk,
             files: (status.open_files)(),
             sockets: status.gateway.metrics().node_stats().client_connections,

@@ -42,12 +42,12 @@ pub(crate) struct Services {
 
 impl Broker {
     /// Creates the handle, so that the servers of the protocols can be created before [`Self::start`].
-    pub fn new(mut config: Config, environment: &Environment) -> Self {
-        let watermarks = Watermarks {
-            disk_free_bytes_min: config.disk_free_bytes_min,
-            memory_bytes_max: config.memory_bytes_max,
-        };
-        if let Some(bytes) = watermarks.memory_max(environment.memory.read()) {
+    ///
+    /// It lowers the sizes in `config` that the memory or the disk of this node could not hold.
+    pub async fn new(mut config: Config, environment: &Environment) -> Self {
+        // If the disk is unusable, the start reports why.
+        config.fit_into_disk(environment.disk.total_bytes().await.unwrap_or(u64::MAX));
+        if let Some(bytes) = Watermarks::of(&config).memory_max(environment.memory.read()) {
             config.fit_buffers_into(bytes);
         }
 

@@ -75,8 +75,9 @@ pub struct Config {
     pub connection_bytes_max: usize,
     /// Maximum bytes of in-flight operations on this node, over all connections. Default 256 MiB.
     pub node_bytes_max: usize,
-    /// Publishes are refused (`DISK_LOW`) while the data disk has fewer free bytes than this. Default 1 GiB.
-    pub disk_free_bytes_min: u64,
+    /// Publishes are refused (`DISK_LOW`) while the data disk has fewer free bytes than this. Default `None`, which means 1 GiB,
+    /// or a quarter of the disk if that is less.
+    pub disk_free_bytes_min: Option<u64>,
     /// Maximum size of the journal, and 0 to switch it off. Default `None`, which means 1 GiB, or 2 % of the disk if that is less.
     pub journal_bytes: Option<u64>,
     /// Publishes are refused (`MEMORY_HIGH`) while the process uses more memory than this. Default 0, which means 80%
@@ -253,7 +254,7 @@ impl Default for Config {
             operation_timeout: Duration::from_secs(10),
             connection_bytes_max: 16 << 20,
             node_bytes_max: 256 << 20,
-            disk_free_bytes_min: 1 << 30,
+            disk_free_bytes_min: None,
             journal_bytes: None,
             memory_bytes_max: 0,
             client_buffer_bytes_max: 512 << 20,
@@ -278,6 +279,29 @@ impl Config {
         self.client_buffer_bytes_max = self.client_buffer_bytes_max.min(for_clients);
         self.storage.cache_bytes = self.storage.cache_bytes.min(memory_bytes / 16);
         self.links.memory_bytes_max = self.links.memory_bytes_max.min(for_clients / 4);
+    }
+
+    /// Lowers the sizes that would not fit a small disk with `disk_bytes` in total, and chooses the free space if it is not set.
+    ///
+    /// The free space must hold what the node writes after it has last measured the disk: a segment, and the publishes in flight.
+    pub(crate) fn fit_into_disk(&mut self, disk_bytes: u64) {
+        /// Several times the publishes that the nodes of a cluster usually have in flight.
+        const DISK_FREE_BYTES_DEFAULT: u64 = 1 << 30;
+        /// The operations that one group may have in flight, which include the largest one.
+        const NODE_BYTES_MIN: u64 = 64 << 20;
+        /// A smaller segment would save nothing, because a file is filled with this many zeros in advance.
+        const SEGMENT_BYTES_MIN: u64 = 4 << 20;
+
+        self.disk_free_bytes_min.get_or_insert(DISK_FREE_BYTES_DEFAULT.min(disk_bytes / 4));
+
+        let in_flight = usize::try_from((disk_bytes / 16).max(NODE_BYTES_MIN)).unwrap_or(usize::MAX);
+        self.node_bytes_max = self.node_bytes_max.min(in_flight);
+
+        // Spare segments and the log for slow followers stay on the disk even if no message does.
+        let segment_bytes = (disk_bytes / 64).max(SEGMENT_BYTES_MIN);
+        self.storage.segment_bytes = self.storage.segment_bytes.min(segment_bytes);
+        self.consensus.snapshot_bytes = self.consensus.snapshot_bytes.min(segment_bytes);
+        self.consensus.tail_bytes = self.consensus.tail_bytes.min(segment_bytes);
     }
 
     /// Validates the settings without accessing files or the network.
@@ -363,6 +387,19 @@ fn check_address(what: &'static str, address: &str) -> Result<(), ConfigError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn defaults_scale_with_the_disk() {
+        let fitted = |disk_free_bytes_min, disk_bytes| {
+            let mut config = Config { disk_free_bytes_min, ..Config::default() };
+            config.fit_into_disk(disk_bytes);
+            (config.disk_free_bytes_min, config.storage.segment_bytes)
+        };
+
+        assert_eq!(fitted(None, 512 << 20), (Some(128 << 20), 8 << 20));
+        assert_eq!(fitted(None, 100 << 30), (Some(1 << 30), 64 << 20));
+        assert_eq!(fitted(Some(0), 512 << 20), (Some(0), 8 << 20));
+    }
 
     #[test]
     fn defaults_are_valid() {

@@ -304,8 +304,7 @@ impl Startup {
         let (environment, metrics) = (&self.environment, self.pages.metrics.clone());
         let journal = Journal::new(Arc::clone(&environment.disk), cluster, self.config.journal_bytes);
         let effects = Arc::new(EffectRouter::new(journal));
-        let Config { disk_free_bytes_min, memory_bytes_max, .. } = self.config;
-        let watermarks = Watermarks { disk_free_bytes_min, memory_bytes_max };
+        let watermarks = Watermarks::of(&self.config);
         let block_cache_bytes = usize::try_from(self.config.storage.cache_bytes / 2).unwrap_or(usize::MAX);
 
         // Append connections may take half of the peer port's share of open files.

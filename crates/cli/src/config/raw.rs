@@ -317,7 +317,9 @@ section! {
         #[arg(long, value_name = "SIZE", env = "QUORATE_NODE_BYTES_MAX")]
         node_bytes_max: ByteSize,
         /// Refuse publishes (DISK_LOW) when less disk space is free.
-        #[arg(long, value_name = "SIZE", env = "QUORATE_DISK_FREE_BYTES_MIN")]
+        ///
+        /// The default is 1 GiB, or a quarter of the disk if that is less.
+        #[arg(id = "limits.disk_free_bytes_min", long = "disk-free-bytes-min", value_name = "SIZE", env = "QUORATE_DISK_FREE_BYTES_MIN")]
         disk_free_bytes_min: ByteSize,
         /// Size of the journal for `quorate trace`; 0 switches it off.
         ///
@@ -373,6 +375,8 @@ section! {
     #[command(next_help_heading = "Storage")]
     Storage {
         /// Size of one log segment file.
+        ///
+        /// It is lowered to a 64th of the disk if that is less.
         #[arg(long, value_name = "SIZE", env = "QUORATE_SEGMENT_BYTES")]
         segment_bytes: ByteSize,
         /// Bytes of recent log to keep in memory.

@@ -124,7 +124,7 @@ fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
     apply_ms(&mut limits.operation_timeout_ms, &mut config.operation_timeout);
     apply_buffer_size(&mut limits.connection_bytes_max, &mut config.connection_bytes_max);
     apply_buffer_size(&mut limits.node_bytes_max, &mut config.node_bytes_max);
-    apply_size(&mut limits.disk_free_bytes_min, &mut config.disk_free_bytes_min);
+    config.disk_free_bytes_min = limits.disk_free_bytes_min.map(|size| size.0);
     config.journal_bytes = limits.journal_bytes.map(|size| size.0);
     apply_size(&mut limits.memory_bytes_max, &mut config.memory_bytes_max);
     apply_buffer_size(&mut limits.client_buffer_bytes_max, &mut config.client_buffer_bytes_max);

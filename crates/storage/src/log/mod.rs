@@ -89,6 +89,8 @@ pub struct Log {
     end_file: OnceLock<EndFile>,
     /// Notified after each commit.
     end_changed: Notify,
+    /// Notified when the writer has started a new segment.
+    segment_started: Notify,
     /// Notified when the log is closed or stopped.
     stopping: Notify,
     /// Incremented whenever damage is found or repaired.
@@ -122,6 +124,7 @@ impl Log {
             wake_verifier: Notify::new(),
             end_file,
             end_changed: Notify::new(),
+            segment_started: Notify::new(),
             stopping: Notify::new(),
             damage_changes: watch::Sender::new(0),
             prefill_done: Notify::new(),

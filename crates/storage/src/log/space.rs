@@ -13,6 +13,12 @@ const NEWEST_SEGMENTS: usize = 2;
 const ABANDON_GAIN_DIVISOR: u64 = 16;
 
 impl Log {
+    /// Waits until the log has started a new segment since the last call, so that the free space should be measured again. Only
+    /// one task may call it. Cancel safe.
+    pub async fn segment_started(&self) {
+        self.segment_started.notified().await;
+    }
+
     /// Tells the log how many bytes are free on a disk that is low on space, or `None` if the disk has enough. Call it after
     /// each measurement. The log then deletes its spare files, and frees all space that it can in the background.
     pub fn set_scarce_free_bytes(&self, free_bytes: Option<u64>) {

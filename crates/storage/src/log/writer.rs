@@ -337,6 +337,7 @@ impl Writer {
         self.tail = Tail { group_metadata, ..Tail::new(next, file, previous) };
         self.index_records = Some(Vec::new());
         self.log.wake_maintenance.notify_one();
+        self.log.segment_started.notify_one();
         Ok(())
     }
 }

@@ -99,8 +99,11 @@ fn node_problems(node: &Node) -> Vec<Problem> {
         problems.push(problem(Severity::Warning, "NODE_UNREADY", text, advice));
     }
     if node.disk_low {
-        let text =
-            format!("node {id} is low on disk space: {} are free", format_rounded_size(node.free_bytes));
+        let free = format_rounded_size(node.free_bytes);
+        let min = format_rounded_size(node.free_bytes_min);
+        let text = format!(
+            "node {id} is low on disk space: {free} are free, and its limit (disk_free_bytes_min) is {min}"
+        );
         let advice = "consume or purge messages, shorten retention, or give the node a larger disk; until then, publishes through this node and to groups that need it are refused";
         problems.push(problem(Severity::Critical, "DISK_LOW", text, advice));
     }

@@ -181,6 +181,7 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         uptime_ms: millis(status.uptime()),
         free_bytes: pressure.free_bytes(),
+        free_bytes_min: pressure.disk_free_bytes_min(),
         disk_low: shortage.disk,
         memory_used_bytes: memory.used_bytes,
         memory_limit_bytes: pressure.memory_bytes_max().unwrap_or(0),

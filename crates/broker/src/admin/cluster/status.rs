@@ -108,6 +108,7 @@ impl ClusterService {
             version: report.version,
             uptime_ms: report.uptime_ms,
             free_bytes: report.free_bytes,
+            free_bytes_min: report.free_bytes_min,
             disk_low: report.disk_low,
             memory_used_bytes: report.memory_used_bytes,
             memory_limit_bytes: report.memory_limit_bytes,

@@ -16,22 +16,24 @@ mod watermark;
 
 pub(crate) use devices::BudgetReservation;
 
+use crate::config::Config;
 use parking_lot::Mutex;
 use quorate_consensus::{Group, Registry};
 use quorate_journal::Journal;
 use quorate_storage::Storage;
+use quorate_types::units::format_rounded_size;
 use quorate_types::{GroupId, Memory, MemoryUse, NodeId, Reason, Refusal, simulation};
 use shares::Share;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use watermark::Watermark;
 
-/// How often disk and memory are measured. The default free space limit is larger than what can be written in this
-/// time.
+/// How often disk and memory are measured. A node can fill a small disk in less time, so it also measures whenever its log starts a
+/// new segment.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 /// Freed memory is returned to the OS once per this many measurements, because memory that the allocator keeps counts
 /// as used. Returning it takes a few milliseconds, during which allocations may block.
@@ -68,6 +70,16 @@ pub(crate) struct Watermarks {
 }
 
 impl Watermarks {
+    /// `config` must be [fitted to the disk](Config::fit_into_disk).
+    pub(crate) fn of(config: &Config) -> Self {
+        debug_assert!(config.disk_free_bytes_min.is_some());
+
+        Self {
+            disk_free_bytes_min: config.disk_free_bytes_min.unwrap_or_default(),
+            memory_bytes_max: config.memory_bytes_max,
+        }
+    }
+
     /// Returns the effective memory threshold, or `None` if none is configured and the memory limit is unknown.
     pub(crate) fn memory_max(self, memory: MemoryUse) -> Option<u64> {
         match (self.memory_bytes_max, memory.limit_bytes) {
@@ -128,6 +140,11 @@ impl Pressure {
     /// Returns the free bytes on the data disk at the last measurement.
     pub(crate) fn free_bytes(&self) -> u64 {
         self.state.lock().free_bytes
+    }
+
+    /// Returns the free bytes below which this node refuses publishes.
+    pub(crate) fn disk_free_bytes_min(&self) -> u64 {
+        self.watermarks.disk_free_bytes_min
     }
 
     /// Returns this process's memory use at the last measurement.
@@ -192,7 +209,13 @@ impl Pressure {
             if measurements == 0 {
                 self.memory.release_unused();
             }
-            sleep_until(registry.tick_schedule().next(MEASURE_INTERVAL)).await;
+
+            let next_at = registry.tick_schedule().next(MEASURE_INTERVAL);
+            while Instant::now() < next_at
+                && timeout_at(next_at, storage.log().segment_started()).await.is_ok()
+            {
+                self.measure(me, &storage, &registry, &journal).await;
+            }
         }
     }
 
@@ -351,14 +374,32 @@ impl Pressure {
 
             let own = state.own();
             insert_or_clear(&mut state.nodes, me, own);
-            if own != previous {
-                tracing::warn!(
-                    disk_low = own.disk,
-                    memory_high = own.memory,
-                    "this node's resource shortages changed"
-                );
-            }
+            self.log_change(previous, state);
         });
+    }
+
+    /// Says why this node starts or stops to refuse publishes.
+    fn log_change(&self, previous: Shortage, state: &State) {
+        let own = state.own();
+
+        if own.disk && !previous.disk {
+            let free = format_rounded_size(state.free_bytes);
+            let min = format_rounded_size(self.watermarks.disk_free_bytes_min);
+            tracing::warn!(
+                "this node is low on disk space and refuses publishes: {free} are free, and disk_free_bytes_min is {min}. \
+                 Consume or purge messages, enlarge the disk, or lower that setting"
+            );
+        }
+        if own.memory && !previous.memory {
+            let used = format_rounded_size(state.memory_use.used_bytes);
+            let max = format_rounded_size(self.watermarks.memory_max(state.memory_use).unwrap_or_default());
+            tracing::warn!(
+                "this node is low on memory and refuses publishes: it uses {used}, and memory_bytes_max is {max}"
+            );
+        }
+        if previous.is_any() && !own.is_any() {
+            tracing::info!("this node has enough disk space and memory again");
+        }
     }
 
     fn update_state<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {

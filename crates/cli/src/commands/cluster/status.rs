@@ -168,6 +168,7 @@ fn node_document(node: &v1::Node) -> Value {
         "version": node.version,
         "uptime_ms": node.uptime_ms,
         "free_bytes": node.free_bytes,
+        "free_bytes_min": node.free_bytes_min,
         "disk_low": node.disk_low,
         "memory_used_bytes": node.memory_used_bytes,
         "memory_limit_bytes": node.memory_limit_bytes,
