@@ -310,8 +310,10 @@ impl ConnectionInfo {
 }
 
 impl Connection {
-    /// Wraps a connection from `remote`.
-    pub fn new(io: impl AsyncRead + AsyncWrite + Send + 'static, remote: SocketAddr) -> Self {
+    /// Wraps a connection from `remote`. A port on `[::]` or a proxy can report an IPv4 client as `::ffff:a.b.c.d`. Its address is
+    /// converted here, so that every limit, list and log sees IPv4.
+    pub fn new(io: impl AsyncRead + AsyncWrite + Send + 'static, mut remote: SocketAddr) -> Self {
+        remote.set_ip(remote.ip().to_canonical());
         let info = ConnectionInfo { remote, certified: None };
         Self { io: BufReader::with_capacity(1, Box::pin(io)), info, meter: None }
     }

@@ -9,10 +9,10 @@ use futures::future::BoxFuture;
 use http::Uri;
 use socket2::{SockRef, TcpKeepalive};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::LazyLock;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tonic::transport::Channel;
 
 /// TCP with `TCP_NODELAY`, so that small writes are sent immediately.
@@ -74,7 +74,12 @@ pub(crate) async fn dial(uri: &Uri) -> io::Result<TcpStream> {
 impl Listen for TcpNet {
     fn bind<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
         Box::pin(async move {
-            let listener = TcpListener::bind(address).await?;
+            let listener = match address.parse() {
+                Ok(SocketAddr::V6(any)) if any.ip().is_unspecified() => {
+                    listen_everywhere(TcpSocket::new_v6(), any.port()).await?
+                }
+                _ => TcpListener::bind(address).await?,
+            };
             SockRef::from(&listener).listen(ACCEPT_QUEUE_MAX)?;
             let address = listener.local_addr()?;
             let incoming = futures::stream::unfold(listener, |listener| async move {
@@ -84,6 +89,22 @@ impl Listen for TcpNet {
             Ok(Listener { address, incoming: incoming.boxed() })
         })
     }
+}
+
+/// Listens on all addresses of IPv6 and IPv4, whatever the system's default for `[::]` is. On a host without IPv6, `ipv6` is an
+/// error or cannot be bound, and this listens on `0.0.0.0`.
+async fn listen_everywhere(ipv6: io::Result<TcpSocket>, port: u16) -> io::Result<TcpListener> {
+    if let Ok(socket) = ipv6 {
+        SockRef::from(&socket).set_only_v6(false)?;
+        socket.set_reuseaddr(true)?;
+
+        match socket.bind((Ipv6Addr::UNSPECIFIED, port).into()) {
+            Ok(()) => return socket.listen(ACCEPT_QUEUE_MAX.unsigned_abs()),
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {}
+            Err(error) => return Err(error),
+        }
+    }
+    TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await
 }
 
 /// Accepts the next connection and ignores errors, because one failed connection must not close the port.
@@ -123,6 +144,22 @@ fn is_connection_error(error: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn port_on_all_addresses_reports_an_ipv4_client_as_ipv4() {
+        let mut bound = TcpNet.bind("[::]:0").await.unwrap();
+        let client = TcpStream::connect((Ipv4Addr::LOCALHOST, bound.address.port())).await.unwrap();
+
+        let accepted = bound.incoming.next().await.unwrap().unwrap();
+        assert_eq!(accepted.info().remote, client.local_addr().unwrap());
+    }
+
+    #[tokio::test]
+    async fn host_without_ipv6_listens_on_ipv4() {
+        let listener = listen_everywhere(Err(io::ErrorKind::Unsupported.into()), 0).await.unwrap();
+
+        assert_eq!(listener.local_addr().unwrap().ip(), Ipv4Addr::UNSPECIFIED);
+    }
 
     #[tokio::test]
     async fn outgoing_connection_has_tcp_keepalive() {

@@ -14,11 +14,11 @@ data:
     data_dir = "/var/lib/quorate"
 
     [listen]
-    amqp = "0.0.0.0:5672"
-    client = "0.0.0.0:7411"
-    http = "0.0.0.0:7431"
-    mqtt = "0.0.0.0:1883"
-    peer = "0.0.0.0:7421"
+    amqp = "[::]:5672"
+    client = "[::]:7411"
+    http = "[::]:7431"
+    mqtt = "[::]:1883"
+    peer = "[::]:7421"
 
     [log]
     filter = "info,openraft=error,h2=warn"
@@ -247,7 +247,7 @@ spec:
         app.kubernetes.io/version: 0.1.0
         app.kubernetes.io/part-of: quorate
       annotations:
-        checksum/config: 6ac666fb82f9830b02eb40a76580defe5c0a2e7d25b354b6769db6f1c37d2ca9
+        checksum/config: 576232974a7689b7db8291ce11a60df2ae8291ba92ae6e8470b3f74f300410e4
     spec:
       serviceAccountName: quorate
       automountServiceAccountToken: false

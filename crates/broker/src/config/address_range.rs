@@ -25,9 +25,17 @@ impl FromStr for AddressRange {
         let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
 
         network
-            .map(Self)
+            .map(|network| Self(to_canonical(network)))
             .map_err(|_| format!("{text:?} is not an IP address or a network such as 10.0.0.0/24"))
     }
+}
+
+/// Converts a network within `::ffff:0:0/96` to IPv4.
+pub(super) fn to_canonical(network: IpNet) -> IpNet {
+    let address = network.addr().to_canonical();
+    let prefix = network.prefix_len().checked_sub(96).filter(|_| address.is_ipv4());
+
+    prefix.and_then(|prefix| IpNet::new(address, prefix).ok()).unwrap_or(network)
 }
 
 impl TryFrom<String> for AddressRange {
@@ -55,6 +63,7 @@ mod tests {
     #[test]
     fn range_is_a_network_or_one_address() {
         assert!(contains("10.0.0.0/24", "10.0.0.255"));
+        assert!(contains("::ffff:10.0.0.0/120", "10.0.0.255"));
         assert!(contains("10.0.0.1", "::ffff:10.0.0.1"));
         assert!(contains("fd00::/8", "fd12::1"));
 

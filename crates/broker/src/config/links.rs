@@ -113,7 +113,7 @@ impl FromStr for AllowRule {
 
         let host = host.trim_start_matches('[').trim_end_matches(']').to_ascii_lowercase();
         let hosts = if let Ok(network) = host.parse().or_else(|_| host.parse::<IpAddr>().map(IpNet::from)) {
-            Hosts::Network(network)
+            Hosts::Network(super::address_range::to_canonical(network))
         } else if host == "*" || host.strip_prefix("*.").is_some_and(is_host_name) {
             Hosts::Suffix(host[1..].to_owned())
         } else if is_host_name(&host) {
@@ -167,6 +167,7 @@ mod tests {
     fn rule_matches_its_hosts_and_its_port() {
         assert!(allows("mq.internal:443", "MQ.internal", "10.0.0.1"));
         assert!(allows("10.0.0.0/24:*", "mq.internal", "::ffff:10.0.0.1"));
+        assert!(allows("[::ffff:10.0.0.1]:*", "mq.internal", "10.0.0.1"));
         assert!(allows("[fd00::/8]:443", "fd00::1", ""));
         assert!(allows("*.example.com:443", "a.example.com", "8.8.8.8"));
 

@@ -29,7 +29,7 @@ resulting settings as a valid configuration file.
 
 Examples:
   quorate serve                                     a single node, with data in ./quorate-data
-  quorate serve --node 1 --data-dir /var/lib/quorate --listen-client 0.0.0.0:7411 --listen-peer 0.0.0.0:7421 \\
+  quorate serve --node 1 --data-dir /var/lib/quorate --listen-client '[::]:7411' --listen-peer '[::]:7421' \\
     --peers 1=10.0.0.1:7421,2=10.0.0.2:7421,3=10.0.0.3:7421
   QUORATE_NODE=2 quorate serve --config /etc/quorate.toml
   quorate serve --print-config > quorate.toml";

@@ -106,8 +106,8 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- end -}}
 
 {{- define "quorate.toml" -}}
-{{- $listen := dict "peer" "0.0.0.0:7421" "http" "0.0.0.0:7431" -}}
-{{- range include "quorate.clientPorts" . | fromJsonArray }}{{ $_ := set $listen .name (printf "0.0.0.0:%v" .port) }}{{ end -}}
+{{- $listen := dict "peer" "[::]:7421" "http" "[::]:7431" -}}
+{{- range include "quorate.clientPorts" . | fromJsonArray }}{{ $_ := set $listen .name (printf "[::]:%v" .port) }}{{ end -}}
 {{- $own := dict "data_dir" "/var/lib/quorate" "listen" $listen -}}
 {{- $amqp := dict -}}
 {{- if .Values.amqp.allowPlaintext }}{{ $_ := set $amqp "allow_plaintext" true }}{{ end -}}

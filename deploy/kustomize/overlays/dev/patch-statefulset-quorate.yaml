@@ -1,7 +1,7 @@
 # Rendered from deploy/helm/quorate by `QUORATE_BLESS=1 cargo xtask check deploy`: change the chart, not this file.
 - op: replace
   path: /spec/template/metadata/annotations/checksum~1config
-  value: 8a05fc23f1bd030a12e3b267068b0a6b34978c25b5f3e453a88458f2c25f6d28
+  value: 42741950eea86442d345da0aeb4f6496ce55d9670fa5ccf96c2d74c2105fcc4e
 - op: replace
   path: /spec/template/spec/terminationGracePeriodSeconds
   value: 60

@@ -5,12 +5,12 @@
     data_dir = "/var/lib/quorate"
 
     [listen]
-    amqps = "0.0.0.0:5671"
-    client = "0.0.0.0:7411"
-    http = "0.0.0.0:7431"
-    management = "0.0.0.0:15672"
-    mqtts = "0.0.0.0:8883"
-    peer = "0.0.0.0:7421"
+    amqps = "[::]:5671"
+    client = "[::]:7411"
+    http = "[::]:7431"
+    management = "[::]:15672"
+    mqtts = "[::]:8883"
+    peer = "[::]:7421"
 
     [log]
     filter = "info,openraft=error,h2=warn"

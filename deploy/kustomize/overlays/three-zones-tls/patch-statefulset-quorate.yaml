@@ -1,7 +1,7 @@
 # Rendered from deploy/helm/quorate by `QUORATE_BLESS=1 cargo xtask check deploy`: change the chart, not this file.
 - op: replace
   path: /spec/template/metadata/annotations/checksum~1config
-  value: 03a67e65e3862f3fa113dd9a7ca096eac40d34053d39b7d9f87e6503fedffd1b
+  value: ba797d92c77249d9c1b4cbc1cef9269a8e0bf539f6cc3de75f76efd8cf59c879
 - op: replace
   path: /spec/template/spec/topologySpreadConstraints/0/whenUnsatisfiable
   value: DoNotSchedule

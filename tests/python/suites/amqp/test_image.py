@@ -37,8 +37,8 @@ def container(tmp_path):
 
 def test_only_the_ports_for_clients_are_public(container):
     listen = json.loads(container.run([*container.command, "--print-config", "--output=json"]).stdout)["listen"]
-    assert (listen["amqp"], listen["management"]) == ("0.0.0.0:5672", "0.0.0.0:15672"), "the public ports"
-    assert listen["mqtt"] == "0.0.0.0:1883", "the MQTT port"
+    assert (listen["amqp"], listen["management"]) == ("[::]:5672", "[::]:15672"), "the public ports"
+    assert listen["mqtt"] == "[::]:1883", "the MQTT port"
     assert listen["peer"] == "127.0.0.1:7421", "the peer port"
 
     # A node checks that its ports are protected before it opens the data directory, and binds them afterwards.

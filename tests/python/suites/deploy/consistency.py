@@ -156,7 +156,7 @@ def config_ports(o):
         host, _, configured = listen[name].rpartition(":")
         if configured != str(port):
             yield f"{name} listens on {configured}, but the container declares {port}"
-        if host != "0.0.0.0":
+        if host != "[::]":
             yield f"{name} listens on {host} only"
     if set(listen) != set(o.ports):
         yield f"the file has ports {sorted(listen)}, the container {sorted(o.ports)}"

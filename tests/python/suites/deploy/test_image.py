@@ -116,8 +116,8 @@ def start(image, network, name, node, peers):
         "QUORATE_ADVERTISE_CLIENT": f"{name}:7411",
         "QUORATE_INSECURE": "true",
         "QUORATE_DATA_DIR": "/var/lib/quorate",
-        "QUORATE_LISTEN_CLIENT": "0.0.0.0:7411",
-        "QUORATE_LISTEN_PEER": "0.0.0.0:7421",
+        "QUORATE_LISTEN_CLIENT": "[::]:7411",
+        "QUORATE_LISTEN_PEER": "[::]:7421",
     }
     environment = [word for name, value in environment_vars.items() for word in ("--env", f"{name}={value}")]
     limits = ["--user=10001:10001", "--read-only", "--cap-drop=ALL", "--security-opt=no-new-privileges:true", "--memory=512m"]

@@ -13,7 +13,7 @@ const LABEL_BYTES_MAX: usize = 63;
 pub(super) struct Host(String);
 
 impl Host {
-    pub(super) fn is_ipv6(&self) -> bool {
+    fn is_ipv6(&self) -> bool {
         self.0.contains(':')
     }
 

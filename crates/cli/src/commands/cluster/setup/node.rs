@@ -53,7 +53,6 @@ impl Node {
             peers = peers.join("\n"),
             join = !is_founder,
             standby = if role == Role::Standby { "standby = true\n" } else { "" },
-            any = if self.host.is_ipv6() { "[::]" } else { "0.0.0.0" },
             host = self.host.bracketed(),
             client_port = CLIENT_PORT,
             peer_port = PEER_PORT,
