@@ -108,11 +108,16 @@ pub(crate) fn enable_feature_flag(request: &ApiRequest<'_>, name: &str) -> Reply
 }
 
 pub(crate) async fn list_nodes(request: &ApiRequest<'_>) -> Reply {
-    List::of(request, nodes(request).await?).await
+    request.require(Observe)?;
+
+    List::of(request, status(request).await?.nodes.iter().map(node_json).collect()).await
 }
 
 pub(crate) async fn get_node(request: &ApiRequest<'_>, name: &str) -> Reply {
-    ok(nodes(request).await?.iter().find(|node| node["name"] == name).ok_or(ApiError::NotFound)?)
+    request.require(Observe)?;
+
+    let nodes = status(request).await?.nodes;
+    ok(&node_json(nodes.iter().find(|node| request.names_node(name, node.id)).ok_or(ApiError::NotFound)?))
 }
 
 pub(crate) async fn get_memory(request: &ApiRequest<'_>, name: &str) -> Reply {
@@ -123,17 +128,10 @@ pub(crate) async fn get_memory(request: &ApiRequest<'_>, name: &str) -> Reply {
 
 /// Leaves out the standbys, except this node. RabbitMQ's tools would take the alarm or absence of one for an outage.
 pub(crate) async fn status(request: &ApiRequest<'_>) -> Result<v1::StatusResponse, Refusal> {
-    let mut status = Box::pin(request.admin.status(&v1::StatusRequest {})).await?;
+    let mut status = request.admin.status(&v1::StatusRequest {}).await?;
 
     status.nodes.retain(|node| !node.standby || node.id == request.me().get());
     Ok(status)
-}
-
-async fn nodes(request: &ApiRequest<'_>) -> Result<Vec<Json>, Refusal> {
-    request.require(Observe)?;
-
-    let status = status(request).await?;
-    Ok(status.nodes.iter().map(node_json).collect())
 }
 
 fn node_json(node: &v1::Node) -> Json {

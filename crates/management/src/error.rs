@@ -81,8 +81,9 @@ impl IntoResponse for ApiError {
             _ if refusal.is_retryable() => (StatusCode::SERVICE_UNAVAILABLE, "service_unavailable"),
             _ => (StatusCode::BAD_REQUEST, "bad_request"),
         };
+        // Some monitoring tools send their password only for RabbitMQ's realm.
         let challenge = (refusal.reason == Reason::Unauthenticated)
-            .then_some([(WWW_AUTHENTICATE, "Basic realm=\"Quorate\"")]);
+            .then_some([(WWW_AUTHENTICATE, "Basic realm=\"RabbitMQ Management\"")]);
 
         (challenge, with_status(status, &json!({ "error": error, "reason": refusal.message })))
             .into_response()

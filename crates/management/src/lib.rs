@@ -16,6 +16,7 @@ mod hosts;
 mod links;
 mod list;
 mod messages;
+mod name_filter;
 mod policies;
 mod queues;
 mod rates;

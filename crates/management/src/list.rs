@@ -1,12 +1,10 @@
 //! Builds the response to a request for a list: filters by `name`, sorts, selects `columns`, and cuts out a `page`.
 
 use crate::error::{ApiError, Reply, json_text};
+use crate::name_filter::NameFilter;
 use crate::request::ApiRequest;
-use quorate_broker::NameMatcher;
 use serde_json::{Value as Json, json};
 use std::cmp::Ordering;
-use std::time::Duration;
-use tokio::time::Instant;
 
 /// RabbitMQ's default and limit for `page_size`.
 const PAGE_SIZE_DEFAULT: usize = 100;
@@ -15,17 +13,10 @@ const PAGE_SIZE_MAX: usize = 500;
 /// Each column is looked up in each item. RabbitMQ's largest objects have fewer fields than this.
 const COLUMNS_MAX: usize = 200;
 
-/// The time for matching all names of one list. An ordinary expression needs a tenth of it for 100,000 names.
-const SEARCH_TIME_MAX: Duration = Duration::from_millis(500);
-
-/// Other tasks run after each match that takes longer than this.
-const SLOW_MATCH: Duration = Duration::from_micros(100);
-
 /// A list that is being collected. Items are kept as text, which takes a tenth of the memory.
 pub(crate) struct List<'a, 'api> {
     request: &'a ApiRequest<'api>,
-    names: Option<NameMatcher>,
-    search_time: Duration,
+    names: NameFilter,
     items: Vec<Item>,
     /// Number of items before filtering.
     total: usize,
@@ -46,9 +37,9 @@ impl<'a, 'api> List<'a, 'api> {
         let pattern = request
             .parameter("name")
             .map(|name| if request.flag("use_regex") { name.into() } else { fancy_regex::escape(name) });
-        let names = pattern.map(|pattern| NameMatcher::of_regex(&format!("(?i){pattern}"))).transpose()?;
+        let names = NameFilter::new(pattern.map(|pattern| format!("(?i){pattern}")).as_deref())?;
 
-        Ok(Self { request, names, search_time: Duration::ZERO, items: Vec::new(), total: 0 })
+        Ok(Self { request, names, items: Vec::new(), total: 0 })
     }
 
     /// Answers a request with these items.
@@ -66,7 +57,7 @@ impl<'a, 'api> List<'a, 'api> {
         tokio::task::consume_budget().await;
 
         self.total += 1;
-        if !self.matches(item["name"].as_str().unwrap_or_default()).await {
+        if !self.names.matches(item["name"].as_str().unwrap_or_default()).await {
             return;
         }
 
@@ -79,24 +70,8 @@ impl<'a, 'api> List<'a, 'api> {
         self.items.push(Item { sort_key, text });
     }
 
-    async fn matches(&mut self, name: &str) -> bool {
-        let Some(names) = &self.names else { return true };
-
-        let started_at = Instant::now();
-        let is_match = self.search_time <= SEARCH_TIME_MAX && names.matches(name);
-        let elapsed = started_at.elapsed();
-
-        self.search_time += elapsed;
-        if elapsed > SLOW_MATCH {
-            tokio::task::yield_now().await;
-        }
-        is_match
-    }
-
     pub(crate) fn finish(mut self) -> Reply {
-        if self.search_time > SEARCH_TIME_MAX {
-            return Err(ApiError::invalid("the search takes too long: use a simpler regular expression"));
-        }
+        self.names.check_complete()?;
 
         self.items.sort_by(|a, b| compare(&a.sort_key, &b.sort_key));
         if self.request.flag("sort_reverse") {

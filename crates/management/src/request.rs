@@ -32,6 +32,8 @@ pub(crate) struct ApiRequest<'a> {
     pub(crate) has_channel: AtomicBool,
     /// The header `X-Reason`, which explains to a client why its connection is closed.
     pub(crate) reason: Option<String>,
+    /// The host name or address at which the client has reached this node, without the port.
+    pub(crate) host_name: Option<String>,
     /// Set if the body is a multipart form.
     pub(crate) form_boundary: Option<String>,
     parameters: BTreeMap<String, String>,
@@ -52,6 +54,7 @@ impl<'a> ApiRequest<'a> {
             large_read: OnceCell::new(),
             has_channel: AtomicBool::new(false),
             reason: None,
+            host_name: None,
             form_boundary: None,
         }
     }
@@ -142,6 +145,20 @@ impl<'a> ApiRequest<'a> {
     /// Waits until this request may hold a whole catalog in memory. It keeps that right until it ends.
     pub(crate) async fn wait_for_large_read(&self) {
         self.large_read.get_or_init(|| async { self.api.large_reads.acquire().await.ok() }).await;
+    }
+
+    /// Whether `name` in a path means this node of the cluster.
+    ///
+    /// Tools build the name `rabbit@HOST` from the host that they ask, or from an option. So the part before the `@` does not count,
+    /// and the node that answers also has the name of that host, with or without its domain.
+    pub(crate) fn names_node(&self, name: &str, node: u64) -> bool {
+        let Some((_, host)) = name.split_once('@') else { return false };
+        let is_asked_host = |asked: &str| asked == host || asked.split('.').next() == Some(host);
+
+        match host.strip_prefix("node-").and_then(|id| id.parse::<u64>().ok()) {
+            Some(id) => id == node,
+            None => node == self.me().get() && self.host_name.as_deref().is_some_and(is_asked_host),
+        }
     }
 
     pub(crate) fn me(&self) -> NodeId {

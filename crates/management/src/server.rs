@@ -6,8 +6,9 @@ use crate::request::ApiRequest;
 use crate::routes;
 use axum::Router;
 use axum::extract::Request;
-use axum::http::Method;
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, HOST, X_CONTENT_TYPE_OPTIONS};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, Method};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use futures::future::BoxFuture;
@@ -68,6 +69,7 @@ impl ManagementApi {
                 (Protocol::WEB, false) => "http",
                 (Protocol::WEB, true) => "https",
                 (Protocol::PEER, _) => "clustering",
+                (Protocol::MONITORING, _) => "http/prometheus",
                 _ => continue,
             };
             listeners.push(Listener { protocol, address: port.address });
@@ -108,6 +110,7 @@ impl ManagementApi {
         let mut request = ApiRequest::new(self, &admin, query, body);
         request.reason =
             head.headers.get("x-reason").map(|text| String::from_utf8_lossy(text.as_bytes()).into());
+        request.host_name = host_name(&head.headers);
         request.form_boundary =
             head.headers.get(CONTENT_TYPE).and_then(|kind| multer::parse_boundary(kind.to_str().ok()?).ok());
         let reply = routes::dispatch(&request, &head.method, &segments).await;
@@ -123,6 +126,12 @@ impl ManagementApi {
         }
         reply
     }
+}
+
+fn host_name(headers: &HeaderMap) -> Option<String> {
+    let authority = Authority::try_from(headers.get(HOST)?.as_bytes()).ok()?;
+
+    Some(authority.host().to_owned())
 }
 
 /// The decoded segments after `/api`. A final slash is ignored.

@@ -169,6 +169,11 @@ impl Broker {
         }
     }
 
+    /// Whether the node has as many client connections as it allows.
+    pub fn is_at_connection_limit(&self) -> bool {
+        self.0.services.get().is_some_and(|services| services.cluster.local.connections.table.is_full())
+    }
+
     /// Whether the node is a standby, which serves no applications even when it is ready.
     pub fn is_standby(&self) -> bool {
         self.0.services.get().is_some_and(|services| services.cluster.local.gateway.is_standby())

@@ -22,7 +22,7 @@ impl Protocol {
     /// Raft and the other calls between nodes.
     pub const PEER: Self = Self("peer");
     /// The health and metrics pages.
-    pub(crate) const MONITORING: Self = Self("http");
+    pub const MONITORING: Self = Self("http");
     /// Calls that a node makes itself.
     pub(crate) const INTERNAL: Self = Self("internal");
 }

@@ -131,6 +131,11 @@ impl ConnectionTable {
         self.limits.established_max
     }
 
+    /// Whether a further login would be refused, or would evict a connection.
+    pub(crate) fn is_full(&self) -> bool {
+        self.table.lock().established.by_id.len() >= self.limits.established_max
+    }
+
     /// Waits while [`Self::admit`] would evict a client that has had no time to log in. New clients then stay in the accept queue.
     pub(super) async fn wait_for_logins(&self) {
         while self.is_full_of_new_clients() {

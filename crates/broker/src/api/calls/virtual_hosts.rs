@@ -18,7 +18,7 @@ use quorate_machine::{
 };
 use quorate_topology::{Policy, PolicyKind, Upstreams};
 use quorate_types::Permission::Administer;
-use quorate_types::{GroupId, NodeId, Reason, Refusal, VhostName};
+use quorate_types::{GroupId, NodeId, QueueName, Reason, Refusal, VhostName};
 use quorate_wire::v1;
 use serde_json::json;
 use std::time::Duration;
@@ -111,6 +111,21 @@ impl Admin {
 
         let leader = node.registry.group(host.group).and_then(|group| group.leader_node());
         HostReplicas { members, online, leader }
+    }
+
+    /// The queues of a virtual host according to this node's replica of `group`, which may be out of date. This needs no leader.
+    ///
+    /// Returns `None` if the node has no replica, or if the client may not see all queues.
+    pub fn known_queues(&self, vhost: &str, group: GroupId) -> Option<Vec<QueueName>> {
+        let caller = &self.client.caller;
+        if !caller.may(AnyInVhost(vhost))
+            || !VisibleNames::new(caller, caller.grants().ok()?, vhost).has_all_grants()
+        {
+            return None;
+        }
+
+        let replica = self.cluster().local.registry.group(group)?;
+        replica.read(|machine| Some(machine.shard()?.declared_queue_names().cloned().collect()))
     }
 
     /// Reads the policies, limits and description of a virtual host.
