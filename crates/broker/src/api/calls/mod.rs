@@ -116,20 +116,26 @@ macro_rules! calls {
     ) => {
         impl super::Admin {$(
             #[doc = concat!("Serves a [`", stringify!($message), "`]. `proto/` describes the call.")]
-            pub async fn $method(&self, $request: &$message) -> Result<$response, quorate_types::Refusal> {
-                let $admin = self;
-                let object: Option<String> = $audit;
-                let must_refresh = object.is_some() $(&& !$works_alone)?;
-                let refreshed = if must_refresh { self.refresh_permissions().await } else { Ok(()) };
-                let permitted = refreshed.and_then(|()| self.check($needs));
-                let result = match permitted {
-                    // Boxed, because the futures would nest too deeply for the compiler to compute their size.
-                    Ok(()) => Box::pin($handler).await,
-                    Err(refusal) => Err(refusal),
-                };
+            pub fn $method<'a>(
+                &'a self,
+                $request: &'a $message,
+            ) -> futures::future::BoxFuture<'a, Result<$response, quorate_types::Refusal>> {
+                // Boxed, because each crate that awaits an `async fn` would compile its body again.
+                Box::pin(async move {
+                    let $admin = self;
+                    let object: Option<String> = $audit;
+                    let must_refresh = object.is_some() $(&& !$works_alone)?;
+                    let refreshed = if must_refresh { self.refresh_permissions().await } else { Ok(()) };
+                    let permitted = refreshed.and_then(|()| self.check($needs));
+                    let result = match permitted {
+                        // Boxed, because the futures would nest too deeply for the compiler to compute their size.
+                        Ok(()) => Box::pin($handler).await,
+                        Err(refusal) => Err(refusal),
+                    };
 
-                self.audit(stringify!($method), object, result.as_ref().err());
-                result
+                    self.audit(stringify!($method), object, result.as_ref().err());
+                    result
+                })
             }
         )*}
     };
