@@ -1,88 +1,25 @@
 //! Tests the AMQP port with real nodes: failover, exchanging messages with gRPC clients, logins and permissions.
 
 use crate::access::{ADMIN_PASSWORD, CLERK_PASSWORD, no_extra_arguments, start_with_auth};
-use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
-use anyhow::{Context, Result, bail, ensure};
-use bytes::Bytes;
-use quorate_amqp::client::{Client, ClientError, CloseReason, ConnectOptions, Delivery, Event, Unconfirmed};
-use quorate_amqp::codec::method::{
-    BasicAck, BasicConsume, BasicGet, BasicPublish, ConfirmSelect, ExchangeDeclare, QueueBind, QueueDeclare,
-    QueueDelete, QueuePurge,
+use crate::harness::amqp::{
+    CHANNEL, Connection, PROPERTIES, Publisher, connect, exchange, expect_orders, next_delivery, queue,
 };
-use quorate_amqp::codec::{Method, Properties, TableBuilder, Value};
+use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use quorate_amqp::client::{ClientError, CloseReason, ConnectOptions};
+use quorate_amqp::codec::method::{
+    BasicConsume, BasicGet, BasicPublish, ExchangeDeclare, QueueBind, QueueDeclare, QueueDelete, QueuePurge,
+};
+use quorate_amqp::codec::{Method, TableBuilder, Value};
 use quorate_client::{ConsumerOptions, Message, PublisherOptions, v1};
-use std::ops::Range;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-const CHANNEL: u16 = 1;
 const ACCESS_REFUSED: u16 = 403;
-
-/// A content type, two headers and a delivery mode. The headers are not sorted, and one is an integer of one byte. A
-/// server that decoded and encoded them again would change these bytes.
-const PROPERTIES: &[u8] =
-    b"\xB0\x00\x0Atext/plain\x00\x00\x00\x12\x01zb\x07\x06regionS\x00\x00\x00\x02eu\x02";
 
 const CLERK: ConnectOptions<'static> =
     ConnectOptions { user: "clerk", password: CLERK_PASSWORD, virtual_host: "/", heartbeat_s: 0, name: None };
-
-type Connection = Client<TcpStream>;
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rule_4_amqp_connections_to_followers_survive_leader_crash() -> Result<()> {
-    let mut cluster = Cluster::start(3).await?;
-    let leader = cluster.leader().await?;
-    let followers = cluster.followers().await?;
-
-    let mut consumer = connect(&cluster, followers[0], ConnectOptions::default()).await?;
-    consumer.call(CHANNEL, exchange("shop")).await?;
-    for name in ["orders", "audit"] {
-        consumer.call(CHANNEL, queue(name)).await?;
-        consumer.bind_queue(CHANNEL, name, "shop", "order.*").await?;
-    }
-    consumer.consume(CHANNEL, "orders").await?;
-
-    let mut publisher =
-        Publisher::new(connect(&cluster, followers[1], ConnectOptions::default()).await?).await?;
-    publisher.send("shop", 0..500).await?;
-    publisher.wait_for_confirms().await?;
-    expect_orders(&mut consumer, 0..500).await?;
-
-    // When the leader dies, the consumer holds 500 unacked messages and the publisher has 500 without a confirm.
-    publisher.send("shop", 500..1_000).await?;
-    cluster.nodes[leader].kill().await?;
-    publisher.send("shop", 1_000..1_500).await?;
-    publisher.wait_for_confirms().await?;
-    expect_orders(&mut consumer, 500..1_500).await?;
-
-    let grpc = cluster.client_of(followers[0])?;
-    let message = Message::new("from gRPC").routing_key("order.paid").header("region", "us");
-    grpc.publisher(PublisherOptions::default()).publish("shop", message).await?;
-
-    let delivery = next_delivery(&mut consumer).await?;
-    let headers = Properties::decode(&delivery.message.properties)?.headers.context("no headers")?;
-    assert_eq!(delivery.message.body, "from gRPC");
-    assert_eq!(delivery.message.routing_key, "order.paid");
-    assert_eq!(headers.get("region"), Some(Value::String(b"us")));
-
-    consumer.send(CHANNEL, BasicAck { delivery_tag: delivery.tag, multiple: true });
-    consumer.close().await?;
-    let counters = cluster.counters("orders").await?;
-    assert_eq!((counters.routed, counters.acked), (1_501, 1_501));
-
-    let mut audit = grpc.consume("audit", ConsumerOptions::default()).await?;
-    for number in 0..1_500 {
-        let delivery = timeout(WAIT_TIMEOUT, audit.next()).await?.context("the consumer ended")??;
-        assert_eq!(delivery.message.payload, number.to_string());
-        assert_eq!(delivery.message.routing_key, "order.new");
-        assert!(delivery.message.headers.contains(&("region".to_owned(), Bytes::from("eu"))));
-        drop(delivery.ack());
-    }
-    audit.close().await;
-
-    cluster.finish().await
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_without_a_replica_relay_amqp_connections_with_their_user() -> Result<()> {
@@ -272,81 +209,9 @@ async fn check_permissions_of_methods(clerk: &mut Connection) -> Result<()> {
     Ok(())
 }
 
-/// A connection that publishes numbers with confirms.
-struct Publisher {
-    connection: Connection,
-    unconfirmed: Unconfirmed<()>,
-}
-
-impl Publisher {
-    async fn new(mut connection: Connection) -> Result<Self> {
-        connection.call(CHANNEL, ConfirmSelect::default()).await?;
-        Ok(Self { connection, unconfirmed: Unconfirmed::default() })
-    }
-
-    async fn send(&mut self, exchange: &str, numbers: Range<u64>) -> Result<()> {
-        let method =
-            BasicPublish { exchange: exchange.as_bytes(), routing_key: b"order.new", ..Default::default() };
-        for number in numbers {
-            self.connection.publish(CHANNEL, method, PROPERTIES, &number.to_string().into());
-            self.unconfirmed.push(());
-        }
-
-        Ok(self.connection.flush().await?)
-    }
-
-    async fn wait_for_confirms(&mut self) -> Result<()> {
-        while !self.unconfirmed.is_empty() {
-            match timeout(WAIT_TIMEOUT, self.connection.next_event()).await?? {
-                Event::Confirm(confirm) if confirm.is_ack => drop(self.unconfirmed.resolve(confirm)),
-                other => bail!("expected an ack, got {other:?}"),
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Connects to the node with this index, and opens [`CHANNEL`].
-async fn connect(cluster: &Cluster, node: usize, options: ConnectOptions<'_>) -> Result<Connection> {
-    let socket = TcpStream::connect(cluster.nodes[node].amqp_address()).await?;
-
-    let mut connection = Client::connect(socket, options).await?;
-    connection.open_channel(CHANNEL).await?;
-    Ok(connection)
-}
-
-async fn next_delivery(consumer: &mut Connection) -> Result<Delivery> {
-    match timeout(WAIT_TIMEOUT, consumer.next_event()).await?? {
-        Event::Delivery(delivery) => Ok(delivery),
-        other => bail!("expected a delivery, got {other:?}"),
-    }
-}
-
-/// Checks that the next deliveries are these numbers, each for the first time and exactly as it was published.
-async fn expect_orders(consumer: &mut Connection, numbers: Range<u64>) -> Result<()> {
-    for number in numbers {
-        let delivery = next_delivery(consumer).await?;
-
-        assert!(!delivery.redelivered, "{delivery:?}");
-        assert_eq!(delivery.message.body, number.to_string());
-        assert_eq!(delivery.message.exchange, "shop");
-        assert_eq!(delivery.message.routing_key, "order.new");
-        assert_eq!(delivery.message.properties, PROPERTIES);
-    }
-    Ok(())
-}
-
 fn expect_access_refused(error: &ClientError) -> Result<()> {
     ensure!(error.reason().is_some_and(|reason| reason.code == ACCESS_REFUSED), "expected 403, got: {error}");
     Ok(())
-}
-
-fn exchange(name: &str) -> ExchangeDeclare<'_> {
-    ExchangeDeclare { exchange: name.as_bytes(), kind: b"topic", durable: true, ..Default::default() }
-}
-
-fn queue(name: &str) -> QueueDeclare<'_> {
-    QueueDeclare { queue: name.as_bytes(), durable: true, ..Default::default() }
 }
 
 fn bind<'a>(queue: &'a str, exchange: &'a str) -> QueueBind<'a> {

@@ -1,8 +1,8 @@
 //! End-to-end tests with real processes, disks and clients, and `kill -9`.
 //!
 //! Each test starts its own cluster from the built binary. One test runs per core, except that tests which depend on
-//! the host's speed run alone ([`harness::TestLock`]). `cargo test` runs one test for each guarantee, and `cargo xtask check e2e`
-//! runs all of them. A `rule_N_` prefix refers to a numbered rule in ARCHITECTURE.md.
+//! the host's speed run alone ([`harness::TestLock`]). `cargo xtask check e2e-sample` leaves out the ignored tests, and
+//! `cargo xtask check e2e` runs all of them. A `rule_N_` prefix refers to a numbered rule in ARCHITECTURE.md.
 //!
 //! A test ends with [`harness::Cluster::finish`], which checks that no node panicked or exited unexpectedly, that all
 //! replicas are equal, and that every queue's counters add up.
@@ -25,8 +25,6 @@ mod damage;
 mod dead_letters;
 mod devices;
 mod disk;
-mod documentation;
-mod durability;
 mod endpoints;
 mod formation;
 mod harness;
@@ -47,7 +45,6 @@ mod quotas;
 mod refusals;
 mod rejoin;
 mod shards;
-mod sharing;
 mod shutdown;
 mod slow_consumer;
 mod stalled_clients;

@@ -1,21 +1,20 @@
 //! Tests MQTT connections with real nodes: relays, gRPC clients on the other side, and the ways in which a node closes them.
 
 use crate::access::{CLERK_PASSWORD, no_extra_arguments, start_with_auth};
-use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
+use crate::harness::mqtt::{Connection, connect, next_message, publish};
+use crate::harness::{Cluster, Run, WAIT_TIMEOUT, repeat_if_too_slow, wait_until};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Bytes, BytesMut};
 use futures::future::try_join_all;
 use quorate_amqp as amqp;
 use quorate_amqp::codec::method::{BasicPublish, TxCommit, TxSelect};
 use quorate_client::{ConfigureMode, ConsumerOptions, Message, PublisherOptions, v1};
-use quorate_mqtt::client::{Client, ClientError, ConnectOptions, Event};
+use quorate_mqtt::client::{ClientError, ConnectOptions, Event};
 use quorate_mqtt::codec::{Disconnect, Packet, Properties, Property, Publish, Qos, ReasonCode, Will};
 use quorate_types::mqtt::TOPIC;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
-
-type Connection = Client<TcpStream>;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_without_a_replica_relay_mqtt_connections_with_their_user() -> Result<()> {
@@ -111,6 +110,10 @@ async fn disconnect_behind_a_message_removes_the_will_before_the_next_connection
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disconnect_on_a_slow_node_precedes_the_next_connection_to_another_node() -> Result<()> {
+    repeat_if_too_slow(reconnect_while_the_former_node_is_paused).await
+}
+
+async fn reconnect_while_the_former_node_is_paused() -> Result<Run> {
     // The longest time that a new connection waits for the former one.
     const FLUSH_WAIT_MAX: Duration = Duration::from_secs(1);
     // Long enough for a connection that does not wait to overtake the former one.
@@ -145,13 +148,15 @@ async fn disconnect_on_a_slow_node_precedes_the_next_connection_to_another_node(
 
     // A busy host can delay the slow node so much that the new connection is right to go ahead.
     let is_suspended = cluster.nodes.iter().any(|node| node.log().contains("consumers are suspended"));
-    let may_overtake = is_suspended || started_at.elapsed() >= FLUSH_WAIT_MAX;
+    if is_suspended || started_at.elapsed() >= FLUSH_WAIT_MAX {
+        return cluster.finish().await.map(|()| Run::TooSlow);
+    }
 
     publish(&mut sensor, Publish::new("second", "22", Qos::AtLeastOnce)).await?;
     let topics = [next_message(&mut watcher).await?.topic, next_message(&mut watcher).await?.topic];
-    ensure!(topics == ["first", "second"] || may_overtake, "the former connection was overtaken: {topics:?}");
+    ensure!(topics == ["first", "second"], "the former connection was overtaken: {topics:?}");
 
-    cluster.finish().await
+    cluster.finish().await.map(|()| Run::Checked)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -310,33 +315,6 @@ async fn amqp_message_with_any_delivery_mode_waits_for_the_ack_of_a_sleeping_dev
         }
     }
     cluster.finish().await
-}
-
-async fn connect(cluster: &Cluster, node: usize, options: ConnectOptions<'_>) -> Result<Connection> {
-    let socket = TcpStream::connect(cluster.nodes[node].mqtt_address()).await?;
-    socket.set_nodelay(true)?;
-
-    Ok(timeout(WAIT_TIMEOUT, Client::connect(socket, options)).await??)
-}
-
-/// Returns the code of the `PUBACK`.
-async fn publish(client: &mut Connection, message: Publish) -> Result<ReasonCode> {
-    client.publish(message);
-
-    match timeout(WAIT_TIMEOUT, client.next_event()).await?? {
-        Event::Acked { code, .. } => Ok(code),
-        other => bail!("{other:?}"),
-    }
-}
-
-async fn next_message(client: &mut Connection) -> Result<Publish> {
-    match timeout(WAIT_TIMEOUT, client.next_event()).await?? {
-        Event::Message(message) => {
-            client.ack(&message);
-            Ok(message)
-        }
-        other => bail!("{other:?}"),
-    }
 }
 
 async fn closing_code(client: &mut Connection) -> Result<ReasonCode> {

@@ -19,7 +19,7 @@ async fn prove_passes_while_killing_nodes() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo xtask check e2e`"]
-async fn rule_7_commits_move_messages_exactly_once_despite_crashes() -> Result<()> {
+async fn commits_move_messages_exactly_once_under_load_despite_crashes() -> Result<()> {
     let _lock = TestLock::exclusive()?;
     let arguments =
         ["prove", "--exactly-once", "--duration", "15s", "--seed", "2", "--rate", "4000", "--output", "json"];

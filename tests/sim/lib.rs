@@ -10,6 +10,8 @@
 //! - `promotion`: stops a standby at a random moment, and checks its promotion.
 //! - `scenario`: scripted tests, for situations that random seeds are unlikely to produce.
 
+#![cfg(feature = "simulator")]
+
 mod bugs;
 mod clock;
 mod cluster;

@@ -417,6 +417,13 @@ impl Scenario {
         groups.iter().any(|g| g.id() == group && g.leadership().borrow().is_leader)
     }
 
+    /// The term in which a node leads a group, if that group is idle.
+    #[must_use]
+    pub fn idle_term(&self, node: u64, group: GroupId) -> Option<u64> {
+        let groups = self.world.cluster.nodes[node_index(node)].groups();
+        groups.iter().find(|one| one.id() == group && one.leads_idle_group())?.leading_term()
+    }
+
     /// Opens the storage of a node that is down, calls `inspect` with it, and closes it.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! Checks that the tests and files which documents refer to exist, so that a rename cannot leave a guarantee without
 //! its test.
 
-use crate::source::{Source, Violation, is_test_only};
+use crate::source::{Runner, Source, Violation, is_test_only};
 use crate::workspace::Document;
 use proc_macro2::{TokenStream, TokenTree};
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ const TEST_COLUMN: &str = "held by";
 
 /// Reports names in backquotes that are not tests, in table columns with the header [`TEST_COLUMN`].
 pub fn tests_exist(document: &Document, sources: &[Source]) -> Vec<Violation> {
-    let known = test_names(sources);
+    let known = test_names(sources.iter());
     let missing = referenced_tests(&document.text).into_iter().filter(|(_, name)| !known.contains(name));
     missing
         .map(|(line, name)| Violation {
@@ -23,6 +23,16 @@ pub fn tests_exist(document: &Document, sources: &[Source]) -> Vec<Violation> {
             message: format!("there is no test `{name}`"),
         })
         .collect()
+}
+
+/// The rules of ARCHITECTURE.md for which `cargo test` runs no test.
+pub fn rules_without_default_test(sources: &[Source]) -> Vec<u32> {
+    const RULES: u32 = 12;
+
+    let names = test_names(sources.iter().filter(|source| source.runner == Runner::CargoTest));
+    let has_test = |rule: &u32| names.iter().any(|name| name.starts_with(&format!("rule_{rule}_")));
+
+    (1..=RULES).filter(|rule| !has_test(rule)).collect()
 }
 
 /// Reports links to files of this repository that do not exist.
@@ -63,7 +73,7 @@ fn referenced_tests(text: &str) -> Vec<(usize, String)> {
     found
 }
 
-fn test_names(sources: &[Source]) -> BTreeSet<String> {
+fn test_names<'a>(sources: impl Iterator<Item = &'a Source>) -> BTreeSet<String> {
     let mut finder = TestFinder::default();
     for source in sources {
         finder.visit_file(&source.syntax);

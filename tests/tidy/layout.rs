@@ -1,7 +1,7 @@
 //! Rules about file layout and leftovers: code in `lib.rs`, markers of unfinished work, local paths, unused files and
 //! tests that never run.
 
-use crate::source::{Scope, Source, Violation};
+use crate::source::{Runner, Scope, Source, Violation};
 use crate::workspace::{Document, Workspace};
 use syn::Item;
 
@@ -64,25 +64,25 @@ pub fn no_orphans(workspace: &Workspace) -> Vec<Violation> {
         .collect()
 }
 
-/// Reports tests in targets with `test = false`. That setting saves building the target twice, but its tests silently
-/// never run.
+/// Reports tests in targets with `test = false` that no suite names. That setting saves building the target, but its tests
+/// silently never run.
 pub fn every_test_runs(source: &Source) -> Vec<Violation> {
-    let never_run = !source.tested && (source.test_lines > 0 || source.scope == Scope::Test);
+    let never_run = source.runner == Runner::None && (source.test_lines > 0 || source.scope == Scope::Test);
     let what = "these tests never run, because their target has `test = false` in Cargo.toml";
     never_run.then(|| source.violation(1, what)).into_iter().collect()
 }
 
 #[test]
 fn test_that_never_runs_is_reported() {
-    let count = |tested: bool, scope: Scope, text: &str| {
-        every_test_runs(&Source { tested, scope, ..Source::snippet("x", "crates/x/src/a.rs", text) }).len()
+    let count = |runner: Runner, scope: Scope, text: &str| {
+        every_test_runs(&Source { runner, scope, ..Source::snippet("x", "crates/x/src/a.rs", text) }).len()
     };
-    assert_eq!(count(true, Scope::Shipped, "fn a() {}\n#[test]\nfn b() {}"), 0);
-    assert_eq!(count(false, Scope::Shipped, "fn a() {}"), 0);
-    assert_eq!(count(false, Scope::Shipped, "fn a() {}\n#[test]\nfn b() {}"), 1);
+    assert_eq!(count(Runner::CargoTest, Scope::Shipped, "fn a() {}\n#[test]\nfn b() {}"), 0);
+    assert_eq!(count(Runner::None, Scope::Shipped, "fn a() {}"), 0);
+    assert_eq!(count(Runner::None, Scope::Shipped, "fn a() {}\n#[test]\nfn b() {}"), 1);
     // A test target, or a file behind `#[cfg(test)]`.
-    assert_eq!(count(true, Scope::Test, "fn a() {}"), 0);
-    assert_eq!(count(false, Scope::Test, "fn a() {}"), 1);
+    assert_eq!(count(Runner::CargoTest, Scope::Test, "fn a() {}"), 0);
+    assert_eq!(count(Runner::None, Scope::Test, "fn a() {}"), 1);
 }
 
 #[test]

@@ -146,6 +146,22 @@ fn every_test_listed_for_an_invariant_exists() {
 }
 
 #[test]
+fn cargo_test_checks_every_rule() {
+    let unchecked = with_workspace(|workspace| documents::rules_without_default_test(&workspace.sources));
+
+    assert!(unchecked.is_empty(), "`cargo test` has no test for the rules {unchecked:?}");
+}
+
+#[test]
+fn plain_build_has_no_test_features() {
+    let mut cargo = std::process::Command::new(env!("CARGO"));
+    cargo.args("tree --workspace --offline --edges=normal --invert=tokio --depth=0 --format={f}".split(' '));
+    let features = String::from_utf8(cargo.output().expect("cargo runs").stdout).expect("cargo prints text");
+
+    assert!(features.contains("rt-multi-thread") && !features.contains("test-util"), "{features}");
+}
+
+#[test]
 fn every_decoder_has_a_fuzz_target() {
     enforce(|workspace| {
         let table = workspace.document(decoders::TABLE).expect("the table of fuzz targets exists");

@@ -26,8 +26,7 @@ pub struct Source {
     pub path: PathBuf,
     pub text: String,
     pub scope: Scope,
-    /// Whether tests in this file run. False if its target has `test = false`.
-    pub tested: bool,
+    pub runner: Runner,
     /// The complete syntax tree, including tests.
     pub syntax: syn::File,
     /// The items that are not test-only. Empty in [`Scope::Test`].
@@ -50,8 +49,23 @@ impl fmt::Display for Violation {
     }
 }
 
+/// The command that runs the tests of a source's target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Runner {
+    CargoTest,
+    /// A suite of `cargo xtask check`, or `cargo bench`.
+    OtherCommand,
+    None,
+}
+
 impl Source {
-    pub fn parse(krate: &str, path: PathBuf, text: String, scope: Scope, tested: bool) -> syn::Result<Self> {
+    pub fn parse(
+        krate: &str,
+        path: PathBuf,
+        text: String,
+        scope: Scope,
+        runner: Runner,
+    ) -> syn::Result<Self> {
         let syntax = syn::parse_file(&text)?;
         let mut test_lines = 0;
         let shipped = match scope {
@@ -60,12 +74,13 @@ impl Source {
                 strip_test_items(syntax.items.clone(), &mut test_lines)
             }
         };
-        Ok(Self { krate: krate.to_owned(), path, text, scope, tested, syntax, shipped, test_lines })
+        Ok(Self { krate: krate.to_owned(), path, text, scope, runner, syntax, shipped, test_lines })
     }
 
     /// Parses a snippet for a rule's own tests.
     pub fn snippet(krate: &str, path: &str, text: &str) -> Self {
-        Self::parse(krate, path.into(), text.to_owned(), Scope::Shipped, true).expect("the snippet parses")
+        Self::parse(krate, path.into(), text.to_owned(), Scope::Shipped, Runner::CargoTest)
+            .expect("the snippet parses")
     }
 
     pub fn violation(&self, line: usize, message: impl Into<String>) -> Violation {

@@ -1,12 +1,15 @@
 //! Loads the workspace: members, manifests, dependencies, documents, and the sources reachable through `mod` lines.
 
 use crate::crates;
-use crate::source::{Scope, Source, is_test_only};
+use crate::source::{Runner, Scope, Source, is_test_only};
 use anyhow::{Context, Result};
 use cargo_metadata::{DependencyKind, MetadataCommand, Package, TargetKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use syn::{Expr, ExprLit, Item, Lit, Meta};
+
+/// The table of `cargo xtask check`.
+const SUITES: &str = include_str!("../../xtask/src/suites.rs");
 
 /// One dependency of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,8 +109,15 @@ fn read_targets(root: &Path, package: &Package, sources: &mut BTreeMap<PathBuf, 
         };
         let file = target.src_path.as_std_path();
         let children = file.parent().context("a target is in a directory")?.to_owned();
-        let tested = target.test || target.is_kind(TargetKind::Bench);
-        let target = Target { krate: short_name(&package.name), tested };
+        let is_in_suite = scope == Scope::Test && SUITES.contains(&format!("--test {}", target.name));
+        let runner = if target.test {
+            Runner::CargoTest
+        } else if is_in_suite || target.is_kind(TargetKind::Bench) {
+            Runner::OtherCommand
+        } else {
+            Runner::None
+        };
+        let target = Target { krate: short_name(&package.name), runner };
         read_module(root, &target, file, &children, scope, sources)?;
     }
     Ok(())
@@ -116,7 +126,7 @@ fn read_targets(root: &Path, package: &Package, sources: &mut BTreeMap<PathBuf, 
 /// Properties shared by all files of a target.
 struct Target<'a> {
     krate: &'a str,
-    tested: bool,
+    runner: Runner,
 }
 
 /// Reads a module's file and, recursively, its child modules from the directory `children`.
@@ -130,7 +140,7 @@ fn read_module(
 ) -> Result<()> {
     let path = file.strip_prefix(root)?.to_owned();
     let text = std::fs::read_to_string(file).with_context(|| format!("reading {}", file.display()))?;
-    let source = Source::parse(target.krate, path.clone(), text, scope, target.tested)
+    let source = Source::parse(target.krate, path.clone(), text, scope, target.runner)
         .with_context(|| format!("parsing {}", path.display()))?;
     for module in child_modules(&source.syntax.items, children, file, scope) {
         read_module(root, target, &module.file, &module.children, module.scope, sources)?;

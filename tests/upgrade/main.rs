@@ -1,4 +1,4 @@
-//! The rolling upgrade test: `cargo run -p quorate-tests --bin upgrade`.
+//! The rolling upgrade test: `cargo xtask check upgrade`.
 //!
 //! Upgrades a cluster of real processes node by node, under load, from the binary of an older commit to the binary of
 //! this tree, and checks that clients are not affected. It is a separate command because it builds two binaries.

@@ -1,10 +1,11 @@
 //! `cargo xtask check`: runs suites, and prints a summary. A failed suite does not stop the others.
 
 use crate::options::Options;
-use crate::suites::{Program, Schedule, Suite};
+use crate::suites::{Due, Program, Schedule, Suite};
 use crate::tools::{self, NODE};
 use crate::transcript::{self, Outcome};
-use crate::workspace::{self, BROWSER_TESTS, Build, PYTHON_TESTS, command};
+use crate::workspace::{self, BROWSER_TESTS, Build, PYTHON_TESTS, command, execute};
+use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 use std::process::Command;
 use std::thread::{self, JoinHandle};
@@ -97,10 +98,22 @@ fn prepare(suite: &Suite, arguments: &[&str]) -> io::Result<Command> {
             prepared = command("cargo");
             prepared.args(words.split(' ')).envs(given_binary()?.map(|path| (BINARY_VARIABLE, path)));
         }
+        Program::Test(schedule, words) => {
+            // A build in the background would keep the target directory locked.
+            execute(command("cargo").args(["test", "--no-run", "--quiet"]).args(words.split(' ')))?;
+
+            prepared = cargo(schedule);
+            prepared
+                .arg("test")
+                .args(words.split(' '))
+                .envs(given_binary()?.map(|path| (BINARY_VARIABLE, path)));
+            set_effort(&mut prepared, suite.due);
+        }
         Program::Clippy(words) => {
             // Cargo locks a target directory during a build, so Clippy needs its own.
-            prepared = command("nice");
-            prepared.args(["-n", "19", "cargo", "clippy"]).args(words.split(' '));
+            prepared = cargo(suite.schedule());
+            prepared.args(["clippy", "--workspace", "--locked", "--features=quorate-bench/compare"]);
+            prepared.args(words.split(' ')).args(["--", "-D", "warnings"]);
             prepared.env("CARGO_TARGET_DIR", workspace::target_directory()?.join("lint"));
         }
         Program::Pytest(build, words) => {
@@ -123,6 +136,31 @@ fn prepare(suite: &Suite, arguments: &[&str]) -> io::Result<Command> {
 
     prepared.args(arguments);
     Ok(prepared)
+}
+
+fn cargo(schedule: Schedule) -> Command {
+    if schedule != Schedule::Background {
+        return command("cargo");
+    }
+
+    let mut nice = command("nice");
+    nice.args(["-n", "19", "cargo"]);
+    nice
+}
+
+/// Selects the number of cases (`crates/fuzz/src/effort.rs`). Before a release, the cases are new ones, unless the user has chosen a seed.
+fn set_effort(tests: &mut Command, due: Due) {
+    const SEED_VARIABLE: &str = "PROPTEST_RNG_SEED";
+    /// The value in `.cargo/config.toml`.
+    const SEED_DEFAULT: &str = "1";
+
+    tests.env("TEST_EFFORT", if due == Due::Merge { "merge" } else { "release" });
+
+    if due != Due::Merge && env::var(SEED_VARIABLE).is_ok_and(|seed| seed == SEED_DEFAULT) {
+        let seed = RandomState::new().hash_one(());
+        println!("To repeat the random cases of the next suite, set {SEED_VARIABLE}={seed}");
+        tests.env(SEED_VARIABLE, seed.to_string());
+    }
 }
 
 fn binary(build: Build) -> io::Result<PathBuf> {

@@ -2,7 +2,7 @@
 
 use crate::tools::*;
 use crate::workspace::Build;
-use Program::{Cargo, Clippy, Node, Pytest, Run};
+use Program::{Cargo, Clippy, Node, Pytest, Run, Test};
 
 /// A check that has a name on the command line.
 pub(crate) struct Suite {
@@ -27,8 +27,11 @@ pub(crate) enum Due {
 /// A program with its arguments, which are split at spaces.
 #[derive(Clone, Copy)]
 pub(crate) enum Program {
-    /// A suite before a merge must select `--workspace`. With `--package`, cargo compiles everything again with other features.
     Cargo(&'static str),
+    /// The arguments of `cargo test`. These tests run as many cases as is [due](Due). A suite before a merge must select
+    /// `--workspace`: with `--package`, cargo compiles everything again with other features.
+    Test(Schedule, &'static str),
+    /// The targets to check.
     Clippy(&'static str),
     /// Runs in `tests/python`.
     Pytest(Build, &'static str),
@@ -44,7 +47,7 @@ pub(crate) enum Schedule {
     Alone,
     /// At the same time as its neighbours of this kind, because they spend much of their time waiting.
     Together,
-    /// With the CPU time that the later suites leave.
+    /// With the CPU time that the later suites leave. It must not depend on real time.
     Background,
 }
 
@@ -80,15 +83,74 @@ pub(crate) const SUITES: &[Suite] = &[
         due: Due::Merge,
         minutes: 6,
         tools: &[],
-        program: Clippy("--workspace --all-targets --features quorate-bench/compare --locked -- -D warnings"),
+        program: Clippy("--all-targets"),
+    },
+    Suite {
+        name: "lint-tests",
+        checks: "The same for the test programs that `cargo test` leaves out",
+        due: Due::Merge,
+        minutes: 1,
+        tools: &[],
+        program: Clippy("--test *"),
     },
     Suite {
         name: "test",
-        checks: "Every crate, and a sample of the simulator and of real processes",
+        checks: "The README's command: all unit tests, and each rule",
         due: Due::Merge,
-        minutes: 14,
+        minutes: 5,
         tools: &[],
         program: Cargo("test --workspace"),
+    },
+    Suite {
+        name: "sim-sample",
+        checks: "The simulated scenarios, ten seeds and two planted bugs",
+        due: Due::Merge,
+        minutes: 8,
+        tools: &[],
+        program: Test(Schedule::Background, "--workspace --test sim"),
+    },
+    Suite {
+        name: "properties",
+        checks: "The state machine and the storage, with a tenth of their cases",
+        due: Due::Merge,
+        minutes: 4,
+        tools: &[],
+        program: Test(
+            Schedule::Background,
+            "--workspace --test suite -- --include-ignored --skip fresh_seeds",
+        ),
+    },
+    Suite {
+        name: "fuzz",
+        checks: "The fuzz targets, with a tenth of their inputs",
+        due: Due::Merge,
+        minutes: 1,
+        tools: &[],
+        program: Test(Schedule::Background, "--workspace --tests fuzz"),
+    },
+    Suite {
+        name: "cuts-sample",
+        checks: "Power cuts of a real file system",
+        due: Due::Merge,
+        minutes: 1,
+        tools: &[LOOP_DEVICES],
+        program: Test(Schedule::Alone, "--workspace --test power_cut"),
+    },
+    Suite {
+        name: "consensus",
+        checks: "Three replicas in one process, with real elections",
+        due: Due::Merge,
+        minutes: 1,
+        tools: &[],
+        program: Test(Schedule::Alone, "--workspace --test cluster"),
+    },
+    Suite {
+        name: "e2e-sample",
+        checks: "The tests with real processes, without the longest",
+        due: Due::Merge,
+        minutes: 4,
+        tools: &[],
+        program: Test(Schedule::Alone, "--workspace --test e2e"),
     },
     Suite {
         name: "amqp",
@@ -152,9 +214,15 @@ pub(crate) const SUITES: &[Suite] = &[
         due: Due::Release,
         minutes: 50,
         tools: &[],
-        program: Cargo(
-            "test --workspace --lib --test suite --test cluster --test power_cut --config env.FULL_TESTS='1' -- --include-ignored",
-        ),
+        program: Test(Schedule::Alone, "--workspace --lib --test suite --test cluster -- --include-ignored"),
+    },
+    Suite {
+        name: "cuts",
+        checks: "Five times as many power cuts of a real file system",
+        due: Due::Release,
+        minutes: 2,
+        tools: &[LOOP_DEVICES],
+        program: Test(Schedule::Alone, "--workspace --test power_cut --"),
     },
     Suite {
         name: "e2e",
@@ -162,7 +230,7 @@ pub(crate) const SUITES: &[Suite] = &[
         due: Due::Release,
         minutes: 25,
         tools: &[IPTABLES],
-        program: Cargo("test --workspace --test e2e --config env.FULL_TESTS='1' -- --include-ignored"),
+        program: Test(Schedule::Alone, "--workspace --test e2e -- --include-ignored"),
     },
     Suite {
         name: "sim",
@@ -170,8 +238,9 @@ pub(crate) const SUITES: &[Suite] = &[
         due: Due::Release,
         minutes: 30,
         tools: &[],
-        program: Cargo(
-            "test --profile sim --package quorate-tests --test sim --config env.FULL_TESTS='1' -- --include-ignored",
+        program: Test(
+            Schedule::Alone,
+            "--profile sim --package quorate-tests --test sim -- --include-ignored",
         ),
     },
     Suite {
@@ -188,7 +257,7 @@ pub(crate) const SUITES: &[Suite] = &[
         due: Due::Release,
         minutes: 20,
         tools: &[],
-        program: Run(Build::Upgrade, ""),
+        program: Test(Schedule::Alone, "--workspace --test upgrade --"),
     },
     Suite {
         name: "prove",
@@ -343,6 +412,7 @@ impl Suite {
     pub(crate) fn schedule(&self) -> Schedule {
         match self.program {
             Clippy(_) => Schedule::Background,
+            Test(schedule, _) => schedule,
             Pytest(..) | Node(_) if self.due == Due::Merge => Schedule::Together,
             _ => Schedule::Alone,
         }
@@ -352,7 +422,7 @@ impl Suite {
     pub(crate) fn essential_tools(&self) -> &'static [Tool] {
         match self.program {
             Pytest(..) => &[PYTHON, OPENSSL],
-            Cargo(words) if words.starts_with("test ") => &[],
+            Test(..) if self.tools == [IPTABLES] => &[],
             _ => self.tools,
         }
     }

@@ -48,6 +48,11 @@ pub(crate) const IPTABLES: Tool = Tool {
     probe: "command -v ip && command -v iptables",
     packages: &["iproute2", "iptables"],
 };
+pub(crate) const LOOP_DEVICES: Tool = Tool {
+    name: "root, with loop devices",
+    probe: "command -v mkfs.ext4 && unshare --mount true && losetup --find",
+    packages: &["e2fsprogs"],
+};
 pub(crate) const CURL: Tool =
     Tool { name: "curl, jq", probe: "command -v curl && command -v jq", packages: &["curl", "jq"] };
 pub(crate) const MOSQUITTO: Tool =

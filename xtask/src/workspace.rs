@@ -17,8 +17,6 @@ pub(crate) enum Build {
     Release,
     /// `sim`, as the suite `sim` builds it.
     Simulator,
-    /// `upgrade`, as `cargo test --workspace` builds it.
-    Upgrade,
 }
 
 impl Build {
@@ -28,9 +26,8 @@ impl Build {
         // same features only if it builds the same packages with a test or an example.
         let (arguments, path) = match self {
             Self::Test => ("build --workspace --bin quorate --example publish", "debug/quorate"),
-            Self::Release => ("build --release", "release/quorate"),
+            Self::Release => ("build --release --bin quorate", "release/quorate"),
             Self::Simulator => ("build --profile sim --package quorate-tests --test sim", "sim/sim"),
-            Self::Upgrade => ("build --workspace --bin upgrade --example publish", "debug/upgrade"),
         };
 
         execute(command("cargo").args(arguments.split(' ')))?;

@@ -56,9 +56,9 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, (Storage, TempDir)> for Re
     }
 }
 
-#[test]
-fn openraft_suite_passes_on_simulated_disks() {
-    TokioRuntime::run(Suite::test_all(Simulated)).unwrap();
+#[tokio::test(start_paused = true)]
+async fn openraft_suite_passes_on_simulated_disks() {
+    Suite::test_all(Simulated).await.unwrap();
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Shared helpers for fuzz targets. A target is a test next to a decoder. `cargo test` runs it briefly with random
+//! Shared helpers for fuzz targets. A target is a test next to a decoder. `cargo test` runs it with a fixed set of random
 //! inputs, and `cargo bolero test` runs it with coverage guidance and no time limit (docs/development/fuzzing.md).
 //!
 //! Purely random bytes fail a decoder's first check. A target therefore generates a valid value ([`Source::any`]),
@@ -16,8 +16,8 @@ mod target;
 
 pub use any::InvalidValue;
 pub use bolero;
-pub use effort::{cases, is_full_run};
+pub use effort::{Effort, cases, is_full_run};
 pub use memory::{count_allocations, freed_bytes, peak_bytes};
-pub use run::{InputStats, target_time};
+pub use run::{INPUT_BYTES_MAX, InputStats, seeded_inputs, uses_bolero};
 pub use source::Source;
 pub use target::{Codec, Target};

@@ -1,13 +1,31 @@
 //! Runs a fuzz target, and checks that enough of its inputs were useful.
 
-use crate::effort::is_full_run;
+use crate::effort::cases;
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
-/// How long one fuzz target runs: 100 ms in `cargo test`, a second in a full run. Bolero ignores this value if
-/// `BOLERO_RANDOM_TEST_TIME_MS` is set.
-pub fn target_time() -> Duration {
-    Duration::from_millis(if is_full_run() { 1_000 } else { 100 })
+/// The longest input. A target needs far fewer bytes for most values.
+pub const INPUT_BYTES_MAX: usize = 1_024;
+
+/// The inputs of one target before a release.
+const INPUTS_FULL: u32 = 20_000;
+
+/// Whether bolero chooses the inputs, because a fuzzer or one of its variables asks for that.
+pub fn uses_bolero() -> bool {
+    std::env::vars_os().any(|(name, _)| name.to_string_lossy().contains("BOLERO_"))
+}
+
+/// The inputs of a target in an ordinary test run. They follow from the seed of the property tests, and not from the speed of the machine.
+pub fn seeded_inputs() -> impl Iterator<Item = Vec<u8>> {
+    let seed = std::env::var("PROPTEST_RNG_SEED").ok().and_then(|seed| seed.parse().ok());
+    let mut random = SmallRng::seed_from_u64(seed.unwrap_or(1));
+
+    (0..cases(INPUTS_FULL)).map(move |_| {
+        let mut input = vec![0; random.random_range(0..=INPUT_BYTES_MAX)];
+        random.fill(&mut input[..]);
+        input
+    })
 }
 
 /// Runs a fuzz target inside a test: `run!(|source, stats| …)`. The body builds values from `source` and reports the
@@ -17,19 +35,19 @@ pub fn target_time() -> Duration {
 macro_rules! run {
     (|$source:ident, $stats:ident| $body:expr) => {{
         let stats = $crate::InputStats::default();
-        {
+        let check = |input: &[u8]| {
             let $stats = &stats;
-            $crate::bolero::check!().with_test_time($crate::target_time()).with_max_len(1_024).for_each(
-                |input: &[u8]| {
-                    let $source = &mut $crate::Source::new(input);
-                    $stats.count_input();
-                    $body
-                },
-            );
+            let $source = &mut $crate::Source::new(input);
+            $stats.count_input();
+            $body
+        };
+
+        if $crate::uses_bolero() {
+            $crate::bolero::check!().with_max_len($crate::INPUT_BYTES_MAX).for_each(check);
+        } else {
+            $crate::seeded_inputs().for_each(|input| check(&input));
+            stats.assert_effective();
         }
-        // Not reached under `cargo bolero test`.
-        #[allow(unreachable_code, reason = "under a fuzzer the loop above never returns")]
-        stats.assert_effective();
     }};
 }
 
@@ -63,14 +81,11 @@ impl InputStats {
     }
 
     /// Asserts that at least one input in eight produced a valid value, and that some damaged encoding was refused.
-    /// Checks nothing if there were fewer than 100 inputs.
     pub fn assert_effective(&self) {
         let [inputs, valid, refused] =
             [&self.inputs, &self.valid, &self.refused].map(|n| n.load(Ordering::Relaxed));
-        // A replayed seed or a small corpus has too few inputs for meaningful ratios.
-        if inputs >= 100 {
-            assert!(8 * valid >= inputs, "too few inputs produced a valid value: {self:?}");
-            assert!(refused > 0, "no damaged input was refused: {self:?}");
-        }
+
+        assert!(8 * valid >= inputs, "too few inputs produced a valid value: {self:?}");
+        assert!(refused > 0, "no damaged input was refused: {self:?}");
     }
 }

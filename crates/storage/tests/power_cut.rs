@@ -1,8 +1,8 @@
 //! Tests power cuts on a real file system during appends and checkpoints. An ext4 image on a loop device is shut down
 //! without flushing its journal and is then mounted again. All confirmed data must still exist.
 //!
-//! Needs root, loop devices and mkfs.ext4. Without them the test prints why it cannot run, and passes.
-//! `cargo test --workspace --test power_cut -- --cuts 200` cuts the power more often.
+//! Needs root, loop devices and mkfs.ext4. `cargo xtask check cuts` runs it, and
+//! `cargo xtask check cuts -- --cuts 200` cuts the power more often.
 
 #![allow(
     clippy::unwrap_used,
@@ -26,8 +26,9 @@ use std::time::Duration;
 use support::{Rng, block, body, id};
 
 const GROUPS: u64 = 3;
-/// Power cuts in a full run, and in the default run.
-const CUTS: (u64, u64) = (20, 4);
+/// Power cuts before a merge, and before a release.
+const CUTS: u64 = 4;
+const CUTS_FULL: u64 = 20;
 /// Number of rows in each checkpoint of the last group. This is more than the store writes in one sled batch.
 const ROWS_MANY: u64 = 40_000;
 const ROWS_FEW: u64 = 40;
@@ -41,7 +42,7 @@ fn main() -> ExitCode {
         ["--list", ..] => {}
         ["cut", cuts] => run_power_cuts(cuts.parse().unwrap()),
         ["--cuts", cuts] => run_in_mount_namespace(cuts.parse().expect("--cuts takes a number")),
-        _ => run_in_mount_namespace(if is_full_run() { CUTS.0 } else { CUTS.1 }),
+        _ => run_in_mount_namespace(if is_full_run() { CUTS_FULL } else { CUTS }),
     }
     ExitCode::SUCCESS
 }
@@ -243,30 +244,20 @@ fn command(program: &str, arguments: &[&str]) -> Result<(), String> {
 /// Runs the power cuts in a private mount namespace. Otherwise any process that creates a mount namespace would copy
 /// the mount, and that copy would keep the stopped file system alive.
 fn run_in_mount_namespace(cuts: u64) {
-    if let Err(reason) = command("unshare", &["--mount", "true"]) {
-        return println!("SKIPPED: power cuts: no mount namespace can be created here ({reason})");
-    }
-
     let mut unshare = Command::new("unshare");
     unshare.arg("--mount").arg(std::env::current_exe().unwrap()).args(["cut", &cuts.to_string()]);
     assert!(unshare.status().unwrap().success(), "the power cuts failed");
 }
 
 fn run_power_cuts(cuts: u64) {
-    let image = match Image::create() {
-        Ok(image) => image,
-        Err(reason) => return println!("SKIPPED: power cuts: no ext4 image can be mounted here ({reason})"),
-    };
+    let image = Image::create().expect("an ext4 image can be mounted");
     let mut confirms: Vec<String> = Vec::new();
     let mut rng = Rng::new(1);
     for round in 0..cuts {
         // Alternate short and long runs, to cover both a growing directory and reused segments.
         let lines = 10 + rng.below(if round % 2 == 0 { 100 } else { 1500 });
         let pause = Duration::from_millis(rng.below(1_000));
-        if let Err(error) = write_and_cut(&image, round, lines, pause, &mut confirms) {
-            assert!(round == 0, "round {round}: {error}");
-            return println!("SKIPPED: power cuts: the file system cannot be shut down here ({error})");
-        }
+        write_and_cut(&image, round, lines, pause, &mut confirms).expect("the file system can be shut down");
         image.unmount().unwrap();
         image.mount().unwrap();
         check(&image, round, &confirms);

@@ -1,9 +1,11 @@
 //! The test harness: starts clusters of real processes, generates traffic, injects faults and checks results.
 
+pub mod amqp;
 mod binary;
 mod certificates;
 mod cluster;
 mod http;
+pub mod mqtt;
 mod network;
 mod node;
 mod ports;
@@ -24,4 +26,4 @@ pub use prove::ProveRun;
 pub use small_disk::SmallDisk;
 pub use test_lock::TestLock;
 pub use traffic::{consume, numbered_payloads, publish};
-pub use wait::{WAIT_TIMEOUT, wait_until};
+pub use wait::{Run, WAIT_TIMEOUT, repeat_if_too_slow, wait_until};

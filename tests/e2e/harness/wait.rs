@@ -25,3 +25,23 @@ pub async fn wait_until<T>(what: &str, mut check: impl AsyncFnMut() -> Result<T>
         }
     }
 }
+
+/// Whether a run of a test has checked its subject.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Run {
+    Checked,
+    /// The host was too slow for the situation that the test needs, for example because a node has stopped waiting.
+    TooSlow,
+}
+
+/// Repeats `test` until a run has checked its subject. Fails if a run fails, or if every run is too slow.
+pub async fn repeat_if_too_slow(mut test: impl AsyncFnMut() -> Result<Run>) -> Result<()> {
+    const RUNS_MAX: usize = 10;
+
+    for _ in 0..RUNS_MAX {
+        if test().await? == Run::Checked {
+            return Ok(());
+        }
+    }
+    bail!("the host was too slow in each of {RUNS_MAX} runs")
+}

@@ -2,7 +2,7 @@
 
 use super::proxy::Proxies;
 use super::{Application, CHANNEL, key, put, start_cluster, wait_for_length, wait_for_link};
-use crate::harness::wait_until;
+use crate::harness::{Run, repeat_if_too_slow, wait_until};
 use anyhow::{Result, ensure};
 use quorate_amqp::client::ConnectOptions;
 use quorate_amqp::codec::method::QueueDelete;
@@ -75,6 +75,10 @@ async fn next_leader_deletes_the_queues_of_a_deleted_link() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn link_moves_no_message_that_is_published_after_its_change() -> Result<()> {
+    repeat_if_too_slow(publish_after_each_change).await
+}
+
+async fn publish_after_each_change() -> Result<Run> {
     let cluster = start_cluster(1).await?;
     let client = cluster.client(0)?;
     let mut application = Application::connect(&cluster, ConnectOptions::default()).await?;
@@ -93,7 +97,7 @@ async fn link_moves_no_message_that_is_published_after_its_change() -> Result<()
 
         // On an overloaded machine, the node has answered without waiting for the link.
         if started_at.elapsed() >= STOP_WAIT_MAX {
-            return cluster.finish().await;
+            return cluster.finish().await.map(|()| Run::TooSlow);
         }
         application.publish("", name, 0..3).await?;
     }
@@ -103,7 +107,7 @@ async fn link_moves_no_message_that_is_published_after_its_change() -> Result<()
     wait_for_length(&cluster, "deleted", 3).await?;
     assert_eq!(cluster.counters("old").await?.routed, 0);
 
-    cluster.finish().await
+    cluster.finish().await.map(|()| Run::Checked)
 }
 
 /// Imports a local shovel that has the name of its source.

@@ -7,9 +7,9 @@ use quorate_sim::{BUGS, Pool, find_bug};
 /// Half of the bugs must be detected within this many runs.
 const MEDIAN_RUNS_MAX: usize = 50;
 
-/// The bugs tested in the default run. Almost every seed detects them, so they need one or two seeds each, even after a
+/// The bugs tested before a merge, in addition to that of `smoke`. Almost every seed detects them, so they need one or two seeds each, even after a
 /// code change alters the run of every seed.
-const SAMPLE: &[&str] = &["skip the fsync", "apply an entry twice", "confirm before commit"];
+const SAMPLE: &[&str] = &["apply an entry twice", "confirm before commit"];
 
 #[test]
 fn sample_of_planted_bugs_is_detected() -> Result<()> {

@@ -1,18 +1,16 @@
 //! Checks that a seed gives the same run, byte for byte, in different processes.
 
 use crate::{one_core, pool};
-use quorate_fuzz::is_full_run;
 
 #[test]
+#[ignore = "run by `cargo xtask check sim`"]
 fn the_same_seed_gives_the_same_trace_in_two_processes() {
     let _core = one_core();
-    let seeds: &[u64] = if is_full_run() { &[1, 2, 3, 40, 500, 6_000] } else { &[1] };
-    let mut pool = pool();
-    pool.fault_duration /= if is_full_run() { 1 } else { 3 };
+    let pool = pool();
 
-    for seed in seeds {
-        let first = pool.run_one(*seed);
-        let second = pool.run_one(*seed);
+    for seed in [1, 2, 3, 40, 500, 6_000] {
+        let first = pool.run_one(seed);
+        let second = pool.run_one(seed);
 
         assert_ne!(first.trace_hash, 0);
         assert_eq!(first.trace_hash, second.trace_hash, "seed {seed}");

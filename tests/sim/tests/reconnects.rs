@@ -1,9 +1,10 @@
-//! Scenarios in which a consumer loses its connection during a long job, or a node returns with a new address.
+//! Scenarios in which a consumer loses its connection during a long job, or a node returns after a restart.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use crate::one_core;
 use quorate_client::{Client, Commit, Consumer, ConsumerOptions, Message, PublisherOptions, Settings, v1};
 use quorate_sim::Scenario;
+use quorate_types::GroupId;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -102,6 +103,39 @@ fn restarted_node_is_not_ready_until_the_leader_reaches_it() {
 
             scenario.set_stale_address(None);
             scenario.wait_until(|scenario| scenario.is_ready(follower));
+        },
+    );
+}
+
+#[test]
+fn idle_group_keeps_its_leader_wakes_at_once_and_fails_over() {
+    const SHARD: GroupId = GroupId::new(1);
+    // Much longer than the leases of openraft.
+    const IDLE_TIME: Duration = Duration::from_secs(10);
+
+    let _core = one_core();
+    Scenario::run(
+        1,
+        |_| {},
+        |scenario| {
+            scenario.advance(IDLE_TIME);
+            let leader = scenario.leader(SHARD).unwrap();
+            let term = scenario.idle_term(leader, SHARD).unwrap();
+
+            // A follower that restarts must find its leader again.
+            scenario.restart(leader % 3 + 1);
+            scenario.advance(IDLE_TIME);
+            assert_eq!(scenario.idle_term(leader, SHARD), Some(term));
+
+            let woken_at = scenario.now();
+            scenario
+                .run_client(async |client: Client| client.create_topic("t", Settings::new()).await.unwrap());
+            assert!(scenario.now() - woken_at < Duration::from_millis(300));
+
+            scenario.advance(IDLE_TIME);
+            assert_eq!(scenario.idle_term(leader, SHARD), Some(term));
+            scenario.kill(leader);
+            scenario.wait_until(|scenario| scenario.leader(SHARD).is_some_and(|new| new != leader));
         },
     );
 }

@@ -1,4 +1,4 @@
-//! Runs random seeds: a small sample in the default run, and 300 in a full run.
+//! Runs random seeds: a small sample before a merge, and 300 in a full run.
 
 use crate::{all_cores, assert_seeds_pass};
 use quorate_sim::missing_probes;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// The first seed. The [`FULL`] seeds that start here reach every probe.
 const FIRST: u64 = 1_001;
-/// Seeds in the default run.
+/// Seeds before a merge.
 const SAMPLE: u64 = 10;
 /// Seeds in a full run.
 const FULL: u64 = 300;

@@ -58,7 +58,9 @@ fn fuzz_config() {
     };
     let target = Target::new(&codec);
     run!(|source, stats| {
-        let Ok(typed) = source.any_human_readable::<RawSettings>() else { return };
+        // A file with many random settings nearly always has an invalid one. Each zero leaves out one setting.
+        let choices = [vec![0; source.below(80)], source.bytes(24)].concat();
+        let Ok(typed) = Source::new(&choices).any_human_readable::<RawSettings>() else { return };
         // TOML cannot represent integers of 2^63 and above.
         if toml::to_string(&typed).is_ok() {
             target.check(source, stats, &typed);

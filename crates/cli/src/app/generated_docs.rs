@@ -2,7 +2,7 @@
 //!
 //! Each page starts with a hand-written introduction. Everything below [`MARKER`] is generated. To update the pages:
 //!
-//! `QUORATE_BLESS=1 cargo test -p quorate-cli --lib generated_docs`
+//! `QUORATE_BLESS=1 cargo test --workspace --lib generated_docs`
 
 use crate::app::help;
 use crate::config::{RawSettings, Settings};
@@ -15,7 +15,7 @@ use toml::Table;
 
 /// The line that ends the introduction of a page.
 const MARKER: &str =
-    "<!-- Generated below this line: QUORATE_BLESS=1 cargo test -p quorate-cli --lib generated_docs -->\n";
+    "<!-- Generated below this line: QUORATE_BLESS=1 cargo test --workspace --lib generated_docs -->\n";
 
 /// A fixed width, so that the pages do not depend on the terminal.
 const WIDTH: usize = 110;

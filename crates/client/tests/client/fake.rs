@@ -13,7 +13,7 @@ use quorate_wire::v1::consumer_server::{Consumer, ConsumerServer};
 use quorate_wire::v1::publisher_server::{Publisher, PublisherServer};
 use quorate_wire::v1::reader_server::ReaderServer;
 use quorate_wire::v1::{publish_response::Outcome, topic_outcome};
-use quorate_wire::{CONCURRENT_STREAMS_MAX, Listen, TcpNet, error_of, server, status_of, v1};
+use quorate_wire::{CONCURRENT_STREAMS_MAX, Connection, Listen, TcpNet, error_of, server, status_of, v1};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,14 +114,19 @@ impl FakeNode {
     /// Serves on a free port; returns its address.
     pub(crate) async fn serve(&self) -> String {
         let bound = TcpNet.bind("127.0.0.1:0").await.unwrap();
+
+        self.serve_connections(bound.incoming);
+        bound.address.to_string()
+    }
+
+    pub(crate) fn serve_connections(&self, incoming: BoxStream<'static, std::io::Result<Connection>>) {
         let router = server(CONCURRENT_STREAMS_MAX)
             .add_service(FakeAdmin(self.clone()))
             .add_service(ReaderServer::new(SpreadTopic))
             .add_service(BackupServer::new(TruncatedBackup))
             .add_service(PublisherServer::new(self.clone()))
             .add_service(ConsumerServer::new(self.clone()));
-        tokio::spawn(router.serve_with_incoming(bound.incoming));
-        bound.address.to_string()
+        tokio::spawn(router.serve_with_incoming(incoming));
     }
 
     /// Records a settle and returns the responses to send.

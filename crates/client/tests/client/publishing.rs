@@ -1,7 +1,7 @@
 //! Tests for a publisher's guarantees when connections fail.
 
 use crate::fake::{FakeNode, Fault};
-use crate::proxy::{FirstNode, Proxy};
+use crate::proxy::{Proxy, client_through};
 use futures::future::join_all;
 use quorate_client::{Client, ClientOptions, Commit, Message, PublishError, PublisherOptions, Reason};
 use std::sync::Arc;
@@ -9,10 +9,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-async fn client_of(fakes: &[&FakeNode]) -> Client {
-    let addresses = join_all(fakes.iter().map(|f| f.serve())).await;
-    let options = ClientOptions { attempt_timeout: Duration::from_millis(500), ..Default::default() };
-    Client::new(&addresses, options).unwrap()
+fn client_of(fakes: &[&FakeNode]) -> Client {
+    let proxies = Vec::from_iter(fakes.iter().map(|fake| Proxy::of(fake)));
+
+    client_through(
+        &proxies,
+        ClientOptions { attempt_timeout: Duration::from_millis(500), ..Default::default() },
+    )
 }
 
 fn payload(number: u32) -> Message {
@@ -32,11 +35,11 @@ async fn publish_all(client: &Client, count: u32) -> Vec<Result<u64, PublishErro
     join_all(confirmations).await.into_iter().map(|c| c.map(|r| r.offset)).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn resent_messages_are_stored_once_and_in_order() {
     let fake = FakeNode::default();
     fake.state().faults.extend([Fault::ApplyAndDisconnect, Fault::Disconnect, Fault::ApplyAndDisconnect]);
-    let client = client_of(&[&fake]).await;
+    let client = client_of(&[&fake]);
     let outcomes = publish_all(&client, 5_000).await;
     let offsets: Vec<u64> = outcomes.into_iter().map(Result::unwrap).collect();
     assert_eq!(offsets, (0..5_000).collect::<Vec<_>>());
@@ -48,10 +51,10 @@ async fn resent_messages_are_stored_once_and_in_order() {
     assert!(state.requests.iter().all(|r| r.0 == 1), "all in one session");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn waiting_messages_share_requests() {
     let fake = FakeNode::default();
-    let client = client_of(&[&fake]).await;
+    let client = client_of(&[&fake]);
     publish_all(&client, 4_000).await;
     let requests = fake.state().requests.len();
     assert!(requests < 400, "{requests} requests for 4,000 messages");
@@ -60,14 +63,14 @@ async fn waiting_messages_share_requests() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn message_is_confirmed_after_its_publisher_is_dropped() {
     let fake = FakeNode::default();
-    let client = client_of(&[&fake]).await;
+    let client = client_of(&[&fake]);
     for number in 0..1_000 {
         let sent = client.publisher(PublisherOptions::default()).send("a", Message::new("x")).await.unwrap();
         assert!(sent.await.is_ok(), "message {number}");
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn messages_to_alternating_topics_are_batched_in_order() {
     let fake = FakeNode::default();
     fake.state().faults.extend([
@@ -77,7 +80,7 @@ async fn messages_to_alternating_topics_are_batched_in_order() {
         Fault::ApplyAndDisconnect,
     ]);
     fake.state().unknown_topic = "unknown";
-    let client = client_of(&[&fake]).await;
+    let client = client_of(&[&fake]);
     let publisher = client.publisher(PublisherOptions::default());
     let mut confirmations = Vec::new();
     for number in 0..3_000 {
@@ -103,20 +106,20 @@ async fn messages_to_alternating_topics_are_batched_in_order() {
     assert!(state.requests.len() < 300, "{} requests for 3,000 messages", state.requests.len());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn retryable_error_resends_all_unconfirmed_messages() {
     let fake = FakeNode::default();
     fake.state().faults.extend([Fault::Error(Reason::NoQuorum), Fault::Error(Reason::NotLeader)]);
-    let client = client_of(&[&fake]).await;
+    let client = client_of(&[&fake]);
     assert!(publish_all(&client, 100).await.iter().all(Result::is_ok));
     assert_eq!(fake.state().stored, payloads(100));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn refusal_is_reported_with_its_reason() {
     let fake = FakeNode::default();
     fake.state().faults.push_back(Fault::Error(Reason::TopicNotFound));
-    let client = client_of(&[&fake]).await;
+    let client = client_of(&[&fake]);
     let publisher = client.publisher(PublisherOptions::default());
     let Err(PublishError::Refused(refusal)) = publisher.publish("t", payload(0)).await else {
         panic!("not refused")
@@ -128,10 +131,10 @@ async fn refusal_is_reported_with_its_reason() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn session_loss_fails_only_possibly_stored_messages() {
     let fake = FakeNode::default();
-    let client = client_of(&[&fake]).await;
+    let client = client_of(&[&fake]);
     let publisher = client.publisher(PublisherOptions::default());
     publisher.publish("t", payload(0)).await.unwrap();
     // The session expires between two messages. The second is certainly not stored, so it is resent in a new session.
@@ -145,11 +148,11 @@ async fn session_loss_fails_only_possibly_stored_messages() {
     assert_eq!(fake.state().stored, payloads(4));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn timeout_reports_whether_the_message_was_sent() {
     let fake = FakeNode::default();
     fake.state().faults.extend([Fault::DropResponse; 100]);
-    let client = client_of(&[&fake]).await;
+    let client = client_of(&[&fake]);
     let timeout = Duration::from_secs(1);
     let publisher = client.publisher(PublisherOptions { timeout, ..Default::default() });
     let silent = publisher.publish("t", payload(0)).await;
@@ -163,11 +166,11 @@ async fn timeout_reports_whether_the_message_was_sent() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn publish_times_out_while_the_window_is_full() {
     let fake = FakeNode::default();
     fake.state().faults.extend([Fault::DropResponse; 100]);
-    let client = client_of(&[&fake]).await;
+    let client = client_of(&[&fake]);
     let timeout = Duration::from_secs(1);
     let options = PublisherOptions { timeout, window_messages: 1, ..Default::default() };
     let publisher = client.publisher(options);
@@ -178,10 +181,10 @@ async fn publish_times_out_while_the_window_is_full() {
     assert!(fake.state().stored.len() <= 1, "a message reported as not sent must not be stored");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn commit_larger_than_the_window_does_not_enlarge_it() {
     let fake = FakeNode::default();
-    let client = client_of(&[&fake]).await;
+    let client = client_of(&[&fake]);
     let options = PublisherOptions {
         window_messages: 2,
         timeout: Duration::from_millis(300),
@@ -200,11 +203,11 @@ async fn commit_larger_than_the_window_does_not_enlarge_it() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn timeout_includes_the_last_error() {
     let fake = FakeNode::default();
     fake.state().faults.extend([Fault::Error(Reason::DiskLow); 100]);
-    let client = client_of(&[&fake]).await;
+    let client = client_of(&[&fake]);
     let publisher =
         client.publisher(PublisherOptions { timeout: Duration::from_millis(500), ..Default::default() });
     let Err(error) = publisher.publish("t", payload(0)).await else { panic!("the publish should fail") };
@@ -213,25 +216,24 @@ async fn timeout_includes_the_last_error() {
     assert_eq!(last.reason, Reason::DiskLow);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unanswered_messages_are_resent_on_a_new_stream() {
     let silent = FakeNode::default();
     silent.state().faults.extend([Fault::DropResponse; 3]);
-    let client = client_of(&[&silent]).await;
+    let client = client_of(&[&silent]);
     assert!(publish_all(&client, 10).await.iter().all(Result::is_ok));
     assert_eq!(silent.state().stored, payloads(10));
     assert!(silent.state().streams > 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn hung_node_causes_failover_but_slow_node_does_not() {
     let fake = FakeNode::default();
-    let (node, proxy) = (fake.serve().await, Proxy::default());
-    let addresses = [proxy.serve(node.clone()).await, node];
+    let proxy = Proxy::of(&fake);
     let ping_timeout = Duration::from_millis(300);
-    let options = ClientOptions { ping_timeout, entropy: Arc::new(FirstNode), ..Default::default() };
+    let options = ClientOptions { ping_timeout, ..Default::default() };
     let attempt_timeout = options.attempt_timeout;
-    let client = Client::new(&addresses, options).unwrap();
+    let client = client_through(&[proxy.clone(), Proxy::of(&fake)], options);
     let publisher = client.publisher(PublisherOptions::default());
     fake.state().faults.push_back(Fault::DelayResponse);
     publisher.publish("t", payload(0)).await.unwrap();
@@ -243,11 +245,11 @@ async fn hung_node_causes_failover_but_slow_node_does_not() {
     assert_eq!(fake.state().stored, payloads(2));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn node_at_its_connection_limit_is_not_considered_hung() {
-    let (fake, proxy) = (FakeNode::default(), Proxy::default());
-    let address = proxy.serve(fake.serve().await).await;
-    let client = Client::new(&[address], ClientOptions::default()).unwrap();
+    let fake = FakeNode::default();
+    let proxy = Proxy::of(&fake);
+    let client = client_through(std::slice::from_ref(&proxy), ClientOptions::default());
     let publisher = client.publisher(PublisherOptions::default());
     publisher.publish("t", payload(0)).await.unwrap();
     proxy.refuse_connections();
@@ -256,11 +258,11 @@ async fn node_at_its_connection_limit_is_not_considered_hung() {
     assert_eq!(fake.state().streams, 1, "the existing stream is still in use");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn partly_queued_batch_reports_only_the_rest_as_not_sent() {
     let fake = FakeNode::default();
     fake.state().faults.extend([Fault::DropResponse; 100]);
-    let client = client_of(&[&fake]).await;
+    let client = client_of(&[&fake]);
     let timeout = Duration::from_secs(1);
     let options = PublisherOptions { timeout, window_messages: 2, ..Default::default() };
     let sent = client.publisher(options).send_batch("t", (0..4).map(payload)).await.unwrap();
@@ -270,10 +272,10 @@ async fn partly_queued_batch_reports_only_the_rest_as_not_sent() {
     assert_eq!(fake.state().stored, payloads(2));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn flush_does_not_wait_for_later_or_timed_out_messages() {
     let fake = FakeNode::default();
-    let client = client_of(&[&fake]).await;
+    let client = client_of(&[&fake]);
     let timeout = Duration::from_secs(1);
     let publisher = client.publisher(PublisherOptions { timeout, ..Default::default() });
     let (other, stop) = (publisher.clone(), Arc::new(AtomicBool::new(false)));
@@ -294,11 +296,11 @@ async fn flush_does_not_wait_for_later_or_timed_out_messages() {
     assert!(matches!(sent.await, Err(PublishError::TimedOut { .. })));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn large_message_times_out_even_if_no_stream_opens() {
-    let (fake, proxy) = (FakeNode::default(), Proxy::default());
-    let address = proxy.serve(fake.serve().await).await;
-    let client = Client::new(&[address], ClientOptions::default()).unwrap();
+    let fake = FakeNode::default();
+    let proxy = Proxy::of(&fake);
+    let client = client_through(std::slice::from_ref(&proxy), ClientOptions::default());
     let after = Duration::from_secs(2);
     let publisher = client.publisher(PublisherOptions { timeout: after, ..Default::default() });
     publisher.publish("t", payload(0)).await.unwrap();
@@ -309,13 +311,12 @@ async fn large_message_times_out_even_if_no_stream_opens() {
     assert!(began.elapsed() < 2 * after, "{:?}", began.elapsed());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn large_message_on_a_slow_link_is_sent_once() {
     let fake = FakeNode::default();
-    let proxy = Proxy::slow(Duration::from_millis(25));
-    let address = proxy.serve(fake.serve().await).await;
+    let proxy = Proxy::of(&fake).with_delay(Duration::from_millis(25));
     let options = ClientOptions { attempt_timeout: Duration::from_millis(500), ..Default::default() };
-    let client = Client::new(&[address], options).unwrap();
+    let client = client_through(&[proxy], options);
     let publisher = client.publisher(PublisherOptions::default());
     // Sending 64 chunks of 4 KiB takes at least 1.5 s.
     publisher.publish("t", Message::new(vec![7_u8; 256 << 10])).await.unwrap();
@@ -323,10 +324,10 @@ async fn large_message_on_a_slow_link_is_sent_once() {
     assert_eq!((state.streams, state.requests.len()), (1, 1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn batch_has_one_receipt_per_request_and_flush_waits_for_all() {
     let fake = FakeNode::default();
-    let client = client_of(&[&fake]).await;
+    let client = client_of(&[&fake]);
     let publisher = client.publisher(PublisherOptions::default());
     let receipts = publisher.publish_batch("t", (0..2_500).map(payload)).await.unwrap();
     let parts: Vec<_> = receipts.iter().map(|r| (r.offset, r.count)).collect();

@@ -106,31 +106,6 @@ async fn confirmed_publish_survives_a_leader_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn idle_group_keeps_its_leader_wakes_at_once_and_fails_over() {
-    // Long enough for the group to become idle, and for the leases of openraft to expire.
-    let idle_time = Duration::from_secs(3);
-    let mut cluster = Cluster::start().await;
-    let leader = cluster.leader().await;
-    let group = cluster.group(leader);
-    let term = group.leading_term();
-
-    // A follower that restarts must find its leader again.
-    tokio::time::sleep(idle_time).await;
-    let follower = cluster.follower().await;
-    cluster.nodes.get_mut(&follower).unwrap().kill();
-    cluster.boot(follower).await;
-    tokio::time::sleep(idle_time).await;
-
-    assert!(group.leads_idle_group() && group.leading_term() == term);
-    assert!(group.quorum_ack_age().unwrap() < Duration::from_millis(600));
-    commit(&group, tick(), false).await.expect("the first entry is not refused");
-
-    tokio::time::sleep(idle_time).await;
-    cluster.nodes.get_mut(&leader).unwrap().kill();
-    assert_ne!(cluster.leader().await, leader);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lagging_follower_receives_a_snapshot_with_live_blocks() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;

@@ -1,6 +1,6 @@
 """Runs the AMQP examples of the documentation, and compares their output with the pages.
 
-A `text` block shows what the blocks before it have printed. The `console` blocks are run by tests/e2e/documentation.rs.
+A `text` block shows what the blocks before it have printed. The `console` blocks are run by tests/smoke/documentation.rs.
 """
 
 import contextlib

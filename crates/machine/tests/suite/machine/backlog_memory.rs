@@ -111,6 +111,7 @@ fn routing_key_filter() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask check properties`"]
 fn byte_limit_with_single_publishes() {
     let limit = BacklogLimit { bytes_max: Some(1 << 40), ..BacklogLimit::default() };
     let backlog =
@@ -150,6 +151,7 @@ fn key_ordered_with_few_or_distinct_keys() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask check properties`"]
 fn slow_publisher_with_a_time_to_live_while_one_queue_of_many_is_down() {
     let config = TopicConfig { ttl: Some(Duration::from_secs(86_400)), ..TopicConfig::default() };
     let mut backlog = Backlog::new(config, QueueConfig::default());

@@ -40,6 +40,7 @@ fn long_patterns_with_few_wildcards_are_limited_too() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask check properties`"]
 fn bound_of_a_publish_covers_all_patterns_that_are_accepted() {
     let (mut driver, session) = Driver::shard();
     driver.create_topic(session, "t");

@@ -3,7 +3,7 @@
 //! Each kind of operation is applied to each kind of large object, in a small and in a large shard. The further CPU time in
 //! the large one must be covered by its further steps.
 
-use crate::common::{self, Driver, Step, queue_name, topic};
+use crate::common::{self, Driver, Step, cpu_time, queue_name, topic};
 use bytes::Bytes;
 use quorate_machine::{
     Batch, ConsumerMode, DeadLetterRange, Declare, Envelope, MessageOptions, MqttConnect, MqttOp,
@@ -14,7 +14,6 @@ use quorate_types::mqtt::{
     self, ClientId, Qos, RetainHandling, Subscription, SubscriptionOptions, TopicFilter,
 };
 use quorate_types::{ConsumerId, Limits, LogId, Millis, SessionId};
-use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
 
 const SMALL: u64 = 60;
@@ -303,10 +302,6 @@ impl Trial {
     }
 }
 
-fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
-}
-
 fn declare(name: &str, settings: &Settings) -> Declare {
     Declare::queue(queue_name(name), Declaration::new(settings))
 }
@@ -357,6 +352,7 @@ fn retain(consumer: ConsumerId, routing_key: &str) -> (MqttOp, Bytes) {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask check properties`"]
 fn work_of_no_operation_grows_faster_than_its_steps() {
     let small = LargeShard::new(SMALL);
     let large = LargeShard::new(LARGE);

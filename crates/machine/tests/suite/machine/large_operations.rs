@@ -265,6 +265,7 @@ fn large_backfill_proceeds_in_steps_and_keeps_order() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask check properties`"]
 fn large_seek_pauses_delivery_and_then_delivers_in_order() {
     let (mut driver, session) = Driver::shard_with(common::without_send_window());
     let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
@@ -445,6 +446,7 @@ fn create_full_queue(driver: &mut Driver, session: SessionId, name: &str, from: 
 }
 
 #[test]
+#[ignore = "run by `cargo xtask check properties`"]
 fn dead_letter_cycle_of_full_queues_ends_and_drops_nothing() {
     let (mut driver, session) = Driver::shard_with(common::without_send_window());
     ["a", "b"].iter().for_each(|name| driver.create_topic(session, name));

@@ -5,7 +5,7 @@
 //! comment. `script/mod.rs` lists the commands.
 //!
 //! After an intended change of behaviour, regenerate the output and review the diff:
-//! `QUORATE_BLESS=1 cargo test -p quorate-machine --test suite scenarios`
+//! `QUORATE_BLESS=1 cargo test --workspace --test suite scenarios`
 
 use crate::machine::script::Script;
 use std::fmt::Write as _;

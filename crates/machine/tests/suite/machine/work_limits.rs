@@ -263,16 +263,15 @@ fn dead_letters_beyond_the_budget_of_an_operation_are_moved_by_the_next() {
     assert_eq!(driver.queue("s").counters.dead_lettered, 100);
 }
 
-/// The shortest of 20 times for applying a step, because other programs may interrupt the test.
-#[allow(clippy::disallowed_methods, reason = "the test measures work that steps do not count")]
+/// The least CPU time of three attempts to apply a step. This is for work that steps do not count.
 fn apply_time(driver: &mut Driver, step: impl Fn(&mut Driver) -> Step) -> Duration {
     let measure = |_| {
         let step = step(driver);
-        let started = std::time::Instant::now();
+        let before = common::cpu_time();
         driver.run_step(&step).0.unwrap();
-        started.elapsed()
+        common::cpu_time() - before
     };
-    (0..20).map(measure).min().unwrap()
+    (0..3).map(measure).min().unwrap()
 }
 
 #[test]

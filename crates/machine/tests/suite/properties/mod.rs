@@ -15,7 +15,7 @@ use crate::common::{self, Driver, SHARD, delivered, positions};
 use bytes::Bytes;
 use malformed::malformed_batch;
 use proptest::prelude::*;
-use quorate_fuzz::is_full_run;
+use quorate_fuzz::Effort;
 use quorate_machine::{Applied, Batch, Machine, MessageOptions, Op, ShardOp, Start, Verdict};
 use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{LogId, Millis};
@@ -23,9 +23,13 @@ use runner::{limits, new_machine, run_scenario};
 use scenario::{FILTERS, ROUTING_KEYS, Scenario, scenarios};
 use std::collections::BTreeMap;
 
-/// The default run has fewer cases than usual, because a case takes long and there are many properties.
+/// Fewer cases than usual, because a case takes long and there are many properties.
 fn case_count() -> u32 {
-    if is_full_run() { 10_000 } else { 400 }
+    match Effort::current() {
+        Effort::Quick => 32,
+        Effort::Merge => 400,
+        Effort::Release => 10_000,
+    }
 }
 
 fn replay(machine: &mut Machine, log: &[(LogId, Batch)]) -> Vec<Applied> {

@@ -69,7 +69,7 @@ fn run(seeds: Range<u64>, options: &StorageOptions) {
     }
 }
 
-/// Returns `full` seeds in a full run, and a tenth of them in the default run.
+/// Returns `full` seeds in a full run, and fewer otherwise.
 fn seeds(first: u64, full: u32) -> Range<u64> {
     first..first + u64::from(cases(full))
 }

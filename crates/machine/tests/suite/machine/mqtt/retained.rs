@@ -57,6 +57,7 @@ fn closing_the_shard_removes_retained_messages_and_wills() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask check properties`"]
 fn ten_thousand_messages_are_listed_selected_and_deleted() {
     let mut shard = Fixture::new();
     let publisher = shard.connect("publisher");
@@ -77,6 +78,7 @@ fn ten_thousand_messages_are_listed_selected_and_deleted() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask check properties`"]
 fn repeated_subscriptions_cannot_pile_up_copies_without_limit() {
     let mut shard = Fixture::new();
     let consumer = shard.connect("a");

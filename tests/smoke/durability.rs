@@ -53,7 +53,6 @@ async fn rule_1_confirmed_messages_survive_leader_crash_under_load() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo xtask check e2e`"]
 async fn rule_1_confirmed_messages_survive_crash_of_all_nodes() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.create_subscribed_topic("orders").await?;

@@ -124,7 +124,6 @@ async fn consumer_limited_to_one_message_leases_no_more() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo xtask check e2e`"]
 async fn unsettled_messages_are_redelivered_in_their_original_order() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     cluster.create_subscribed_topic("orders").await?;
