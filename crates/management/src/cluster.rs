@@ -154,7 +154,9 @@ fn node_json(node: &v1::Node) -> Json {
         "fd_used": node.open_files,
         "fd_total": node.open_files_max,
         "sockets_used": node.client_connections,
-        "proc_used": 0,
+        "sockets_total": node.open_files_max,
+        // Nagios takes 0 for a missing value.
+        "proc_used": 1,
         "proc_total": NOMINAL_LIMIT,
         "run_queue": 0,
         "partitions": [],

@@ -18,8 +18,11 @@ const NO_CLUSTER: &str = "the node does not know its cluster yet";
 
 /// Checks that a majority of the virtual host's replicas answers, and accepts publishes.
 pub(crate) async fn test_aliveness(request: &ApiRequest<'_>, host: &str) -> Reply {
-    let host = request.host(host).await?;
-    let checked = request.admin.check_aliveness(&host).await;
+    let checked = match request.host(host).await {
+        Ok(host) => request.admin.check_aliveness(&host).await,
+        Err(ApiError::Refused(refusal)) if refusal.is_retryable() => Err(refusal),
+        Err(error) => return Err(error),
+    };
 
     verdict(checked.err().map(|refusal| failure(refusal.message)))
 }

@@ -131,7 +131,7 @@ impl ManagementApi {
 fn host_name(headers: &HeaderMap) -> Option<String> {
     let authority = Authority::try_from(headers.get(HOST)?.as_bytes()).ok()?;
 
-    Some(authority.host().to_owned())
+    Some(authority.host().trim_matches(['[', ']']).to_owned())
 }
 
 /// The decoded segments after `/api`. A final slash is ignored.

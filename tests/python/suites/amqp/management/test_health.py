@@ -103,5 +103,6 @@ def test_nagios_finds_the_realm_and_the_node(admin):
 
     assert admin.fetch("GET", "/api/overview").headers["WWW-Authenticate"] == 'Basic realm="RabbitMQ Management"'
     assert admin.get(f"nodes/rabbit@{host.partition('.')[0]}")["name"] == "quorate@node-1"
+    assert all(admin.get("nodes/rabbit@node-1")[name] > 0 for name in ["proc_used", "sockets_used", "sockets_total"])
     assert admin.get("nodes/rabbit@node-2")["name"] == "quorate@node-2"
     assert admin.request("GET", "nodes/rabbit@elsewhere").status == 404
