@@ -282,20 +282,13 @@ impl Config {
     }
 
     /// Lowers the sizes that would not fit a small disk with `disk_bytes` in total, and chooses the free space if it is not set.
-    ///
-    /// The free space must hold what the node writes after it has last measured the disk: a segment, and the publishes in flight.
     pub(crate) fn fit_into_disk(&mut self, disk_bytes: u64) {
-        /// Several times the publishes that the nodes of a cluster usually have in flight.
+        /// Room for the segments, snapshots and copies that a node writes while its backlog is drained.
         const DISK_FREE_BYTES_DEFAULT: u64 = 1 << 30;
-        /// The operations that one group may have in flight, which include the largest one.
-        const NODE_BYTES_MIN: u64 = 64 << 20;
         /// A smaller segment would save nothing, because a file is filled with this many zeros in advance.
         const SEGMENT_BYTES_MIN: u64 = 4 << 20;
 
         self.disk_free_bytes_min.get_or_insert(DISK_FREE_BYTES_DEFAULT.min(disk_bytes / 4));
-
-        let in_flight = usize::try_from((disk_bytes / 16).max(NODE_BYTES_MIN)).unwrap_or(usize::MAX);
-        self.node_bytes_max = self.node_bytes_max.min(in_flight);
 
         // Spare segments and the log for slow followers stay on the disk even if no message does.
         let segment_bytes = (disk_bytes / 64).max(SEGMENT_BYTES_MIN);

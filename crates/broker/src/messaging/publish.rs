@@ -2,7 +2,7 @@
 
 use super::ShardClient;
 use super::outcome::{PendingPublish, Submission};
-use crate::data::forwarder::{Numbering, Operation};
+use crate::data::forwarder::{Numbering, Operation, Reservation};
 use crate::data::quotas::Exceeded;
 use crate::data::session;
 use crate::observe::traces::{Kind, Spans};
@@ -12,7 +12,6 @@ use quorate_wire::slow_transfer_time;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
 /// How long a publish waits for a rate quota if its client cannot be asked to send it again.
@@ -222,7 +221,7 @@ impl ShardClient {
         let sizes = publishes.iter().map(|publish| publish.fragment_bytes).collect();
 
         let transfer_time = slow_transfer_time(request.payloads.len());
-        let reservation = self.reserve_memory(publishes).await?;
+        let reservation = self.reserve(publishes).await?;
 
         let publishes = publishes.clone();
         let operation = Operation::new(numbering, request.op.into(), request.payloads);
@@ -240,15 +239,17 @@ impl ShardClient {
         })
     }
 
-    async fn reserve_memory(&self, publishes: &Publishes) -> Result<Option<OwnedSemaphorePermit>, Refusal> {
-        let reserving = self.gateway.pressure().reserve(
-            self.location.group,
-            publishes.messages(),
-            publishes.fragment_bytes(),
-        );
+    async fn reserve(&self, publishes: &Publishes) -> Result<Reservation, Refusal> {
+        let pressure = self.gateway.pressure();
+        let bytes = publishes.fragment_bytes();
+        let reserving = async {
+            let memory = pressure.reserve(self.location.group, publishes.messages(), bytes).await;
+            Reservation { _memory: memory, _disk: pressure.reserve_disk(bytes).await }
+        };
+
         let wait_max =
             if self.options.client_retries { self.limits().operation_timeout } else { QUOTA_WAIT_MAX };
-        let text = "the virtual host has no memory for more unconfirmed messages: send again later";
+        let text = "the node has no memory or disk space for more unconfirmed messages: send again later";
 
         timeout(wait_max, reserving).await.map_err(|_| Refusal::new(Reason::Overloaded, text))
     }

@@ -1,6 +1,6 @@
 //! The limits on the memory of a forwarder's unanswered operations.
 
-use super::handle::{ForwarderOptions, Operation};
+use super::handle::{ForwarderOptions, Operation, Reservation};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -26,11 +26,11 @@ pub(super) struct Permits {
     _group: OwnedSemaphorePermit,
     _node: OwnedSemaphorePermit,
     _waiting: Option<OwnedSemaphorePermit>,
-    _reservation: Option<OwnedSemaphorePermit>,
+    _reservation: Reservation,
 }
 
 impl Permits {
-    pub(super) fn with_reservation(self, reservation: Option<OwnedSemaphorePermit>) -> Self {
+    pub(super) fn with_reservation(self, reservation: Reservation) -> Self {
         Self { _reservation: reservation, ..self }
     }
 }
@@ -56,7 +56,7 @@ impl Budget {
             _group: Arc::clone(&self.group).try_acquire_many_owned(bytes).ok()?,
             _node: Arc::clone(&self.node).try_acquire_many_owned(bytes).ok()?,
             _waiting: None,
-            _reservation: None,
+            _reservation: Reservation::default(),
         })
     }
 
@@ -70,7 +70,12 @@ impl Budget {
         let group = Arc::clone(&self.group).acquire_many_owned(permit_count(bytes)).await.ok()?;
         let node = Arc::clone(&self.node).acquire_many_owned(permit_count(bytes)).await.ok()?;
 
-        Some(Permits { _group: group, _node: node, _waiting: Some(waiting), _reservation: None })
+        Some(Permits {
+            _group: group,
+            _node: node,
+            _waiting: Some(waiting),
+            _reservation: Reservation::default(),
+        })
     }
 }
 

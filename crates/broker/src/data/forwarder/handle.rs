@@ -88,13 +88,19 @@ pub(crate) struct Operation {
     /// The operation's payloads, which become part of the entry block. Empty if the operation stores no
     /// messages.
     pub(crate) fragment: Rope,
-    /// Memory that is reserved for the messages until the operation is answered.
-    pub(crate) reservation: Option<OwnedSemaphorePermit>,
+    pub(crate) reservation: Reservation,
+}
+
+/// The resources that are reserved for the messages of an operation until it is answered.
+#[derive(Debug, Default)]
+pub(crate) struct Reservation {
+    pub(crate) _memory: Option<OwnedSemaphorePermit>,
+    pub(crate) _disk: Option<OwnedSemaphorePermit>,
 }
 
 impl Operation {
     pub(crate) fn new(numbering: Numbering, op: Op, fragment: Rope) -> Self {
-        Self { numbering, op, fragment, reservation: None }
+        Self { numbering, op, fragment, reservation: Reservation::default() }
     }
 
     /// An operation without payloads, in the gateway's session.

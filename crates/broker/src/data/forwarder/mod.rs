@@ -22,6 +22,6 @@ mod split_tests;
 pub(crate) mod test_support;
 
 pub(crate) use handle::{
-    Completion, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation, Submitted,
+    Completion, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation, Reservation, Submitted,
 };
 pub(crate) use routes::{GroupRoutes, reply_from_peer};

@@ -10,6 +10,7 @@
 //! node passes its limit all the same, small virtual hosts continue until the shortage is critical.
 
 mod devices;
+mod disk_room;
 mod groups;
 mod shares;
 mod watermark;
@@ -17,6 +18,7 @@ mod watermark;
 pub(crate) use devices::BudgetReservation;
 
 use crate::config::Config;
+use disk_room::DiskRoom;
 use parking_lot::Mutex;
 use quorate_consensus::{Group, Registry};
 use quorate_journal::Journal;
@@ -96,6 +98,7 @@ pub(crate) struct Pressure {
     memory: Arc<dyn Memory>,
     /// Whether any shortage might block a publish. Lets every publish skip the lock in the common case.
     may_block: AtomicBool,
+    disk_room: DiskRoom,
     state: Mutex<State>,
 }
 
@@ -134,7 +137,13 @@ impl State {
 impl Pressure {
     /// Creates a state without measurements.
     pub(crate) fn new(watermarks: Watermarks, memory: Arc<dyn Memory>) -> Self {
-        Self { watermarks, memory, may_block: AtomicBool::new(false), state: Mutex::default() }
+        Self {
+            watermarks,
+            memory,
+            may_block: AtomicBool::new(false),
+            disk_room: DiskRoom::default(),
+            state: Mutex::default(),
+        }
     }
 
     /// Returns the free bytes on the data disk at the last measurement.

@@ -207,3 +207,23 @@ async fn small_vhost_publishes_to_many_queues_while_the_node_is_short() {
     assert!(pressure.reserve(small, 100, 0).now_or_never().is_some());
     assert!(pressure.reserve(large, 100, 0).now_or_never().is_none());
 }
+
+#[tokio::test(start_paused = true)]
+async fn publishes_in_flight_take_only_a_part_of_the_free_disk() {
+    const MIB: u64 = 1 << 20;
+
+    let pressure = pressure(128 * MIB, 0);
+    let measure = |free_mib| pressure.record_measurement(node(1), Some(free_mib * MIB), MemoryUse::default());
+    let reserve = |mib| pressure.reserve_disk(mib * MIB).now_or_never();
+
+    measure(192);
+    let in_flight = [reserve(16), reserve(16)];
+    assert!(in_flight.iter().all(Option::is_some) && reserve(16).is_none());
+    drop(in_flight);
+
+    // The node has accepted these before its disk became low.
+    measure(100);
+    assert!(reserve(16).is_none() && reserve(1).is_some());
+    measure(64);
+    assert!(reserve(1).is_none() && reserve(0).is_some());
+}
