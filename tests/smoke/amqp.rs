@@ -1,12 +1,12 @@
-//! Tests AMQP clients with real nodes: a failover, and a worker that stops reading.
+//! Tests AMQP clients with real nodes: a failover, a worker that stops reading, and a burst.
 
 use crate::harness::amqp::{CHANNEL, Publisher, connect, exchange, expect_orders, next_delivery, queue};
 use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use quorate_amqp::client::ConnectOptions;
-use quorate_amqp::codec::method::BasicAck;
-use quorate_amqp::codec::{Properties, Value};
+use quorate_amqp::codec::method::{BasicAck, QueueDeclare};
+use quorate_amqp::codec::{Properties, TableBuilder, Value};
 use quorate_client::{ConsumerOptions, Message, PublisherOptions, Settings};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -71,7 +71,7 @@ async fn hung_worker_neither_takes_the_backlog_nor_returns_its_messages() -> Res
     // 64 MiB, of which the buffers of the socket and the send window hold less than half.
     const JOBS: u64 = 256;
     const JOB_BYTES: usize = 256 << 10;
-    const WINDOW_JOBS: u64 = 40;
+    const WINDOW_JOBS: u64 = 48;
 
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?;
@@ -108,5 +108,27 @@ async fn hung_worker_neither_takes_the_backlog_nor_returns_its_messages() -> Res
             next_delivery(&mut healthy).await?;
         }
     }
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn short_queue_drops_nothing_of_a_burst_that_fits_the_send_window() -> Result<()> {
+    const BURST: u64 = 20_000;
+
+    let cluster = Cluster::start(1).await?;
+    let mut short = TableBuilder::default();
+    short.push("x-max-length", Value::Integer(10));
+
+    let mut consumer = connect(&cluster, 0, ConnectOptions::default()).await?;
+    consumer.call(CHANNEL, exchange("shop")).await?;
+    consumer.call(CHANNEL, QueueDeclare { arguments: short.table(), ..queue("orders") }).await?;
+    consumer.bind_queue(CHANNEL, "orders", "shop", "#").await?;
+    consumer.consume(CHANNEL, "orders").await?;
+
+    let mut publisher = Publisher::new(connect(&cluster, 0, ConnectOptions::default()).await?).await?;
+    publisher.send("shop", 0..BURST).await?;
+    publisher.wait_for_confirms().await?;
+
+    expect_orders(&mut consumer, 0..BURST).await?;
     cluster.finish().await
 }

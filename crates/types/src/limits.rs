@@ -37,10 +37,13 @@ pub struct Limits {
     pub consumers_max: u32,
     /// Maximum credit with which a consumer attaches. Default 65,535, the largest prefetch of AMQP.
     pub credit_max: u32,
-    /// Maximum messages that are leased to one consumer, but not yet sent to it. Default 32,000, which a fast consumer takes during a
-    /// few commits. A new consumer starts with a sixteenth.
+    /// Maximum messages that are leased to one consumer, but not yet sent to it. Default 32,000: about as many small messages as the
+    /// buffers of a socket can hold.
     pub unsent_messages_max: u32,
-    /// Maximum stored size of those messages. The last one may exceed it. Default 10 MiB, which is a few socket buffers.
+    /// Maximum stored size of those messages. The last one may exceed it. Default 12 MiB, which is a few socket buffers.
+    ///
+    /// Both limits exceed what one connection may have unconfirmed. A queue that drops waiting messages would otherwise drop a part
+    /// of a burst, before a fast consumer could report its progress.
     pub unsent_bytes_max: u32,
     /// A replay pauses while its queue has this many ready runs. Default 100,000. A run is one message, or
     /// consecutive messages with the same key and options, and takes up to 16 bytes of memory.
@@ -105,7 +108,7 @@ impl Default for Limits {
             consumers_max: 10_000,
             credit_max: 65_535,
             unsent_messages_max: records(32_000),
-            unsent_bytes_max: 10 << 20,
+            unsent_bytes_max: 12 << 20,
             replay_runs_max: 100_000,
             key_window_runs_max: records(100_000),
             page_records_max: records(256),

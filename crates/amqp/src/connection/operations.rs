@@ -20,6 +20,9 @@ const SETTLED_MESSAGES_MAX: u64 = Settlement::PER_OP_MAX as u64;
 /// The memory that an unanswered operation holds in addition to its payloads, in bytes.
 const OPERATION_BYTES: usize = 512;
 
+/// The least that a message counts towards the limit on unconfirmed bytes. So a burst of tiny messages fits the send window of a consumer.
+const MESSAGE_BYTES_MIN: usize = 512;
+
 /// The requests of a connection, and its operations that the shard has not answered.
 #[derive(Debug, Default)]
 pub(super) struct Operations {
@@ -190,7 +193,11 @@ impl Operations {
             *self.awaited.entry(channel).or_default() += 1;
         }
 
-        let bytes = OPERATION_BYTES + fragment.len();
+        let messages = match &op {
+            ShardOp::Publish(publishes) => usize::try_from(publishes.messages()).unwrap_or_default(),
+            _ => 0,
+        };
+        let bytes = OPERATION_BYTES + fragment.len().max(messages * MESSAGE_BYTES_MIN);
         self.unanswered_bytes += bytes;
         self.unanswered.push_back((operation, bytes));
         self.requests.push_back(Request::Submit { op, fragment });

@@ -71,7 +71,7 @@ pub struct Config {
     pub session_timeout: Duration,
     /// How long a client's operation waits for a shard that answers nothing, before it fails with `NO_QUORUM`. Default 10 s.
     pub operation_timeout: Duration,
-    /// Maximum bytes of in-flight publishes per publish stream. Default 16 MiB.
+    /// Maximum bytes of in-flight publishes per publish stream. Default 8 MiB, which is less than the send window of a consumer.
     pub connection_bytes_max: usize,
     /// Maximum bytes of in-flight operations on this node, over all connections. Default 256 MiB.
     pub node_bytes_max: usize,
@@ -252,7 +252,7 @@ impl Default for Config {
             auto_create_topics: false,
             session_timeout: Duration::from_secs(10),
             operation_timeout: Duration::from_secs(10),
-            connection_bytes_max: 16 << 20,
+            connection_bytes_max: 8 << 20,
             node_bytes_max: 256 << 20,
             disk_free_bytes_min: None,
             journal_bytes: None,

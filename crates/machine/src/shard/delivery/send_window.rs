@@ -11,9 +11,6 @@ use std::collections::VecDeque;
 /// The window is refilled in this many parts, so that the node can send one part while the next is granted.
 const PARTS: u64 = 4;
 
-/// A new consumer starts with this fraction of the most messages.
-const START_DIVISOR: u64 = 16;
-
 /// The unsent messages of one consumer. Messages are counted in the order in which they were granted to it.
 ///
 /// A message counts as sent once the node has [reported it](crate::ShardOp::ReportSent), or once its lease or a later one has
@@ -53,7 +50,7 @@ impl SendWindow {
         }
 
         let unsent = self.parts.back().map_or(0, |last| last.end.saturating_sub(self.sent));
-        self.messages_allowed().saturating_sub(unsent)
+        self.messages_max.saturating_sub(unsent)
     }
 
     pub(crate) fn free_bytes(&self) -> u64 {
@@ -99,14 +96,7 @@ impl SendWindow {
         let known = self.sent.max(reported);
         let is_freed = |part: &Part| known < part.end && part.end <= sent && part.bytes >= self.part_bytes();
 
-        sent.saturating_sub(known) >= self.messages_allowed().div_ceil(PARTS)
-            || self.parts.iter().any(is_freed)
-    }
-
-    /// Only a fast consumer of small messages needs the whole limit. So a consumer gets no more than it has already taken, and one
-    /// that hangs at once holds few.
-    fn messages_allowed(&self) -> u64 {
-        self.sent.clamp(self.messages_max.div_ceil(START_DIVISOR), self.messages_max)
+        sent.saturating_sub(known) >= self.messages_max.div_ceil(PARTS) || self.parts.iter().any(is_freed)
     }
 
     fn part_bytes(&self) -> u64 {

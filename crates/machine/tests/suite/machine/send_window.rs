@@ -8,10 +8,10 @@ use quorate_types::{ConsumerId, Limits, Reason, SessionId};
 /// The stored size of a message with [`common::BODY`].
 const MESSAGE_BYTES: u32 = 14;
 
-/// The window of a new consumer has eight messages, by their number and by their bytes.
+/// A window of eight messages, by their number and by their bytes.
 fn small_windows() -> [Limits; 2] {
     [
-        Limits { unsent_messages_max: 16 * 8, ..Limits::default() },
+        Limits { unsent_messages_max: 8, ..Limits::default() },
         Limits { unsent_bytes_max: 8 * MESSAGE_BYTES, ..Limits::default() },
     ]
 }
@@ -49,19 +49,6 @@ fn consumer_is_leased_one_window_beyond_what_was_sent_or_settled() {
             assert_eq!(held(&driver, other), 8);
             assert!(!driver.state().needs_sent_report(other, 4, 8));
         }
-    }
-}
-
-#[test]
-fn window_grows_with_the_sent_messages_up_to_its_limit() {
-    let (mut driver, session) =
-        shard_with(Limits { unsent_messages_max: 32, ..Limits::default() }, QueueConfig::default());
-    driver.publish(session, "t", &[("a", 200)]);
-    let (consumer, _) = driver.attach(session, 1, "s", 1_000);
-
-    for sent in [2, 4, 8, 16, 32, 64, 96] {
-        assert_eq!(held(&driver, consumer), sent);
-        driver.run_ok(session, ShardOp::ReportSent { consumer, sent });
     }
 }
 
