@@ -244,7 +244,7 @@ impl ShardClient {
         let bytes = publishes.fragment_bytes();
         let reserving = async {
             let memory = pressure.reserve(self.location.group, publishes.messages(), bytes).await;
-            Reservation { _memory: memory, _disk: pressure.reserve_disk(bytes).await }
+            Reservation { _memory: memory, _disk: Some(pressure.reserve_disk(bytes).await) }
         };
 
         let wait_max =

@@ -216,7 +216,7 @@ async fn publishes_in_flight_take_only_a_part_of_the_free_disk() {
     let measure = |free_mib| pressure.record_measurement(node(1), Some(free_mib * MIB), MemoryUse::default());
     let reserve = |mib| pressure.reserve_disk(mib * MIB).now_or_never();
 
-    measure(192);
+    measure(320);
     let in_flight = [reserve(16), reserve(16)];
     assert!(in_flight.iter().all(Option::is_some) && reserve(16).is_none());
     drop(in_flight);
@@ -226,4 +226,22 @@ async fn publishes_in_flight_take_only_a_part_of_the_free_disk() {
     assert!(reserve(16).is_none() && reserve(1).is_some());
     measure(64);
     assert!(reserve(1).is_none() && reserve(0).is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_publishes_share_the_disk_room_that_is_left_at_their_turn() {
+    const MIB: u64 = 1 << 20;
+
+    let pressure = pressure(128 * MIB, 0);
+    pressure.record_measurement(node(1), Some(320 * MIB), MemoryUse::default());
+    let ahead = pressure.reserve_disk(32 * MIB).await;
+    let mut waiting = [(); 4].map(|()| Box::pin(pressure.reserve_disk(8 * MIB)));
+    assert!(waiting.iter_mut().all(|publish| publish.now_or_never().is_none()));
+
+    // The room shrinks from 32 to 8 MiB.
+    pressure.record_measurement(node(1), Some(128 * MIB), MemoryUse::default());
+    drop(ahead);
+
+    let admitted = Vec::from_iter(waiting.iter_mut().filter_map(|publish| publish.now_or_never()));
+    assert_eq!(admitted.len(), 1);
 }
