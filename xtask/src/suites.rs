@@ -156,7 +156,7 @@ pub(crate) const SUITES: &[Suite] = &[
         name: "amqp",
         checks: "Conformance cases, examples in four languages, the management API",
         due: Due::Merge,
-        minutes: 4,
+        minutes: 8,
         tools: &[PYTHON, OPENSSL, GO, NODE, MAVEN, HAPROXY],
         program: Pytest(Build::Test, "suites/amqp"),
     },
