@@ -66,7 +66,8 @@ def count_until_refused(action, items):
 
 @abuse
 def stuck_consumer(tenant):
-    channel = fill(tenant, "work", 3_000, bytes(10_000))
+    # The stuck consumer keeps its send window of 12 MiB, which is about 1,250 of these messages.
+    channel = fill(tenant, "work", 4_000, bytes(10_000))
     stuck = tenant.raw_channel(spec.Basic.Consume(0, "work", "stuck"))
     read_until(stuck, b"stuck")
     started_at = time.monotonic()
