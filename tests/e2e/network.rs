@@ -248,7 +248,7 @@ fn small_disk_blocks_publishers_before_it_is_full_and_recovers_when_drained() ->
             };
             ensure!(error.to_string().contains("DISK_LOW"), "{error}");
             ensure!(confirmed > DISK_MIB / 2, "only {confirmed} MiB were confirmed");
-            ensure!(cluster.nodes[0].log().contains("disk_free_bytes_min is 128"));
+            ensure!(cluster.nodes[0].log().contains("disk_free_bytes_min is 134 MB"));
 
             client.purge_queue("orders").await?;
             wait_until("the node to accept publishes", async || {
