@@ -112,7 +112,7 @@ async fn hung_worker_neither_takes_the_backlog_nor_returns_its_messages() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn short_queue_drops_nothing_of_a_burst_that_fits_the_send_window() -> Result<()> {
+async fn short_queue_keeps_a_burst_within_the_window() -> Result<()> {
     const BURST: u64 = 20_000;
 
     let cluster = Cluster::start(1).await?;

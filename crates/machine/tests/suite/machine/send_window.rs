@@ -31,7 +31,7 @@ fn held(driver: &Driver, consumer: ConsumerId) -> u64 {
 }
 
 #[test]
-fn consumer_is_leased_one_window_beyond_what_was_sent_or_settled() {
+fn send_window_limits_unsent_messages() {
     for limits in small_windows() {
         for kind in [QueueKind::Shared, QueueKind::KeyOrdered] {
             let (mut driver, session) =
