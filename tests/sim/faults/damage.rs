@@ -20,12 +20,7 @@ pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> O
     }
     let host = world.cluster.node(node_index).host.clone();
     if kind == FaultKind::TornWrite {
-        let node = world.cluster.node(node_index);
-        node.may_fail.set(true);
-        let operations = rng.below(20);
-        node.disk.cut_power_after(operations);
-        world.torn_writes.push(node_index);
-        return Some(format!("{host} after {operations} disk operations"));
+        return Some(format!("{host} {}", schedule_power_cut(world, node_index, rng)));
     }
     world.try_impair(node_index)?;
     let node = world.cluster.node(node_index);
@@ -66,6 +61,28 @@ pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> O
 
     let second = (kind == FaultKind::Wipe && world.plan.voters > NODES).then(|| wipe_another(world, rng));
     Some(format!("{host}: {description}{}", second.flatten().unwrap_or_default()))
+}
+
+/// A cut after a random operation almost never splits a commit of several records, so half of the cuts wait for a large commit.
+fn schedule_power_cut(world: &mut World<'_>, node_index: usize, rng: &mut Rng) -> String {
+    /// Two sectors.
+    const LARGE_COMMIT_BYTES: usize = 1_024;
+    /// An idle node loses power all the same.
+    const OPERATIONS_MAX: u64 = 200;
+
+    world.torn_writes.push(node_index);
+    let node = world.cluster.node(node_index);
+    node.may_fail.set(true);
+
+    if rng.percent(50) {
+        node.disk.tear_commit(LARGE_COMMIT_BYTES);
+        node.disk.cut_power_after(OPERATIONS_MAX);
+        return "during its next large commit".to_owned();
+    }
+
+    let operations = rng.below(20);
+    node.disk.cut_power_after(operations);
+    format!("after {operations} disk operations")
 }
 
 fn wipe_another(world: &mut World<'_>, rng: &mut Rng) -> Option<String> {

@@ -46,6 +46,12 @@ fn survives_power_cuts_of_all_nodes() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask check sim`"]
+fn survives_torn_writes() {
+    run_with_faults(&[(FaultKind::TornWrite, 500)], 15);
+}
+
+#[test]
 fn survives_outages_longer_than_log_retention() {
     run_with_faults(&[(FaultKind::LongOutage, 2_000)], 20);
 }

@@ -38,6 +38,8 @@ struct State {
     sync_failure: Option<io::ErrorKind>,
     /// Number of operations that succeed before the power is cut.
     operations_left: Option<u64>,
+    /// The power is cut in the middle of the first commit that has this many bytes.
+    torn_commit_bytes_min: Option<usize>,
     /// Number of successful file syncs.
     syncs: u64,
 }
@@ -79,6 +81,7 @@ impl SimDisk {
         state.epoch += 1;
         state.syncs_left = None;
         state.operations_left = None;
+        state.torn_commit_bytes_min = None;
     }
 
     /// Replaces the disk with an empty one and invalidates all mounts.
@@ -119,7 +122,13 @@ impl SimDisk {
         self.state.lock().operations_left = Some(operations);
     }
 
-    /// Returns true if the limit of [`SimDisk::cut_power_after`] has been reached.
+    /// Like [`SimDisk::cut_power_after`], but in the middle of the next commit that has at least `bytes_min`. Each of its sectors
+    /// is then kept or lost.
+    pub fn tear_commit(&self, bytes_min: usize) {
+        self.state.lock().torn_commit_bytes_min = Some(bytes_min);
+    }
+
+    /// Returns true after the cut of [`SimDisk::cut_power_after`] or [`SimDisk::tear_commit`].
     pub fn is_power_cut(&self) -> bool {
         self.state.lock().operations_left == Some(0)
     }
@@ -207,6 +216,15 @@ impl State {
             return Err(disk_full_error());
         }
         inode.write(offset, bytes)
+    }
+
+    /// Cuts the power if [`SimDisk::tear_commit`] has selected the commit that was just written.
+    fn tear_if_selected(&mut self, inode: u64, commit_bytes: usize) -> io::Result<()> {
+        if self.torn_commit_bytes_min.is_some_and(|min| commit_bytes >= min) {
+            self.files.inode(inode)?.tear_last_change(&mut self.rng);
+            self.operations_left = Some(0);
+        }
+        Ok(())
     }
 
     fn free_bytes(&self) -> u64 {
@@ -345,6 +363,7 @@ impl DiskFile for SimFile {
     fn commit_then(&self, offset: u64, parts: Vec<Bytes>, next: DeferredWrite) -> DiskFuture<()> {
         let mut bytes = parts.concat();
         drop(parts);
+        let commit_bytes = bytes.len();
         // Pad to a whole page, as the production disk may do.
         let end = offset + bytes.len() as u64;
         let zeros = end.next_multiple_of(COMMIT_PAGE_BYTES) - end;
@@ -357,7 +376,8 @@ impl DiskFile for SimFile {
                 let zeros = vec![0; usize::try_from(offset - page).unwrap_or_default()];
                 return state.write(inode, page, &[zeros, bytes].concat());
             }
-            state.write(inode, offset, &bytes)
+            state.write(inode, offset, &bytes)?;
+            state.tear_if_selected(inode, commit_bytes)
         });
         let sync = self.sync();
         let mut stalled = self.mount.disk.commits_stalled.subscribe();

@@ -92,6 +92,13 @@ impl Inode {
         self.pending.push(Change::Truncate(len));
     }
 
+    /// Makes a random part of the last unsynced change durable. The rest of it is never written.
+    pub(super) fn tear_last_change(&mut self, rng: &mut Rng) {
+        if let Some(change) = self.pending.pop() {
+            change.apply_torn(&mut self.durable, rng);
+        }
+    }
+
     /// Returns the number of failures that a new handle of the file treats as already reported. See [`Failures`].
     pub(super) fn failures_reported_at_open(&self) -> u64 {
         self.failures.count - u64::from(self.failures.has_unreported)
