@@ -196,7 +196,7 @@ def parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("queue", help="the queue with the jobs")
     parser.add_argument("topic", help="the topic for the results")
-    parser.add_argument("--vhost", default="/", help="a virtual host with one shard")
+    parser.add_argument("--vhost", default="/", help="the virtual host")
     parser.add_argument("--nodes", required=True, help="HOST:PORT of each node, separated by commas")
     parser.add_argument("--ca", required=True, type=Path, help="the certificate of the cluster's CA")
     parser.add_argument("--user", required=True)

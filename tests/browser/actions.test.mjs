@@ -6,7 +6,7 @@ import { eventually } from "./support/eventually.mjs";
 import { createTopic, numbered, startSuite } from "./support/suite.mjs";
 
 const { cluster, newTab } = await startSuite();
-const [shop, sharded] = await Promise.all([cluster.vhost("shop"), cluster.vhost("sharded", { shards: 2 })]);
+const [shop, web] = await Promise.all([cluster.vhost("shop"), cluster.vhost("web")]);
 
 test("selected messages of a dead-letter topic are discarded, and the others return to their origin", async (t) => {
   await shop.run("topic create failed");
@@ -61,23 +61,17 @@ for (const count of [3, 120]) {
   });
 }
 
-test("message page, retry and purge cover both shards of a virtual host", async (t) => {
-  await createTopic(sharded, "clicks --spread", "counter");
-  const publishKeys = (prefix) => Promise.all(numbered("key", 6).map((key) => sharded.run("publish clicks --key", key, `${prefix} ${key}`)));
-  await publishKeys("shown");
-  const stored = await sharded.run("queue peek counter --linearizable");
-  const shards = [0, 1].map((shard) => stored.filter((message) => message.shard === shard));
-  assert.ok(shards.every((messages) => messages.length > 0));
-  for (const shard of [0, 1]) await sharded.consume(`counter --reject --shard ${shard}`, shards[shard].length);
+test("message page, retry and purge work in a second virtual host", async (t) => {
+  await createTopic(web, "clicks", "counter");
+  await web.publish("clicks", ...numbered("shown", 6));
+  await web.consume("counter --reject", 6);
 
-  const tab = await newTab(t, sharded);
-  // Both shards have an offset 0, so the link must name the shard.
-  for (const [shard, [first]] of shards.entries()) {
-    await tab.open("/dead-letters", { heading: /^6 messages failed/ });
-    await tab.waitFor("#vhosts ul", /sharded/);
-    await tab.press(`clicks@0 in shard ${shard}`);
-    assert.equal(await tab.text("#content pre"), first.payload);
-  }
+  const tab = await newTab(t, web);
+  await tab.open("/dead-letters", { heading: /^6 messages failed/ });
+  await tab.waitFor("#vhosts ul", /web/);
+  await tab.press("clicks@0");
+  assert.equal(await tab.text("#content pre"), "shown 1");
+
   await tab.open("/dead-letters");
   await tab.press("Retry all 6 in counter");
   await tab.press("Retry");
@@ -86,9 +80,9 @@ test("message page, retry and purge cover both shards of a virtual host", async 
   await tab.open("/queue?name=counter");
   await tab.audit();
   await tab.open("/actions/purge?name=counter", { heading: /^Delete 6 messages/ });
-  await publishKeys("later");
+  await web.publish("clicks", ...numbered("later", 6));
   await tab.confirm("counter", "Delete 6 messages");
-  assert.deepEqual((await sharded.peek("counter")).sort(), numbered("later key", 6));
+  assert.deepEqual(await web.peek("counter"), numbered("later", 6));
 });
 
 test("form binds to an exchange as its type says", async (t) => {
@@ -319,7 +313,7 @@ test("discard counts only the dead letters that still exist, and the history sho
   await shop.run("redrive ocr --number 1");
   const tab = await newTab(t, shop);
 
-  await tab.open("/actions/discard?name=ocr&range=0:0-2");
+  await tab.open("/actions/discard?name=ocr&range=0-2");
   assert.equal(await tab.text("h1"), "Delete 2 dead letters from ocr?");
 
   await shop.consume("ocr", 1);

@@ -66,7 +66,7 @@ for (const [name, variant] of Object.entries(VARIANTS)) {
     await tab.press("Retry");
     await tab.notice(new RegExp(`1 message is back in ${mailer}`));
     // A second press, for example in another tab, must not deliver it again.
-    await tab.open(`/actions/retry?name=${mailer}&range=0:0-0`);
+    await tab.open(`/actions/retry?name=${mailer}&range=0-0`);
     await tab.press("Retry");
     await tab.notice(/No message was retried/);
 

@@ -205,7 +205,7 @@ fn request_as<T>(credentials: &'static str, message: T) -> tonic::Request<T> {
 #[ignore = "run by `cargo xtask check e2e`"]
 async fn unauthorised_user_cannot_use_up_sequence_numbers_of_a_session() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
-    cluster.client(0)?.create_vhost("shop", 1).await?;
+    cluster.client(0)?.create_vhost("shop").await?;
     cluster.create_clerk(&[(&["publish"], "#")]).await?;
     let admin = "Basic YWRtaW46YS1wYXNzd29yZC1vZi10aGUtYWRtaW4=";
     let clerk = "Basic Y2xlcms6YS1wYXNzd29yZC1vZi10aGUtY2xlcms=";
@@ -348,7 +348,7 @@ async fn user_can_do_only_what_its_role_permits() -> Result<()> {
     expect_refusal(denied, clerk.pause_queue("bills").await)?;
     expect_refusal(denied, clerk.resume_queue("bills").await)?;
     expect_refusal(denied, clerk.discard_queued("bills", &[]).await)?;
-    expect_refusal(denied, clerk.create_vhost("shop", 1).await)?;
+    expect_refusal(denied, clerk.create_vhost("shop").await)?;
     expect_refusal(denied, clerk.users().await)?;
     expect_refusal(denied, clerk.create_user("me", Some(CLERK_PASSWORD), &["admin".to_owned()]).await)?;
     expect_refusal(denied, clerk.set_roles("clerk", &["admin".to_owned()]).await)?;

@@ -116,7 +116,7 @@ async fn administering_some_names_does_not_permit_vhost_operations() -> Result<(
     let cluster = start_with_auth(1, no_extra_arguments).await?;
     let clerk = cluster.create_clerk(&[(&["administer"], "orders.#")]).await?;
     expect_refusal(Reason::PermissionDenied, clerk.delete_vhost("/").await)?;
-    expect_refusal(Reason::PermissionDenied, clerk.create_vhost("/", 1).await)?;
+    expect_refusal(Reason::PermissionDenied, clerk.create_vhost("/").await)?;
     let restore = as_clerk(v1::BeginRestoreRequest::default());
     let refused = BackupClient::new(channel(&cluster)?).begin_restore(restore).await;
     ensure!(matches!(&refused, Err(status) if status.code() == Code::PermissionDenied), "{refused:?}");
@@ -142,7 +142,7 @@ async fn read_backup_and_reply_streams_end_when_their_user_loses_access() -> Res
     let read = as_clerk(v1::ReadRequest { topic: "orders".to_owned(), ..Default::default() });
     let read = ReaderClient::new(channel(&cluster)?).read(read).await?.into_inner();
     let mut backup = BackupClient::new(channel(&cluster)?).max_decoding_message_size(usize::MAX);
-    let export = backup.export_shard(as_clerk(v1::ExportShardRequest::default())).await?.into_inner();
+    let export = backup.export_vhost(as_clerk(v1::ExportVhostRequest::default())).await?.into_inner();
     let mut replies = clerk.consume(quorate_types::DIRECT_REPLY_TO, ConsumerOptions::default()).await?;
 
     admin.put_role("clerk", everything(&["publish"])).await?;

@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::timeout;
 
-const SHARDS: u32 = 2;
 const MESSAGES: u64 = 300;
 const ACKED: usize = 100;
 const LEASED: usize = 20;
@@ -40,17 +39,10 @@ async fn run_failing(cluster: &Cluster, arguments: &[&str]) -> Result<(Option<i3
     Ok((output.code, error["error"]["code"].as_str().context("the error has no code")?.to_owned()))
 }
 
-/// Extracts the content hashes from the output of a backup or restore, keyed by virtual host and shard.
-fn hashes(document: &Value) -> BTreeMap<(String, u64), String> {
-    let mut hashes = BTreeMap::new();
-    for vhost in document["vhosts"].as_array().into_iter().flatten() {
-        for shard in vhost["shards"].as_array().into_iter().flatten() {
-            let name = vhost["vhost"].as_str().unwrap_or_default().to_owned();
-            let hash = shard["content_hash"].as_str().unwrap_or_default().to_owned();
-            hashes.insert((name, shard["shard"].as_u64().unwrap_or_default()), hash);
-        }
-    }
-    hashes
+/// Extracts the content hashes from the output of a backup or restore, keyed by virtual host.
+fn hashes(document: &Value) -> BTreeMap<&str, &str> {
+    let vhosts = document["vhosts"].as_array().into_iter().flatten();
+    vhosts.filter_map(|vhost| Some((vhost["vhost"].as_str()?, vhost["content_hash"].as_str()?))).collect()
 }
 
 fn payload(number: u64) -> Vec<u8> {
@@ -62,13 +54,12 @@ fn number(payload: &[u8]) -> Result<u64> {
     Ok(std::str::from_utf8(payload)?.trim_end().parse()?)
 }
 
-/// Creates a virtual host with a spread topic whose messages are partly acked, partly leased and partly ready, a topic
+/// Creates a virtual host with a topic whose messages are partly acked, partly leased and partly ready, a topic
 /// with retention, and a producer. Returns the numbers of the acked messages.
 async fn prepare(client: &Client) -> Result<BTreeSet<u64>> {
-    client.create_vhost("shop", SHARDS).await?;
+    client.create_vhost("shop").await?;
     let shop = client.vhost("shop");
-    let spread = Settings::new().spread(true);
-    shop.create_topic("clicks", spread).await?;
+    shop.create_topic("clicks", Settings::new()).await?;
     shop.create_queue("packing", Settings::new(), &[("clicks", "#")]).await?;
     let publisher = shop.publisher(PublisherOptions::default());
     for n in 0..MESSAGES {
@@ -91,8 +82,7 @@ async fn prepare(client: &Client) -> Result<BTreeSet<u64>> {
     std::mem::forget((consumer, leased));
     let retained = Settings::new().retention_age(Duration::from_secs(3_600));
     shop.create_topic("ledger", retained).await?;
-    let home = shop.shards().await?.home_shard("ledger");
-    let producer = shop.on_shard(home).producer("ingest", ProducerOptions::default()).await?;
+    let producer = shop.producer("ingest", ProducerOptions::default()).await?;
     for n in 1..=5_u64 {
         producer.publish_at(n, "ledger", [Message::new(n.to_string())]).await?;
     }
@@ -137,7 +127,7 @@ async fn backup_under_load_restores_unsettled_messages_in_another_cluster() -> R
     let cluster = Cluster::start(3).await?;
     let restored = run_json(&cluster, &["restore", "--file", file]).await?;
     assert_eq!(hashes(&restored), hashes(&backup));
-    assert_eq!(hashes(&backup).len(), 3, "{backup}");
+    assert_eq!(hashes(&backup).len(), 2, "{backup}");
 
     // A second restore is refused, because the virtual hosts exist and are not empty.
     assert_eq!(
@@ -184,8 +174,7 @@ async fn check_clients_resume(shop: &Client, settled: &BTreeSet<u64>) -> Result<
         "only {second_attempts} leased messages were redelivered as a second attempt"
     );
     consumer.close().await;
-    let home = shop.shards().await?.home_shard("ledger");
-    let producer = shop.on_shard(home).producer("ingest", ProducerOptions::default()).await?;
+    let producer = shop.producer("ingest", ProducerOptions::default()).await?;
     ensure!(producer.last_sequence() == 5, "{}", producer.last_sequence());
     match producer.publish_at(5, "ledger", [Message::new("5")]).await {
         Ok(_) | Err(PublishError::Duplicate) => {}
@@ -230,8 +219,7 @@ async fn truncated_or_damaged_backup_is_refused_without_side_effects() -> Result
     assert_eq!(existing, (Some(1), "VHOST_NOT_EMPTY".to_owned()));
     // Restoring under another name gives the same content.
     let restored = run_json(&cluster, &["restore", "shop=copy", "--file", &intact]).await?;
-    let values = |document: &Value| hashes(document).into_values().collect::<Vec<_>>();
-    assert_eq!(values(&restored), values(&backup));
+    assert_eq!(hashes(&restored)["copy"], hashes(&backup)["shop"]);
     assert_eq!(names().await?, ["/", "copy", "shop"]);
     assert_eq!(client.vhost("copy").topics().await?.len(), client.vhost("shop").topics().await?.len());
     cluster.finish().await
@@ -244,27 +232,16 @@ async fn refused_restore_leaves_the_existing_vhost_usable() -> Result<()> {
     let file = file.to_str().context("the path is not UTF-8")?;
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?;
-    client.create_vhost("shop", SHARDS).await?;
+    client.create_vhost("shop").await?;
     run_json(&cluster, &["backup", "shop", "--file", file]).await?;
     let shop = client.vhost("shop");
-    let shards = shop.shards().await?;
-    let topic_on = |shard| {
-        let mut names = (0..100).map(|n| format!("topic{n}"));
-        names.find(|name| shards.home_shard(name) == shard).context("no name belongs to the shard")
-    };
 
-    // The restore closes shard 0, which is empty, before it finds the message on shard 1.
-    let topic = topic_on(1)?;
-    shop.create_topic(&topic, Settings::new()).await?;
-    run_json(&cluster, &["queue", "create", "s", &topic, "--vhost", "shop"]).await?;
-    run_json(&cluster, &["publish", &topic, "kept", "--vhost", "shop"]).await?;
+    shop.create_topic("orders", Settings::new()).await?;
+    run_json(&cluster, &["queue", "create", "s", "orders", "--vhost", "shop"]).await?;
+    run_json(&cluster, &["publish", "orders", "kept", "--vhost", "shop"]).await?;
     let (_, reason) = run_failing(&cluster, &["restore", "--file", file]).await?;
     assert_eq!(reason, "VHOST_NOT_EMPTY");
-    shop.create_topic(&topic_on(0)?, Settings::new()).await.context("shard 0 must be open")?;
 
-    // The restore closes the empty default virtual host before it learns that the backup has too many shards.
-    let (_, reason) = run_failing(&cluster, &["restore", "shop=/", "--file", file]).await?;
-    assert_eq!(reason, "INVALID_ARGUMENT");
-    client.create_topic("orders", Settings::new()).await.context("the default virtual host must be open")?;
+    shop.create_topic("invoices", Settings::new()).await.context("the virtual host must be open")?;
     cluster.finish().await
 }

@@ -28,7 +28,7 @@ async fn commands_report_the_real_outcome_of_messages() -> Result<()> {
     rejected_message_stays_until_it_is_redriven(&cluster).await?;
     move_acks_only_stored_messages(&cluster).await?;
     move_stops_at_a_message_that_its_topic_would_discard(&cluster).await?;
-    dead_letter_numbers_require_a_shard(&cluster).await?;
+    discard_removes_only_the_numbered_dead_letter(&cluster).await?;
     configure_keeps_other_settings_and_asks_before_it_deletes(&cluster).await?;
     queue_is_configured_while_a_consumer_is_attached(&cluster).await?;
     unused_queues_are_deleted(&cluster).await?;
@@ -188,24 +188,18 @@ async fn move_stops_at_a_message_that_its_topic_would_discard(cluster: &Cluster)
     Ok(())
 }
 
-/// Each shard has a dead letter with the number 0.
-async fn dead_letter_numbers_require_a_shard(cluster: &Cluster) -> Result<()> {
-    let sharded =
-        async |arguments: &[&str]| run_json(cluster, &[arguments, &["--vhost", "two"]].concat()).await;
-    succeed(cluster, &["vhost", "add", "two", "--shards", "2"]).await?;
-    sharded(&["topic", "create", "clicks", "--spread"]).await?;
-    sharded(&["queue", "create", "clicks", "clicks"]).await?;
-    for shard in ["0", "1"] {
-        assert_eq!(sharded(&["publish", "clicks", "x", "--shard", shard]).await?.0, Some(0));
-        sharded(&["consume", "clicks", "--count", "1", "--reject", "--shard", shard]).await?;
+async fn discard_removes_only_the_numbered_dead_letter(cluster: &Cluster) -> Result<()> {
+    succeed(cluster, &["topic", "create", "numbered"]).await?;
+    succeed(cluster, &["queue", "create", "numbered", "numbered"]).await?;
+    for payload in ["first", "second"] {
+        succeed(cluster, &["publish", "numbered", payload]).await?;
+        succeed(cluster, &["consume", "numbered", "--count", "1", "--reject"]).await?;
     }
-    for command in ["discard", "redrive"] {
-        assert_eq!(sharded(&[command, "clicks", "--number", "0"]).await?.0, Some(2), "{command}");
-    }
-    let (_, json) = sharded(&["discard", "clicks", "--number", "0", "--shard", "1", "--yes"]).await?;
+
+    let (_, json) = run_json(cluster, &["discard", "numbered", "--number", "1", "--yes"]).await?;
     assert_eq!(json[0]["discarded"], 1);
-    let (_, remaining) = sharded(&["discard", "clicks", "--dry-run"]).await?;
-    assert_eq!((remaining.len(), &remaining[0]["shard"]), (1, &Value::from(0)));
+    let (_, remaining) = run_json(cluster, &["discard", "numbered", "--dry-run"]).await?;
+    assert_eq!((remaining.len(), &remaining[0]["number"]), (1, &Value::from(0)));
     Ok(())
 }
 

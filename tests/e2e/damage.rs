@@ -100,7 +100,7 @@ async fn unrepairable_node_stops_and_is_recovered_without_the_damaged_message() 
         bytes.iter_mut().rev().take(8).for_each(|byte| *byte = 0)
     })?;
 
-    // The checkpoint does not include the entry, so the shard cannot start without it.
+    // The checkpoint does not include the entry, so the virtual host cannot start without it.
     cluster.nodes[0].start()?;
     let status = cluster.nodes[0].wait(EXIT_TIMEOUT).await.context("the damaged node did not exit")?;
     let log = cluster.nodes[0].log();
@@ -373,7 +373,7 @@ async fn replica_that_differs_after_a_disk_was_rolled_back_stops_and_keeps_its_d
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn shard_that_lost_two_disks_is_recovered_while_five_nodes_keep_running() -> Result<()> {
+async fn vhost_that_lost_two_disks_is_recovered_while_five_nodes_keep_running() -> Result<()> {
     let mut cluster = Cluster::start(5).await?;
     cluster.create_subscribed_topic("orders").await?;
     let published =
@@ -411,7 +411,7 @@ async fn shard_that_lost_two_disks_is_recovered_while_five_nodes_keep_running() 
     cluster.run_command(&["recover", "--group", "1", "--yes"]).await?;
     let repeated = cluster.command(&["recover", "--group", "1"]).await?;
     ensure!(repeated.stdout.contains("is already recovered as group 2"), "{repeated:?}");
-    wait_until("the shard to have three replicas again", async || {
+    wait_until("the virtual host to have three replicas again", async || {
         let status = client.status().await?;
         ensure!(status.problems.is_empty() && group(&status, 2)?.voters.len() == 3, "{status:?}");
         Ok(())

@@ -12,13 +12,17 @@ use std::time::Duration;
 const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Number of messages per round of publishing.
 const ROUND_MESSAGES: usize = 200;
+/// Together with `/`, these have three replicas for each of five nodes.
+const VHOSTS: [&str; 4] = ["shop", "billing", "mail", "logs"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo xtask check e2e`"]
 async fn growing_and_shrinking_under_load_loses_nothing() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.create_subscribed_topic("orders").await?;
-    cluster.client(0)?.create_vhost("shop", 4).await?;
+    for vhost in VHOSTS {
+        cluster.client(0)?.create_vhost(vhost).await?;
+    }
     let client = cluster.client(2)?;
     let stop = Arc::new(AtomicBool::new(false));
     let load = tokio::spawn({
@@ -50,9 +54,10 @@ async fn growing_and_shrinking_under_load_loses_nothing() -> Result<()> {
     for client in &clients {
         client.describe_topic("orders").await.context("a node without a replica must forward the request")?;
     }
-    change_sharded_vhost(&cluster)
-        .await
-        .context("changing a virtual host whose shards are on different nodes")?;
+    // The first node has replicas of only three virtual hosts, so it must forward the calls for at least one of these.
+    for vhost in VHOSTS {
+        change_vhost(&cluster, vhost).await.with_context(|| format!("changing the virtual host {vhost}"))?;
+    }
     for index in [0, 0] {
         let id = cluster.nodes[index].id.to_string();
         wait_until("the node to be removed", async || cluster.run_command(&["remove", &id]).await).await?;
@@ -73,38 +78,37 @@ async fn growing_and_shrinking_under_load_loses_nothing() -> Result<()> {
     cluster.finish().await
 }
 
-/// Runs operations that involve all four shards of a virtual host: deleting a topic, listing, and restoring a backup.
-async fn change_sharded_vhost(cluster: &Cluster) -> Result<()> {
+/// Deletes a topic and lists queues through the first node, then restores a backup and deletes the copy.
+async fn change_vhost(cluster: &Cluster, name: &str) -> Result<()> {
     let client = cluster.client_of(0)?;
-    let shop = client.vhost("shop");
-    shop.create_topic("parcels", Default::default()).await?;
-    shop.create_topic("rest", Default::default()).await?;
-    shop.delete_topic("rest").await?;
-    shop.create_queue("idle", Default::default(), &[]).await?;
-    shop.create_queue("sorting", Default::default(), &[("parcels", "#")]).await?;
-    shop.publisher(Default::default()).publish("parcels", Message::new("a book")).await?;
+    let vhost = client.vhost(name);
+    vhost.create_topic("parcels", Default::default()).await?;
+    vhost.create_topic("rest", Default::default()).await?;
+    vhost.delete_topic("rest").await?;
+    vhost.create_queue("idle", Default::default(), &[]).await?;
+    vhost.create_queue("sorting", Default::default(), &[("parcels", "#")]).await?;
+    vhost.publisher(Default::default()).publish("parcels", Message::new("a book")).await?;
     let order = v1::QueueOrder::Unsettled.into();
-    let page = shop.list_queues(v1::ListQueuesRequest { order, limit: 1, ..Default::default() }).await?;
+    let page = vhost.list_queues(v1::ListQueuesRequest { order, limit: 1, ..Default::default() }).await?;
     let first = page.queues.first().context("the page is empty")?;
-    ensure!(
-        first.name == "sorting" && first.shards.len() == 4 && page.total == 2 && page.has_more,
-        "{page:?}"
-    );
+    ensure!(first.name == "sorting" && page.total == 2 && page.has_more, "{page:?}");
 
     let directory = tempfile::tempdir()?;
-    let file = directory.path().join("shop.backup");
+    let file = directory.path().join("backup");
     let (file, nodes) = (file.to_str().context("the path is not UTF-8")?, cluster.addresses().join(","));
-    for arguments in [["backup", "shop", "--file", file], ["restore", "shop=copy", "--file", file]] {
+    let copy_name = format!("{name}-copy");
+    let renaming = format!("{name}={copy_name}");
+    for arguments in [["backup", name, "--file", file], ["restore", &renaming, "--file", file]] {
         let exit = run(&[&arguments[..], &["--nodes", &nodes]].concat()).await?;
         ensure!(exit.code == Some(0), "`quorate {}`: {}", arguments.join(" "), exit.stderr);
     }
-    let copy = client.vhost("copy");
+    let copy = client.vhost(&copy_name);
     ensure!(copy.topics().await?.len() == 1, "the restored virtual host must have one topic");
     for queue in ["idle", "sorting"] {
         copy.delete_queue(queue).await?;
     }
     copy.delete_topic("parcels").await?;
-    client.delete_vhost("copy").await?;
+    client.delete_vhost(&copy_name).await?;
     Ok(())
 }
 

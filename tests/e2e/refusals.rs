@@ -94,7 +94,6 @@ async fn refusals_have_a_reason_code_and_name_the_offending_value() -> Result<()
         elsewhere.create_topic("orders", Default::default()).await,
     )?;
     expect_refusal(Reason::VhostNotEmpty, "default", client.delete_vhost("/").await)?;
-    expect_refusal(Reason::InvalidArgument, "17 shards", client.create_vhost("wide", 17).await)?;
     let many = [("orders", "#"); 10_001];
     expect_refusal(
         Reason::LimitReached,
@@ -257,7 +256,7 @@ async fn rule_8_session_is_invalid_in_a_recreated_vhost() -> Result<()> {
     let mut publisher = PublisherClient::connect(format!("http://{}", cluster.nodes[0].address())).await?;
     let client = cluster.client(0)?;
     let mut open = async || {
-        client.create_vhost("shop", 1).await?;
+        client.create_vhost("shop").await?;
         let request = OpenSessionRequest { vhost: "shop".to_owned(), ..Default::default() };
         anyhow::Ok(publisher.open_session(request).await?.into_inner().session)
     };

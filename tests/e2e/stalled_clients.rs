@@ -21,7 +21,7 @@ const MESSAGES: usize = 30;
 /// The node to which the consumers connect when it must have no replica.
 const PROXY: usize = 3;
 
-/// Starts three nodes with a memory limit for clients. With `has_proxy`, adds a fourth node that has no replica of the shard.
+/// Starts three nodes with a memory limit for clients. With `has_proxy`, adds a fourth node that has no replica of `/`.
 async fn start(limit_bytes: usize, has_proxy: bool) -> Result<Cluster> {
     let limit = format!("--client-buffer-bytes-max={limit_bytes}");
     let mut cluster = Cluster::new(3)?;

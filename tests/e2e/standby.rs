@@ -126,7 +126,7 @@ async fn nodes_stay_ready_while_only_a_vhost_with_three_replicas_is_down() -> Re
         node.kill().await?;
     }
 
-    wait_until("the last answer of the shard's leader to expire", async || {
+    wait_until("the last answer of the virtual host's leader to expire", async || {
         let status = cluster.status().await?;
         let silence_ms = status.nodes.iter().filter_map(|node| node.since_last_contact_ms).max();
         ensure!(silence_ms > Some(LONG_SILENCE_MS), "the silence has lasted {silence_ms:?} ms");

@@ -91,14 +91,14 @@ pub const BUGS: &[PlantedBug] = &[
     bug("a reply is matched to the wrong request"),
     bug("expire nodes too early"),
     bug("retry with a new sequence number"),
-    bug("ignore the key when choosing a shard").needs(|plan| plan.workload.shards > 0),
     bug("a leader short of disk or memory keeps leading").needs(|plan| plan.shortage.is_some()),
     bug("a sick leader keeps leading").needs(|plan| {
         matches!(plan.sickness, Some(Sickness::HangingDisk | Sickness::Loses(_)))
             && !plan.dns_outage
             && !plan.survivors
     }),
-    bug("a shard goes back in time unnoticed").needs(|plan| plan.survivors && plan.promotion.is_none()),
+    bug("a virtual host goes back in time unnoticed")
+        .needs(|plan| plan.survivors && plan.promotion.is_none()),
     bug("a link ignores its checkpoint").needs(|plan| plan.workload.links),
     bug("a connection does not wait for an earlier will").needs(|plan| plan.workload.mqtt),
 ];

@@ -18,6 +18,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use turmoil::Sim;
 
+/// The Raft group of the virtual host `/`.
+pub(crate) const DEFAULT_GROUP: GroupId = GroupId::new(1);
+
 /// Time limit for a graceful shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -60,7 +63,7 @@ pub(crate) struct ProcessControl {
     state: Cell<ProcessState>,
     stop: Notify,
     transfer_leadership: Notify,
-    /// A pending request to remove this voter from the shards that the node leads.
+    /// A pending request to remove this voter from the virtual hosts that the node leads.
     voter_to_remove: Cell<Option<NodeId>>,
     removal_requested: Notify,
     /// Each membership change in progress holds a clone, so the reference count tells whether one is running.
@@ -163,7 +166,7 @@ async fn transfer_leadership(control: &ProcessControl) {
     }
 }
 
-/// Removes the requested voter from the shards that this node leads. The leader then sees that the placement still
+/// Removes the requested voter from the virtual hosts that this node leads. The leader then sees that the placement still
 /// includes that node, adds it as a learner and promotes it again.
 fn remove_voter(control: &ProcessControl) {
     let Some(node) = control.voter_to_remove.take() else { return };
@@ -309,7 +312,7 @@ impl SimNode {
         Rc::strong_count(&self.control.membership_changes) > 1 || self.control.voter_to_remove.get().is_some()
     }
 
-    /// Asks this node to remove the voter `node` from the shards that it leads.
+    /// Asks this node to remove the voter `node` from the virtual hosts that it leads.
     pub(crate) fn remove_voter(&self, node: NodeId) {
         self.control.voter_to_remove.set(Some(node));
         self.control.removal_requested.notify_one();

@@ -44,7 +44,7 @@ pub struct Plan {
     pub(crate) latency_max: Duration,
     /// The enabled kinds of fault, each with the mean time between two injections.
     pub(crate) faults: BTreeMap<FaultKind, Duration>,
-    /// A shortage to inject on a shard's leader after all other faults have ended.
+    /// A shortage to inject on a virtual host's leader after all other faults have ended.
     pub(crate) shortage: Option<Shortage>,
     /// At the end of the run, kill a leader while name resolution is down.
     pub(crate) dns_outage: bool,
@@ -97,8 +97,8 @@ pub(crate) struct Workload {
     pub(crate) compacted_topic: bool,
     /// A client retries publishes in new sessions and relies on message IDs for deduplication.
     pub(crate) message_id_retries: bool,
-    /// Number of shards of a second virtual host, or 0 if there is only `/`.
-    pub(crate) shards: u32,
+    /// Number of virtual hosts other than `/`.
+    pub(crate) other_vhosts: u32,
     /// AMQP clients run next to the gRPC clients.
     pub(crate) amqp: bool,
     /// Messages pass a chain of links.
@@ -120,7 +120,7 @@ impl Plan {
         let latency_max = rng.ms(2, 20);
         let config = choose_config(&mut rng);
         let workload = Workload {
-            shards: choose_shards(seed),
+            other_vhosts: choose_other_vhosts(seed),
             amqp: Rng::new(seed, "amqp").percent(50),
             links: Rng::new(seed, "links").percent(40),
             mqtt: Rng::new(seed, "mqtt").percent(40),
@@ -346,7 +346,7 @@ fn choose_workload(rng: &mut Rng) -> Workload {
         backlog_limits: rng.percent(40),
         message_id_retries: rng.percent(50),
         compacted_topic: rng.percent(50),
-        shards: 0,
+        other_vhosts: 0,
         amqp: false,
         links: false,
         mqtt: false,
@@ -356,8 +356,8 @@ fn choose_workload(rng: &mut Rng) -> Workload {
 }
 
 /// Uses its own random stream, so that this choice does not shift the other choices of a seed.
-fn choose_shards(seed: u64) -> u32 {
-    let mut rng = Rng::new(seed, "shards");
+fn choose_other_vhosts(seed: u64) -> u32 {
+    let mut rng = Rng::new(seed, "vhosts");
     if rng.percent(30) { if rng.percent(50) { 2 } else { 3 } } else { 0 }
 }
 

@@ -210,7 +210,7 @@ fn run_phases(world: &mut World<'_>) {
     } else if let Some(sickness) = world.plan.sickness {
         // A corrupted node may still fail, and no other node may be sick then.
         let mut rng = Rng::new(world.plan.seed, "sick node");
-        let leader = world.shard_leader().filter(|_| rng.percent(50));
+        let leader = world.vhost_leader().filter(|_| rng.percent(50));
         let corrupted = world.corrupted().filter(|index| !world.cluster.node(*index).is_standby);
         let any = rng.index(voter_count(world));
         check_progress(world, sickness, corrupted.or(leader).unwrap_or(any));
@@ -310,7 +310,7 @@ fn check_restore(world: &mut World<'_>) -> bool {
 /// Checks that a leader that dies while name resolution is down is replaced. Runs last, so that no other fault can
 /// delay the election.
 fn check_failover_without_dns(world: &mut World<'_>) {
-    let Some(leader) = world.shard_leader() else { return };
+    let Some(leader) = world.vhost_leader() else { return };
     trace::line(format_args!("name resolution is down; killing {}", world.cluster.node(leader).host));
     cancel_storage_failures(world);
     net::set_names_resolve(false);
@@ -325,8 +325,8 @@ fn leaderless_group(world: &World<'_>) -> Option<String> {
     Some(format!("group {} has no leader", leaderless.id()))
 }
 
-/// Injects the plan's shortage on a shard's leader and waits until another node leads. Returns `false` after a
-/// violation.
+/// Injects the plan's shortage on a virtual host's leader and waits until another node leads. Returns `false`
+/// after a violation.
 fn check_leader_shortage(world: &mut World<'_>) -> bool {
     let Some(shortage) = world.plan.shortage else { return true };
     // No other node can take over while a lost disk is being replaced.
@@ -334,13 +334,13 @@ fn check_leader_shortage(world: &mut World<'_>) -> bool {
     if !wait_for(world, RECOVERY_TIMEOUT, "the groups did not regain all of their voters", missing_voter) {
         return false;
     }
-    let Some(at) = world.shard_leader() else { return true };
+    let Some(at) = world.vhost_leader() else { return true };
     // A leader does not hand over to a node whose clock is wrong.
     for node in &world.cluster.nodes {
         node.clock.synchronize_with(&world.cluster.node(at).clock);
     }
     faults::set_shortage(world, at, shortage, true);
-    let leads = move |world: &World<'_>| world.leads_shard(at).then(|| format!("{shortage:?}"));
+    let leads = move |world: &World<'_>| world.leads_vhost(at).then(|| format!("{shortage:?}"));
     let handed_over =
         wait_for(world, RECOVERY_TIMEOUT, "the leader with a shortage did not hand over", leads);
     faults::set_shortage(world, at, shortage, false);

@@ -11,7 +11,7 @@ use crate::world::{ClientTask, World};
 use crate::{determinism, own_process, trace};
 use quorate_amqp::client as amqp;
 use quorate_client::Client;
-use quorate_machine::{Shard, System};
+use quorate_machine::{System, VhostState};
 use quorate_node::{Config, Recovery, RecoveryOptions};
 use quorate_storage::{OpenError, SimDisk, Storage};
 use quorate_types::{GroupId, NodeId, Voter, simulation};
@@ -388,20 +388,20 @@ impl Scenario {
         self.world.cluster.nodes[node_index(node)].groups().iter().map(quorate_consensus::Group::id).collect()
     }
 
-    /// Whether a shard is closed, as seen by `node`.
+    /// Whether the virtual host of a group is closed, as seen by `node`.
     #[must_use]
-    pub fn is_closed(&self, node: u64, shard: GroupId) -> bool {
+    pub fn is_closed(&self, node: u64, id: GroupId) -> bool {
         let groups = self.world.cluster.nodes[node_index(node)].groups();
-        let group = groups.iter().find(|group| group.id() == shard);
-        group.is_some_and(|group| group.read(|m| m.shard().is_some_and(Shard::is_closed)))
+        let group = groups.iter().find(|group| group.id() == id);
+        group.is_some_and(|group| group.read(|m| m.vhost().is_some_and(VhostState::is_closed)))
     }
 
-    /// Whether a shard is being restored, as seen by `node`.
+    /// Whether the virtual host of a group is being restored, as seen by `node`.
     #[must_use]
-    pub fn is_restoring(&self, node: u64, shard: GroupId) -> bool {
+    pub fn is_restoring(&self, node: u64, id: GroupId) -> bool {
         let groups = self.world.cluster.nodes[node_index(node)].groups();
-        let group = groups.iter().find(|group| group.id() == shard);
-        group.is_some_and(|group| group.read(|m| m.shard().is_some_and(Shard::is_restoring)))
+        let group = groups.iter().find(|group| group.id() == id);
+        group.is_some_and(|group| group.read(|m| m.vhost().is_some_and(VhostState::is_restoring)))
     }
 
     /// The node that leads a group.

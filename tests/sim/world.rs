@@ -173,8 +173,8 @@ impl World<'_> {
         self.leader_of(|_| true)
     }
 
-    /// The first node that leads a shard.
-    pub(crate) fn shard_leader(&self) -> Option<usize> {
+    /// The first node that leads a virtual host.
+    pub(crate) fn vhost_leader(&self) -> Option<usize> {
         self.leader_of(|group| group != GroupId::SYSTEM)
     }
 
@@ -182,8 +182,8 @@ impl World<'_> {
         self.cluster.nodes.iter().position(|node| leads(node, &wanted))
     }
 
-    /// Whether a node leads a shard.
-    pub(crate) fn leads_shard(&self, node_index: usize) -> bool {
+    /// Whether a node leads a virtual host.
+    pub(crate) fn leads_vhost(&self, node_index: usize) -> bool {
         leads(self.cluster.node(node_index), |group| group != GroupId::SYSTEM)
     }
 

@@ -35,7 +35,7 @@ pub fn use_only_the_interface(source: &Source) -> Vec<Violation> {
         // The broker exports some plain types from its module `gateway`.
         if !(is_interface && name == "gateway") {
             let text =
-                format!("{name} is internal to the broker: use or extend Broker, ShardClient or Admin");
+                format!("{name} is internal to the broker: use or extend Broker, VhostClient or Admin");
             violations.push(source.violation(name.span().start().line, text));
         }
     }
@@ -58,9 +58,9 @@ fn protocol_that_reaches_past_the_interface_is_reported() {
         use_only_the_interface(&Source::snippet(krate, &format!("crates/{krate}/src/{file}"), text)).len()
     };
 
-    assert_eq!(count("amqp-server", "a.rs", "use quorate_broker::{Broker, ShardClient};"), 0);
+    assert_eq!(count("amqp-server", "a.rs", "use quorate_broker::{Broker, VhostClient};"), 0);
     assert_eq!(count("amqp-server", "a.rs", "use quorate_broker::Gateway;"), 1);
-    assert_eq!(count("grpc", "a.rs", "fn f() { shard.local_group().forwarder.submit(op); }"), 2);
+    assert_eq!(count("grpc", "a.rs", "fn f() { vhost.local_group().forwarder.submit(op); }"), 2);
     assert_eq!(count("management", "a.rs", "use quorate_consensus::Group;"), 1);
     assert_eq!(count("broker", "lib.rs", "pub use data::gateway::Gateway;"), 1);
     assert_eq!(count("broker", "api/a.rs", "use crate::data::gateway::Gateway;"), 0);

@@ -67,7 +67,7 @@ async fn exercise(client: &Client, name: &str) -> Result<()> {
     for topic in [name, &out] {
         client.delete_topic(topic).await?;
     }
-    client.create_vhost(name, 2).await?;
+    client.create_vhost(name).await?;
     client.delete_vhost(name).await?;
     Ok(())
 }

@@ -40,7 +40,7 @@ fn text(payload: &[u8]) -> String {
 impl Fixture {
     /// Creates the state. Call this while all nodes run the older binary.
     pub(crate) async fn create(client: &Client) -> Result<Self> {
-        client.create_vhost(VHOST, 1).await?;
+        client.create_vhost(VHOST).await?;
         let shop = client.vhost(VHOST);
         for topic in ["dead", "archive", "ledger"] {
             shop.create_topic(topic, retained()).await?;

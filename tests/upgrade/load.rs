@@ -44,13 +44,12 @@ pub(crate) struct Report {
 }
 
 impl Load {
-    /// Starts the load. `name` identifies the binary in messages. The load's topics are spread over `shards` shards.
+    /// Starts the load. `name` identifies the binary in messages.
     pub(crate) fn start(
         name: &'static str,
         binary: &Path,
         nodes: &[String],
         options: LoadOptions,
-        shards: u32,
         directory: &Path,
     ) -> Result<Self> {
         let log = directory.join(format!("load-{name}.log"));
@@ -61,7 +60,6 @@ impl Load {
             .arg(format!("--nodes={}", nodes.join(",")))
             .arg(format!("--duration={}ms", options.duration.as_millis()))
             .arg(format!("--rate={}", options.messages_per_second))
-            .arg(format!("--shards={shards}"))
             .env_clear()
             .envs(inherited_env)
             .stdin(Stdio::null())

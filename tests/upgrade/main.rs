@@ -94,8 +94,8 @@ async fn upgrade(cluster: &mut Cluster, binaries: &Binaries, arguments: &Argumen
     let options = LoadOptions { duration: arguments.duration, messages_per_second: arguments.rate };
     let (nodes, directory) = (cluster.addresses(), cluster.directory());
     let mut loads = vec![
-        Load::start("older", &binaries.older, &nodes, options, 1, &directory)?,
-        Load::start("newer", &binaries.newer, &nodes, options, 2, &directory)?,
+        Load::start("older", &binaries.older, &nodes, options, &directory)?,
+        Load::start("newer", &binaries.newer, &nodes, options, &directory)?,
     ];
     let mut scenario = Scenario { cluster, loads: &mut loads, stats: Stats::default() };
     let result = scenario.run().await;

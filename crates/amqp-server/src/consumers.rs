@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use quorate_amqp::topology::QueueDeclaration;
 use quorate_amqp::{AttachedConsumer, Connection, ConsumeRequest, Exception};
-use quorate_machine::ShardOp;
+use quorate_machine::VhostOp;
 use quorate_types::{ConsumerId, QueueName, Refusal};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -81,8 +81,8 @@ impl Consumers {
 
         let virtual_host = Arc::clone(&self.virtual_host);
         wait_for(events, async move {
-            match virtual_host.call(ShardOp::MakePassive { consumer }).await {
-                // The shard refuses only if the queue was deleted, which has the same result.
+            match virtual_host.call(VhostOp::MakePassive { consumer }).await {
+                // The virtual host refuses only if the queue was deleted, which has the same result.
                 Ok(_) => OpenEvent::Cancelled { channel, consumer },
                 Err(exception) => OpenEvent::Replied { channel, result: Err(exception) },
             }
@@ -115,7 +115,7 @@ impl Consumers {
         let attachments = consumers.into_iter().filter_map(|id| self.remove(id));
         let detaches = join_all(attachments.map(|attachment| attachment.consumer.detach()));
 
-        // A final refusal means that the shard has already detached the consumer.
+        // A final refusal means that the virtual host has already detached the consumer.
         detaches.map(|results| {
             match results.into_iter().filter_map(Result::err).find(Refusal::is_retryable) {
                 Some(refusal) => Err(unavailable(&refusal)),
@@ -203,7 +203,7 @@ impl Consumers {
         }
     }
 
-    /// Handles a consumer that the shard or the node has closed.
+    /// Handles a consumer that the virtual host or the node has closed.
     pub(crate) fn record_closed(&mut self, id: ConsumerId, refusal: &Refusal, protocol: &mut Connection) {
         let Some(slot) = self.remove_slot(id) else { return };
 
@@ -215,7 +215,7 @@ impl Consumers {
             slot.attachment.consumer.permission_name().map(|queue| self.virtual_host.check_may_consume(queue))
         {
             protocol.close_channel(slot.channel, exception);
-        } else if self.virtual_host.shard.is_draining() {
+        } else if self.virtual_host.handle.is_draining() {
             protocol.drain(unavailable(refusal));
         } else {
             protocol.abort(unavailable(refusal));

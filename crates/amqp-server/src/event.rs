@@ -50,7 +50,7 @@ pub(crate) enum OpenEvent {
     Draining,
     /// An operator closes the connection, for this reason.
     CloseRequested(String),
-    /// The node session of the connection has ended, or the shard has left this node.
+    /// The node session of the connection has ended, or the virtual host has left this node.
     NodeSessionEnded(Refusal),
 }
 

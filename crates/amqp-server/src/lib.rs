@@ -1,8 +1,8 @@
 //! Serves AMQP 0-9-1.
 //!
 //! [`quorate_amqp::Connection`] makes all decisions of the protocol. This crate gives it a socket and a clock (`task`),
-//! and performs its requests on the shard of its virtual host (`open_connection`, `virtual_host` and `consumers`). A node
-//! without a replica of that shard passes the connection  on.
+//! and performs its requests on its virtual host (`open_connection`, `virtual_host` and `consumers`). A node without a
+//! replica of that virtual host passes the connection on.
 //!
 //! A connection belongs to the node session in which it was opened. The broker sends its operations again after a
 //! change of leader, so the client notices only a pause. If the session ends, or the outcome of an operation stays

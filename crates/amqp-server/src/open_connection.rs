@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use quorate_amqp::{Block, Call, Connection, Exception, Reply, ReplyCode};
-use quorate_broker::ShardClient;
-use quorate_machine::ShardOp;
+use quorate_broker::VhostClient;
+use quorate_machine::VhostOp;
 use quorate_types::{ConsumerId, simulation};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,17 +24,17 @@ pub(crate) struct OpenConnection {
     answers: VecDeque<PendingAnswer>,
     /// Ends when the permissions must be checked again.
     access_change: Wait,
-    /// The value of [`ShardClient::bindings_added`] for which the protocol sizes its batches.
+    /// The value of [`VhostClient::bindings_added`] for which the protocol sizes its batches.
     known_bindings: u64,
 }
 
 impl OpenConnection {
     pub(crate) fn new(virtual_host: Arc<VirtualHost>, events: &Events) -> Self {
-        wait_for(events, virtual_host.shard.draining().map(|()| OpenEvent::Draining));
-        wait_for(events, virtual_host.shard.session_ended().map(OpenEvent::NodeSessionEnded));
-        wait_for(events, virtual_host.shard.cut_off().map(OpenEvent::NodeSessionEnded));
+        wait_for(events, virtual_host.handle.draining().map(|()| OpenEvent::Draining));
+        wait_for(events, virtual_host.handle.session_ended().map(OpenEvent::NodeSessionEnded));
+        wait_for(events, virtual_host.handle.cut_off().map(OpenEvent::NodeSessionEnded));
 
-        let details = Arc::clone(virtual_host.shard.client().admission.details());
+        let details = Arc::clone(virtual_host.handle.client().admission.details());
         wait_for(
             events,
             async move { OpenEvent::CloseRequested(details.close_requested().await.to_owned()) },
@@ -53,8 +53,8 @@ impl OpenConnection {
         }
     }
 
-    pub(crate) fn shard(&self) -> &ShardClient {
-        &self.virtual_host.shard
+    pub(crate) fn vhost(&self) -> &VhostClient {
+        &self.virtual_host.handle
     }
 
     pub(crate) fn is_submitting(&self) -> bool {
@@ -62,7 +62,7 @@ impl OpenConnection {
     }
 
     /// Begins to submit an operation. Call [`Self::poll_submit`] until it is ready, before any other request.
-    pub(crate) fn submit(&mut self, op: ShardOp, fragment: Bytes) {
+    pub(crate) fn submit(&mut self, op: VhostOp, fragment: Bytes) {
         let virtual_host = Arc::clone(&self.virtual_host);
         self.submitting = Some(Box::pin(async move { virtual_host.submit(op, fragment).await }));
     }
@@ -97,9 +97,9 @@ impl OpenConnection {
         has_progressed
     }
 
-    /// Blocks the connection while the shard accepts no publishes.
+    /// Blocks the connection while the virtual host accepts no publishes.
     pub(crate) fn check_pressure(&self, protocol: &mut Connection) {
-        let block = self.virtual_host.shard.shortage().map(|shortage| Block {
+        let block = self.virtual_host.handle.shortage().map(|shortage| Block {
             reason: shortage.refusal.reason,
             allows_settling_commits: shortage.allows_settling_commits,
         });
@@ -109,7 +109,7 @@ impl OpenConnection {
 
     /// Makes the protocol size its batches again if routing may have become more expensive.
     pub(crate) fn check_new_bindings(&mut self, protocol: &mut Connection) {
-        let added = self.shard().bindings_added();
+        let added = self.vhost().bindings_added();
 
         if added != self.known_bindings {
             self.known_bindings = added;
@@ -252,7 +252,7 @@ impl OpenConnection {
 
     pub(crate) fn check_access(&mut self, protocol: &mut Connection, events: &Events) {
         // Created before the check, so that no change falls between the check and the wait.
-        let changed = self.virtual_host.shard.access_changed();
+        let changed = self.virtual_host.handle.access_changed();
 
         // There must be no further wait in this case: with an expired token it would end at once, again and again.
         if let Err(exception) = self.virtual_host.check_access() {
@@ -267,7 +267,7 @@ impl OpenConnection {
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
-        self.virtual_host.shard.leave();
+        self.virtual_host.handle.leave();
         self.virtual_host.delete_exclusive_queues();
     }
 }

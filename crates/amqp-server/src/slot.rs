@@ -24,7 +24,7 @@ pub(crate) struct Slot {
     pub(crate) attachment: Attachment,
     pub(crate) mode: Mode,
 
-    /// The credit that was last submitted to the shard.
+    /// The credit that was last submitted to the virtual host.
     submitted_credit: u32,
     /// Set until the local replica has applied `submitted_credit`. The consumer has no turn in that time: a release would miss
     /// the last grants, and those messages would then overtake the released ones.
@@ -48,7 +48,7 @@ pub(crate) enum Mode {
     Stalled,
     /// They stay unsent, because the consumer is about to be detached or to become passive.
     Stopping,
-    /// They are released. The shard granted them before the consumer became passive.
+    /// They are released. The virtual host granted them before the consumer became passive.
     Passive,
 }
 

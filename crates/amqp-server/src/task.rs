@@ -263,7 +263,7 @@ impl ConnectionTask {
                 Failure::Disconnected(cause) => self.client.log_error(&cause),
                 Failure::Impersonation { topic, claimed } => {
                     if let Some(open) = &self.open {
-                        open.shard().refuse_impersonation(topic.as_str(), &claimed);
+                        open.vhost().refuse_impersonation(topic.as_str(), &claimed);
                     }
                 }
             }
@@ -351,8 +351,8 @@ impl ConnectionTask {
         let client = self.client.clone();
         self.events.push(Box::pin(async move {
             match server.broker.open(&client, &virtual_host, options, handover).await {
-                Ok(Opened::Local(shard)) => Event::Opened(
-                    VirtualHost::new(virtual_host, shard, Arc::clone(&server.settings.entropy)).await,
+                Ok(Opened::Local(vhost)) => Event::Opened(
+                    VirtualHost::new(virtual_host, vhost, Arc::clone(&server.settings.entropy)).await,
                 ),
                 Ok(Opened::Relayed(relay)) => Event::HandedOver(relay),
                 Err(refusal) => Event::Opened(Err(open_exception(&virtual_host, &client.caller, &refusal))),

@@ -2,7 +2,7 @@
 //!
 //! [`Connection`] is the server's side of one connection. It takes bytes from the client, and produces bytes for the
 //! client and [`Request`]s for the node. [`codec`] reads and writes frames, and [`topology`] translates the
-//! declarations of exchanges and queues into the settings of a shard.
+//! declarations of exchanges and queues into the settings of a virtual host.
 //!
 //! Section numbers (§) refer to the AMQP 0-9-1 specification.
 

@@ -1,4 +1,4 @@
-//! Derives the options by which the shard treats a published message from the message's properties.
+//! Derives the options by which the virtual host treats a published message from the message's properties.
 
 use crate::codec::{Entry, Properties, Value};
 use crate::exception::{Exception, ReplyCode};
@@ -123,7 +123,7 @@ fn check_is_array(header: Entry<'_>) -> Result<(), Exception> {
     )))
 }
 
-/// Refuses a delay that the shard would shorten.
+/// Refuses a delay that the virtual host would shorten.
 fn check_delay(value: Value<'_>) -> Result<(), Exception> {
     let text = value.to_text().unwrap_or_default();
     let millis_max = MessageOptions::DELAY_MAX.as_millis();

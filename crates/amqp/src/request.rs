@@ -3,7 +3,7 @@
 use crate::exception::Exception;
 use crate::topology::{QueueDeclaration, StreamStart};
 use bytes::Bytes;
-use quorate_machine::{ConsumerMode, ConsumerToken, Death, QueueProgress, ShardOp};
+use quorate_machine::{ConsumerMode, ConsumerToken, Death, QueueProgress, VhostOp};
 use quorate_topology::{Binding, Declaration, PublishRules};
 use quorate_types::{ConsumerId, QueueName, TopicName};
 use std::fmt;
@@ -26,8 +26,8 @@ pub enum Request {
     },
     /// Submit a publish, a settle or a commit. Pass the answers to [`crate::Connection::answered`] in the same order.
     Submit {
-        /// The operation for the shard of the virtual host.
-        op: ShardOp,
+        /// The operation for the virtual host.
+        op: VhostOp,
         /// The payloads of the operation.
         fragment: Bytes,
     },
@@ -250,7 +250,7 @@ pub struct QueueStatus {
     pub consumers: u64,
 }
 
-/// A consumer that the shard has attached.
+/// A consumer that the virtual host has attached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttachedConsumer {
     /// Names the consumer in settles.

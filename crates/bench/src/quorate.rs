@@ -41,7 +41,7 @@ pub enum QuorateError {
 
 impl Quorate {
     /// Creates a target that assigns producers and consumers to the clients round-robin. Pass one client per node to
-    /// spread consumers over all nodes. A producer prefers the shard's leader, if the leader is one of the nodes that
+    /// spread consumers over all nodes. A producer prefers the virtual host's leader, if that is one of the nodes that
     /// its client was configured with.
     pub fn new(clients: Vec<Client>) -> Self {
         Self { clients, consumers: Vec::new(), retain_unconsumed: false }

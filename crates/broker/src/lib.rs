@@ -1,6 +1,6 @@
 //! The broker of one node: every rule that does not depend on a protocol.
 //!
-//! A protocol implements [`Server`], and reaches the cluster only through [`Broker`]. That returns a [`ShardClient`] for
+//! A protocol implements [`Server`], and reaches the cluster only through [`Broker`]. That returns a [`VhostClient`] for
 //! publishing and consuming, and an [`Admin`] for all other calls. ARCHITECTURE.md describes the modules and their order.
 
 mod admin;
@@ -25,8 +25,8 @@ pub use admin::topology::listing::catalog::{Catalog, Names, QueueEntry, TopicEnt
 pub use admin::topology::typed_binding::{exchange_kind, typed_binding};
 pub use admin::{Responses, definitions};
 pub use api::{
-    Admin, Broker, CallTarget, Handover, HostReplicas, Opened, PeerPortError, Proxy, Relay, VirtualHost,
-    connect_as_node, definitions_requirements,
+    Admin, Broker, Handover, HostReplicas, Opened, PeerPortError, Proxy, Relay, VirtualHost, connect_as_node,
+    definitions_requirements,
 };
 pub use auth::tags::shown_tags;
 pub use auth::{
@@ -46,7 +46,7 @@ pub use config::ports::Protocol;
 pub use config::tls::{ExposureError, TlsConfig};
 pub use config::{AdvertiseConfig, Config, ConfigError, ListenConfig, TraceConfig};
 pub use data::delivery::{MessageForm, MessageRun};
-pub use data::gateway::{CREDIT_DEFAULT, PUBLISH_BYTES_MAX, RequestLimits, ShardLocation, VhostShards};
+pub use data::gateway::{CREDIT_DEFAULT, PUBLISH_BYTES_MAX, RequestLimits};
 pub use data::links::{
     LinkEnds, LinkMonitor, LinkReport, LinkState, LinkStatus, LinkSummary, LinkSyntax, LinkVersion,
 };
@@ -58,8 +58,8 @@ pub use leader::{LinkTerm, RunLinks};
 pub use lifecycle::{Failure, RebuildError, RunningBroker, StartError, cancel_rebuild, request_rebuild};
 pub use messaging::{
     AttachRequest, Consumer, DeliveryRun, Denial, EncodedPublish, Holders, MqttSession, OpenOptions,
-    PendingPublish, PendingSettle, Published, PullRequest, Pulled, ReadLimits, Sequence, ShardClient,
-    Shortage, Vhost,
+    PendingPublish, PendingSettle, Published, PullRequest, Pulled, ReadLimits, Sequence, Shortage, Vhost,
+    VhostClient,
 };
 pub use net::{
     Admission, BoundPort, Charge, Chunk, Client, ConnectionDetails, ConnectionTable, Origin, Port, Server,

@@ -1,6 +1,5 @@
 //! [`Client`] methods that manage virtual hosts, topics, queues, bindings and producers.
 
-use crate::channel::Channel;
 use crate::client::Client;
 use crate::error::{CallError, is_refused};
 use crate::options::{SeekTo, Start};
@@ -12,13 +11,12 @@ use quorate_wire::v1;
 const PAGE_SIZE: u32 = 1_000;
 
 impl Client {
-    /// Creates a virtual host. The number of shards cannot be changed later. Succeeds if the virtual host already exists with
-    /// the same number of shards.
+    /// Creates a virtual host. Succeeds if it already exists.
     ///
     /// # Errors
-    /// [`CallError`]: `VHOST_EXISTS`, `INVALID_ARGUMENT`, or no answer.
-    pub async fn create_vhost(&self, vhost: &str, shards: u32) -> Result<v1::Vhost, CallError> {
-        let request = v1::CreateVhostRequest { vhost: vhost.to_owned(), shards, ..Default::default() };
+    /// [`CallError`]: `INVALID_ARGUMENT`, or no answer.
+    pub async fn create_vhost(&self, vhost: &str) -> Result<v1::Vhost, CallError> {
+        let request = v1::CreateVhostRequest { vhost: vhost.to_owned(), ..Default::default() };
         let response = self.call(request, async |node, r| node.admin().create_vhost(r).await).await?;
         Ok(response.vhost.unwrap_or_default())
     }
@@ -99,7 +97,7 @@ impl Client {
     /// [`CallError`]: `TOPIC_NOT_FOUND`, or no answer.
     pub async fn describe_topic(&self, topic: &str) -> Result<v1::DescribeTopicResponse, CallError> {
         let (vhost, topic) = self.full_name(topic);
-        let request = v1::DescribeTopicRequest { vhost, topic, shard: self.shard };
+        let request = v1::DescribeTopicRequest { vhost, topic };
         self.call(request, async |node, r| node.admin().describe_topic(r).await).await
     }
 
@@ -116,7 +114,7 @@ impl Client {
         Ok(found?.topic)
     }
 
-    /// Returns one page of the topics for which the user has a permission. The client sets `vhost` and `shard`.
+    /// Returns one page of the topics for which the user has a permission. The client sets `vhost`.
     ///
     /// # Errors
     /// [`CallError`]: `VHOST_NOT_FOUND`, or no answer.
@@ -124,7 +122,7 @@ impl Client {
         &self,
         request: v1::ListTopicsRequest,
     ) -> Result<v1::ListTopicsResponse, CallError> {
-        let request = v1::ListTopicsRequest { vhost: self.vhost_name(), shard: self.shard, ..request };
+        let request = v1::ListTopicsRequest { vhost: self.vhost_name(), ..request };
         self.call(request, async |node, r| node.admin().list_topics(r).await).await
     }
 
@@ -151,8 +149,8 @@ impl Client {
         all_pages(|item: &v1::Topic| &item.name, page).await
     }
 
-    /// Creates a queue with initial bindings, given as (topic, filter). Each shard does all of that or nothing. The type is
-    /// `standard` unless the settings name another. If the queue already has the given settings, it only gets the bindings.
+    /// Creates a queue with initial bindings, given as (topic, filter). It does all of that or nothing. The type is `standard`
+    /// unless the settings name another. If the queue already has the given settings, it only gets the bindings.
     ///
     /// # Errors
     /// [`CallError`]: `QUEUE_EXISTS`, `TOPIC_NOT_FOUND`, `LIMIT_REACHED`, `INVALID_ARGUMENT`, or no answer.
@@ -202,8 +200,7 @@ impl Client {
         self.change(request, async |node, r| node.admin().create_queue(r).await).await.map(drop)
     }
 
-    /// Deletes a queue unless it has consumers or waiting messages. The check and the deletion are one step on each
-    /// shard.
+    /// Deletes a queue unless it has consumers or waiting messages. The check and the deletion are one step.
     ///
     /// # Errors
     /// [`CallError`]: `QUEUE_NOT_EMPTY`, `QUEUE_IN_USE`, `QUEUE_NOT_FOUND`, or no answer.
@@ -230,11 +227,11 @@ impl Client {
     /// [`CallError`]: `QUEUE_NOT_FOUND`, or no answer.
     pub async fn describe_queue(&self, queue: &str) -> Result<v1::DescribeQueueResponse, CallError> {
         let (vhost, queue) = self.full_name(queue);
-        let request = v1::DescribeQueueRequest { vhost, queue, shard: self.shard };
+        let request = v1::DescribeQueueRequest { vhost, queue };
         self.call(request, async |node, r| node.admin().describe_queue(r).await).await
     }
 
-    /// Returns one page of the queues for which the user has a permission. The client sets `vhost` and `shard`.
+    /// Returns one page of the queues for which the user has a permission. The client sets `vhost`.
     ///
     /// # Errors
     /// [`CallError`]: `VHOST_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
@@ -242,7 +239,7 @@ impl Client {
         &self,
         request: v1::ListQueuesRequest,
     ) -> Result<v1::ListQueuesResponse, CallError> {
-        let request = v1::ListQueuesRequest { vhost: self.vhost_name(), shard: self.shard, ..request };
+        let request = v1::ListQueuesRequest { vhost: self.vhost_name(), ..request };
         self.call(request, async |node, r| node.admin().list_queues(r).await).await
     }
 
@@ -265,7 +262,7 @@ impl Client {
     /// [`CallError`]: `PRODUCER_NOT_FOUND`, or no answer.
     pub async fn describe_producer(&self, producer: &str) -> Result<v1::Producer, CallError> {
         let (vhost, producer) = self.full_name(producer);
-        let request = v1::DescribeProducerRequest { vhost, producer, shard: self.shard };
+        let request = v1::DescribeProducerRequest { vhost, producer };
         let response = self.call(request, async |node, r| node.admin().describe_producer(r).await).await?;
         Ok(response.producer.unwrap_or_default())
     }
@@ -277,7 +274,7 @@ impl Client {
     pub async fn producers(&self) -> Result<Vec<v1::Producer>, CallError> {
         let page = |after| async move {
             let vhost = self.vhost_name();
-            let request = v1::ListProducersRequest { vhost, after, limit: PAGE_SIZE, shard: self.shard };
+            let request = v1::ListProducersRequest { vhost, after, limit: PAGE_SIZE };
             let page = self.call(request, async |node, r| node.admin().list_producers(r).await).await?;
             Ok((page.producers, page.has_more))
         };
@@ -292,14 +289,7 @@ impl Client {
     pub async fn delete_producer(&self, producer: &str) -> Result<(), CallError> {
         let (vhost, producer) = self.full_name(producer);
         let request = v1::DeleteProducerRequest { vhost, producer, ..Default::default() };
-        let delete = |node: Channel, r| async move { node.admin().delete_producer(r).await };
-        let deleted = self.change(request.clone(), delete).await;
-        if self.shard.is_some() || !is_refused(&deleted, Reason::WrongShard) {
-            return deleted.map(drop);
-        }
-        // The virtual host has several shards, so look up the one that has the producer.
-        let shard = self.describe_producer(&request.producer).await?.shard;
-        self.shard_client(shard).change(request, delete).await.map(drop)
+        self.change(request, async |node, r| node.admin().delete_producer(r).await).await.map(drop)
     }
 
     /// Removes the ready and delayed messages of a queue, and returns their number. A large purge finishes
@@ -316,10 +306,8 @@ impl Client {
     /// Like [`Client::purge_queue`], but only for messages below `position`. Pass
     /// [`v1::Queue::next_position`] to keep the messages that have arrived since you described the queue.
     ///
-    /// Each shard has its own positions, so a virtual host with several shards requires [`Client::on_shard`].
-    ///
     /// # Errors
-    /// [`CallError`]: `QUEUE_NOT_FOUND`, `WRONG_SHARD`, `LIMIT_REACHED`, or no answer.
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, `LIMIT_REACHED`, or no answer.
     pub async fn purge_queue_before(&self, queue: &str, position: u64) -> Result<u64, CallError> {
         let (vhost, queue) = self.full_name(queue);
         let before_position = Some(position);
@@ -331,7 +319,7 @@ impl Client {
     /// settle the messages that they hold. Does nothing if the queue is already paused.
     ///
     /// # Errors
-    /// [`CallError`]: `QUEUE_NOT_FOUND`, or no answer. After an error, only some shards may be paused.
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, or no answer.
     pub async fn pause_queue(&self, queue: &str) -> Result<(), CallError> {
         let (vhost, queue) = self.full_name(queue);
         let request = v1::PauseQueueRequest { vhost, queue, ..Default::default() };
@@ -341,7 +329,7 @@ impl Client {
     /// Resumes the deliveries of a queue. Does nothing if the queue is not paused.
     ///
     /// # Errors
-    /// [`CallError`]: `QUEUE_NOT_FOUND`, or no answer. After an error, some shards may still be paused.
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, or no answer.
     pub async fn resume_queue(&self, queue: &str) -> Result<(), CallError> {
         let (vhost, queue) = self.full_name(queue);
         let request = v1::ResumeQueueRequest { vhost, queue, ..Default::default() };
@@ -356,7 +344,7 @@ impl Client {
     /// The call also times out if a queue does not reach the message in time.
     pub async fn cancel_scheduled(&self, topic: &str, offset: u64) -> Result<u32, CallError> {
         let (vhost, topic) = self.full_name(topic);
-        let request = v1::CancelScheduledRequest { vhost, topic, offset, request_id: None, shard: None };
+        let request = v1::CancelScheduledRequest { vhost, topic, offset, request_id: None };
         Ok(self.change(request, async |node, r| node.admin().cancel_scheduled(r).await).await?.queues)
     }
 
@@ -436,8 +424,7 @@ impl Client {
     /// [`CallError`]: as `bind_from`.
     pub async fn add_binding(&self, binding: v1::Binding, start: Start) -> Result<(), CallError> {
         let (vhost, binding) = (self.vhost_name(), Some(binding));
-        let request =
-            v1::BindRequest { vhost, binding, start: start.to_proto(), request_id: None, shard: None };
+        let request = v1::BindRequest { vhost, binding, start: start.to_proto(), request_id: None };
         self.change(request, async |node, r| node.admin().bind(r).await).await.map(drop)
     }
 

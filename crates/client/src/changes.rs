@@ -1,4 +1,4 @@
-//! Sends the administrative calls that change a shard, such as creating a topic or purging a queue, so that a
+//! Sends the administrative calls that change a virtual host, such as creating a topic or purging a queue, so that a
 //! retry never applies a change twice.
 //!
 //! A node can apply a change long after the client has timed out and retried it through another node. A purge that is
@@ -7,10 +7,10 @@
 
 use crate::channel::Channel;
 use crate::client::{Attempt, Client};
-use crate::error::{CallError, is_refused};
+use crate::error::CallError;
 use crate::options::millis;
-use quorate_types::{Reason, Refusal};
-use quorate_wire::{ChangeError, ChangeRequest, change_shards, v1};
+use quorate_types::Reason;
+use quorate_wire::{ChangeRequest, v1};
 use tokio::time::{Duration, Instant};
 
 /// Session timeout as a multiple of the call timeout. A session must not end between two attempts of one change.
@@ -18,7 +18,7 @@ const SESSION_TIMEOUT_PER_CALL: u32 = 4;
 /// Shortest session timeout, so that a program that makes a change every few seconds does not open a session for each.
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
-/// The session for changes on one shard. All clones of a client share it.
+/// The session for changes in one virtual host. All clones of a client share it.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeSession {
     /// The session for the next change.
@@ -34,56 +34,15 @@ struct Session {
     last_used: Instant,
 }
 
-impl ChangeError for CallError {
-    fn refusal_reason(&self) -> Option<Reason> {
-        match self {
-            Self::Refused(refusal) => Some(refusal.reason),
-            Self::TimedOut { .. } => None,
-        }
-    }
-}
-
-impl From<Refusal> for CallError {
-    fn from(refusal: Refusal) -> Self {
-        Self::Refused(refusal)
-    }
-}
-
 impl Client {
-    /// Makes a change on every shard that it concerns: exactly once if the call succeeds, and at most once otherwise.
-    /// `attempt` sends the request to a node.
+    /// Makes a change: exactly once if the call succeeds, and at most once otherwise. `attempt` sends the request to a node.
+    /// Once this has returned `Ok`, no earlier attempt can take effect.
     ///
-    /// If a shard refuses the change, the shards before it keep it. The caller can repeat the change.
+    /// A client and its clones make their changes one at a time.
     pub(crate) async fn change<Q: ChangeRequest, A: Attempt<Q::Response>>(
         &self,
         request: Q,
         attempt: impl Fn(Channel, Q) -> A,
-    ) -> Result<Q::Response, CallError> {
-        if self.may_be_single_shard() {
-            let result = self.change_shard(request.clone().with_shard(self.shard), &attempt).await;
-            if self.shard.is_some() || !is_refused(&result, Reason::WrongShard) {
-                return result;
-            }
-        }
-        let shards = self.shards().await?;
-        if !shards.is_sharded() {
-            return self.change_shard(request, &attempt).await;
-        }
-        let attempt = &attempt;
-        let is_spread = |topic: String| async move { self.fetch_is_spread(shards, &topic).await };
-        let change_shard =
-            |shard, request| async move { self.shard_client(shard).change_shard(request, attempt).await };
-        change_shards(&request, shards, is_spread, change_shard).await
-    }
-
-    /// Makes a change on one shard, retrying through other nodes if necessary. Once this has returned `Ok`, no earlier
-    /// attempt can take effect.
-    ///
-    /// A client and its clones make these changes one at a time.
-    async fn change_shard<Q: ChangeRequest, A: Attempt<Q::Response>>(
-        &self,
-        request: Q,
-        attempt: &impl Fn(Channel, Q) -> A,
     ) -> Result<Q::Response, CallError> {
         let mut state = self.changes.lock().await;
         loop {
@@ -92,7 +51,7 @@ impl Client {
             // Set before the call, because the caller can drop this future while the change is in flight.
             state.abandoned = Some(session.id);
             let (result, retried) =
-                self.call_reporting_retry(request.clone().with_request_id(request_id), attempt).await;
+                self.call_reporting_retry(request.clone().with_request_id(request_id), &attempt).await;
             match &result {
                 Ok(_) => {
                     state.abandoned = None;
@@ -123,14 +82,13 @@ impl Client {
         if let Some(session) = state.open.take().filter(|open| open.last_used.elapsed() < timeout / 2) {
             return Ok(session);
         }
-        let (vhost, shard, timeout_ms) = (self.vhost_name(), self.shard, millis(timeout));
-        let request = v1::OpenSessionRequest { vhost, topic: String::new(), shard, timeout_ms };
+        let request = v1::OpenSessionRequest { vhost: self.vhost_name(), timeout_ms: millis(timeout) };
         let id = self.call(request, async |node, r| node.publisher().open_session(r).await).await?.session;
         Ok(Session { id, next_sequence: 1, last_used: Instant::now() })
     }
 
     async fn close_session(&self, session: u64) -> Result<(), CallError> {
-        let request = v1::CloseSessionRequest { vhost: self.vhost_name(), topic: String::new(), session };
+        let request = v1::CloseSessionRequest { vhost: self.vhost_name(), session };
         match self.call(request, async |node, r| node.publisher().close_session(r).await).await {
             Err(CallError::Refused(refusal)) if refusal.reason == Reason::SessionNotFound => Ok(()),
             // The session ended with its virtual host.

@@ -3,16 +3,13 @@
 use crate::changes::ChangeSession;
 use crate::channel::Channel;
 use crate::error::{CallError, ConnectError};
-use crate::layout::Layout;
 use crate::nodes::{Nodes, is_final, unavailable};
 use crate::options::ClientOptions;
 use crate::requester::Requester;
 use crate::transport::RequestSecrets;
 use bytes::Bytes;
-use parking_lot::Mutex;
-use quorate_types::{Reason, Refusal};
+use quorate_types::Refusal;
 use quorate_wire::{InProcess, refusal_of};
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -36,12 +33,6 @@ pub struct Client {
     pub(crate) changes: Arc<tokio::sync::Mutex<ChangeSession>>,
     /// Started by the first call of [`Client::request`] or [`Client::reply`].
     pub(crate) requester: Arc<OnceLock<Requester>>,
-    /// The shard selected with [`Client::on_shard`]. `None`: all shards.
-    pub(crate) shard: Option<u32>,
-    /// Caches the virtual host's number of shards, and which topics are spread over all shards.
-    pub(crate) layout: Arc<Layout>,
-    /// Cached clients for single shards. Each has its own session for changes.
-    pub(crate) shard_clients: Arc<Mutex<BTreeMap<u32, Client>>>,
 }
 
 /// One attempt of a unary call: the future that a generated gRPC client returns.
@@ -108,15 +99,12 @@ impl Client {
     }
 
     fn from_nodes(nodes: Arc<Nodes>, options: Arc<ClientOptions>) -> Self {
-        let layout = Arc::new(Layout::new(&options.vhost));
-        let (changes, requester, shard_clients) = (Arc::default(), Arc::default(), Arc::default());
-        Self { nodes, options, changes, requester, shard: None, layout, shard_clients }
+        Self { nodes, options, changes: Arc::default(), requester: Arc::default() }
     }
 
-    /// Returns a client for the same virtual host and shard that has its own sessions and its own queue for replies.
-    pub(crate) fn with_own_sessions(&self) -> Self {
-        let (nodes, options) = (Arc::clone(&self.nodes), Arc::clone(&self.options));
-        Self { layout: Arc::clone(&self.layout), shard: self.shard, ..Self::from_nodes(nodes, options) }
+    /// Returns a client for the same virtual host that has its own session and its own queue for replies.
+    pub(crate) fn with_own_session(&self) -> Self {
+        Self::from_nodes(Arc::clone(&self.nodes), Arc::clone(&self.options))
     }
 
     /// Returns a clone whose attempt timeout and call timeout are both `duration`.
@@ -168,12 +156,7 @@ impl Client {
             let answer = timeout(limit, attempt(channel, request.clone())).await;
             let failure = match answer.map(|answer| answer.map_err(|status| refusal_of(&status))) {
                 Ok(Ok(response)) => return (Ok(response.into_inner()), retried),
-                Ok(Err(refusal)) if is_final(&refusal) => {
-                    if refusal.reason == Reason::WrongShard {
-                        self.layout.clear();
-                    }
-                    return (Err(refusal.into()), retried);
-                }
+                Ok(Err(refusal)) if is_final(&refusal) => return (Err(refusal.into()), retried),
                 Ok(Err(failure)) if self.nodes.is_in_process() => failure,
                 Ok(Err(failure)) => Refusal::new(failure.reason, format!("{address}: {}", failure.message)),
                 Err(_) => unavailable(format!("{address} did not answer within {limit:?}")),

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 /// Longer than the one second that the called node waits for the other nodes.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The [names](crate::ClientOptions::name) of the clients of attached consumers in one shard.
+/// The [names](crate::ClientOptions::name) of the clients of attached consumers in one virtual host.
 #[derive(Clone, Debug, Default)]
 pub struct ClientNames {
     by_consumer: BTreeMap<String, String>,
@@ -19,8 +19,8 @@ pub struct ClientNames {
 
 impl ClientNames {
     /// Adds the consumers on up to 1,000 connections of a queue. Does nothing for a queue that was already looked
-    /// up,  or if the call fails: the names only add to the IDs.
-    pub async fn look_up(&mut self, client: &Client, queue: &str, shard: u32) {
+    /// up, or if the call fails: the names only add to the IDs.
+    pub async fn look_up(&mut self, client: &Client, queue: &str) {
         if self.queues.iter().any(|known| known == queue) {
             return;
         }
@@ -31,7 +31,7 @@ impl ClientNames {
         let Ok(Ok(list)) = timeout(LOOKUP_TIMEOUT, client.list_connections(request)).await else { return };
 
         for consumer in list.connections.into_iter().flat_map(|connection| connection.consumers) {
-            if consumer.shard == shard && !consumer.client_name.is_empty() {
+            if !consumer.client_name.is_empty() {
                 self.by_consumer.insert(consumer.consumer, consumer.client_name);
             }
         }

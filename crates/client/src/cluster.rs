@@ -76,8 +76,8 @@ impl Client {
         self.call(request, async |node, r| node.cluster().undrain(r).await).await.map(drop)
     }
 
-    /// Recovers a shard whose group has permanently lost its majority, or with `dry_run` only describes the plan. Confirmed
-    /// messages that had not reached the surviving replica are lost.
+    /// Recovers a virtual host whose group has permanently lost its majority, or with `dry_run` only describes the plan.
+    /// Confirmed messages that had not reached the surviving replica are lost.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the group has a majority, if no replica has data, or if a replica does not answer;

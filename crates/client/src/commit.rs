@@ -4,16 +4,13 @@ use crate::consumer::Delivery;
 use crate::message::Message;
 use bytes::Bytes;
 use quorate_wire::v1;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Deliveries to settle and messages to publish atomically, in one log entry.
 ///
 /// Use it to process messages exactly once: ack a message and publish its results in one commit. Either both happen or
 /// neither does, even if the worker or a node crashes. After a refusal, the message is still unsettled. After any other
 /// error, such as a timeout, the commit may have been applied.
-///
-/// A commit can involve only one shard (`CROSS_SHARD`). In a virtual host with several shards, use topics with the same
-/// home shard, or topics that are spread by key and messages with the same key.
 ///
 /// ```no_run
 /// # use quorate_client::{Commit, Consumer, Message, Publisher, PublishError, Reason};
@@ -36,8 +33,6 @@ pub struct Commit {
     /// Settlements, keyed by queue, consumer identity and epoch (the number of the consumer's attach).
     settles: BTreeMap<(String, Bytes, u64), Vec<v1::Settlement>>,
     publishes: Vec<(String, Message)>,
-    /// The shards of the deliveries.
-    pub(crate) shards: BTreeSet<u32>,
     must_store: bool,
 }
 
@@ -81,7 +76,6 @@ impl Commit {
     }
 
     fn settle(mut self, delivery: &Delivery, verdict: v1::Verdict) -> Self {
-        self.shards.insert(delivery.shard());
         let settles = self.settles.entry(delivery.lease_holder()).or_default();
         let failure = delivery.failure_for(verdict);
         settles.push(v1::Settlement { failure, ..settlement(delivery.position, delivery.attempt, verdict) });

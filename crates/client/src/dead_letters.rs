@@ -29,12 +29,10 @@ impl Client {
     /// no time to live.
     ///
     /// `ranges` selects dead letters by number: at most 10,000 ranges, in ascending order. [`Client::peek`] with
-    /// [`crate::v1::PeekState::Dead`] shows the numbers. An empty list selects all current dead letters, on all shards
-    /// unless one is selected. Each shard has its own numbers, so in a virtual host with several shards, ranges require
-    /// [`Client::on_shard`].
+    /// [`crate::v1::PeekState::Dead`] shows the numbers. An empty list selects all current dead letters.
     ///
     /// # Errors
-    /// [`CallError`]: `QUEUE_NOT_FOUND`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, `WRONG_SHARD`, or no answer. The
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, or no answer. The
     /// messages that were redriven before the error stay in the queue. Call again for the others.
     pub async fn redrive(&self, queue: &str, ranges: &[DeadLetterRange]) -> Result<RedriveResult, CallError> {
         self.run_in_steps(Action::Redrive { to_origin: false }, queue, ranges).await
@@ -44,7 +42,7 @@ impl Client {
     /// queues that dead-lettered them. Leased messages and messages that are not dead letters are skipped.
     ///
     /// `positions` selects messages by their position in the queue, which [`Client::peek`] shows: at most 10,000
-    /// ranges, in ascending order. An empty list selects all messages, on all shards unless one is selected.
+    /// ranges, in ascending order. An empty list selects all messages.
     ///
     /// # Errors
     /// As [`Client::redrive`]. `PERMISSION_DENIED` unless the user has the `configure` permission for all names (`#`)
@@ -60,7 +58,7 @@ impl Client {
     /// Deletes dead letters of a queue, and returns their number. See [`Client::redrive`] for `ranges`.
     ///
     /// # Errors
-    /// [`CallError`]: `QUEUE_NOT_FOUND`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, `WRONG_SHARD`, or no answer.
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, or no answer.
     pub async fn discard(&self, queue: &str, ranges: &[DeadLetterRange]) -> Result<u64, CallError> {
         Ok(self.run_in_steps(Action::Discard { queued: false }, queue, ranges).await?.messages)
     }
@@ -101,7 +99,7 @@ impl Client {
         }
     }
 
-    /// Sends requests to each shard until all ranges are done or that shard's backlog is full.
+    /// Sends requests until all ranges are done or the queue's backlog is full.
     async fn run_in_steps(
         &self,
         action: Action,
@@ -109,20 +107,18 @@ impl Client {
         ranges: &[DeadLetterRange],
     ) -> Result<RedriveResult, CallError> {
         let mut result = RedriveResult::default();
-        let clients = if ranges.is_empty() { self.shard_clients().await? } else { vec![self.clone()] };
-        for client in clients {
-            let mut next = Some(ranges.to_vec());
-            while let Some(ranges) = next.take() {
-                match client.run_step(action, queue, ranges.clone()).await {
-                    Ok((messages, rest)) => {
-                        result.messages += messages;
-                        next = rest.map(|rest| remaining_ranges(ranges, rest));
-                    }
-                    Err(CallError::Refused(refusal)) if refusal.reason == Reason::BacklogFull => {
-                        result.is_full = true
-                    }
-                    Err(error) => return Err(error),
+        let mut next = Some(ranges.to_vec());
+
+        while let Some(ranges) = next.take() {
+            match self.run_step(action, queue, ranges.clone()).await {
+                Ok((messages, rest)) => {
+                    result.messages += messages;
+                    next = rest.map(|rest| remaining_ranges(ranges, rest));
                 }
+                Err(CallError::Refused(refusal)) if refusal.reason == Reason::BacklogFull => {
+                    result.is_full = true
+                }
+                Err(error) => return Err(error),
             }
         }
         Ok(result)

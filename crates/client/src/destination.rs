@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::error::{CallError, is_refused};
 use crate::message::Message;
-use quorate_types::{DEFAULT_EXCHANGE, Reason, Refusal};
+use quorate_types::{DEFAULT_EXCHANGE, Reason};
 
 /// Where to publish or move messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,17 +46,11 @@ impl Client {
     /// Checks that a queue can be a destination. Succeeds for a topic, and if the user may not see the queue.
     ///
     /// # Errors
-    /// `QUEUE_NOT_FOUND`; `INVALID_ARGUMENT` if the virtual host has several shards.
+    /// `QUEUE_NOT_FOUND`.
     pub async fn check_destination(&self, destination: &Destination) -> Result<(), CallError> {
         let Destination::Queue(name) = destination else { return Ok(()) };
 
         match self.describe_queue(name).await {
-            Ok(details) if details.queue.as_ref().is_some_and(|queue| queue.shards.len() > 1) => {
-                let text = format!(
-                    "cannot send messages directly to queue {name}, because its virtual host has several shards: use a topic"
-                );
-                Err(CallError::Refused(Refusal::invalid(text)))
-            }
             Err(error) if error.refusal().reason == Reason::QueueNotFound => {
                 self.find_stream(name).await.map(drop).ok_or(error)
             }

@@ -56,6 +56,12 @@ impl CallError {
     }
 }
 
+impl From<Refusal> for CallError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
 /// Whether a call was refused for `reason`.
 pub(crate) fn is_refused<T>(result: &Result<T, CallError>, reason: Reason) -> bool {
     matches!(result, Err(CallError::Refused(refusal)) if refusal.reason == reason)
@@ -71,7 +77,7 @@ pub enum PublishError {
     /// be stored.
     #[error("not sent within {}: no node accepted the message; it is not stored{}", format_duration(*.after), not_sent_because(last))]
     NotSent {
-        /// The publisher's timeout, or the client's call timeout if looking up the message's shard timed out.
+        /// The publisher's timeout.
         after: Duration,
         /// The publisher's most recent error, if any.
         last: Option<Refusal>,

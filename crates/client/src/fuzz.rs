@@ -31,7 +31,7 @@ fn fuzz_delivered() {
         seen.count_valid();
         let (first, count) = (run.first_offset, run.messages.len());
         assert_eq!(numbered(first, run.messages.clone()).count(), count);
-        let read: Vec<_> = decode_run(None, run).collect();
+        let read: Vec<_> = decode_run(run).collect();
         assert_eq!(read.len(), count);
         seen.count_damaged(read.iter().all(Result::is_ok));
         for message in read.into_iter().flatten() {

@@ -79,8 +79,7 @@ pub enum PeekedState {
 }
 
 impl Client {
-    /// Lists the unsettled messages of a queue without leasing them. Each shard has its own positions, so select
-    /// one with [`Client::on_shard`] if the virtual host has several.
+    /// Lists the unsettled messages of a queue without leasing them.
     ///
     /// # Errors
     /// [`CallError`]: `QUEUE_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
@@ -92,14 +91,13 @@ impl Client {
             limit: options.limit,
             states: options.states.iter().map(|state| (*state).into()).collect(),
             linearizable: options.linearizable,
-            shard: self.shard,
         };
         let response = self.call(request, async |node, r| node.reader().peek(r).await).await?;
         let mut messages = Vec::new();
         for peeked in response.runs {
             let (status, run) = (peeked.status.unwrap_or_default(), peeked.run.unwrap_or_default());
             let (topic, state) = (run.topic.clone(), state_of(&status));
-            for (position, stored) in (status.position..).zip(decode_run(self.shard, run)) {
+            for (position, stored) in (status.position..).zip(decode_run(run)) {
                 let (topic, state, stored) = (topic.clone(), state.clone(), stored?);
                 messages.push(PeekedMessage { position, topic, attempts: status.attempts, state, stored });
             }
@@ -107,8 +105,7 @@ impl Client {
         Ok(PeekPage { messages, next_position: response.next_position })
     }
 
-    /// Reads one message. `None` if its topic does not store it any more. If the topic is spread by key, select the message's shard
-    /// with [`Client::on_shard`].
+    /// Reads one message. `None` if its topic does not store it any more.
     ///
     /// # Errors
     /// [`CallError`]: `TOPIC_NOT_FOUND`, `OFFSET_OUT_OF_RANGE`, or no answer.

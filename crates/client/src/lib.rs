@@ -53,7 +53,6 @@ mod error;
 #[cfg(test)]
 mod fuzz;
 mod inspect;
-mod layout;
 mod links;
 mod liveness;
 mod login;
@@ -81,7 +80,7 @@ mod virtual_hosts;
 
 pub use backup::{
     BackupError, BackupItem, BackupReader, BackupSource, BackupWriter, FormatError, RestoreError,
-    RestoredVhost, ShardSummary, VhostSummary,
+    RestoredVhost, VhostSummary,
 };
 pub use bytes::Bytes;
 pub use client::Client;
@@ -102,8 +101,7 @@ pub use publisher::{BatchConfirmation, CommitConfirmation, Confirmation, Produce
 pub use quorate_topology::{self as topology, Backoff, Settings};
 pub use quorate_types::message::Properties;
 pub use quorate_types::{
-    Entropy, GroupId, Kind, LogId, Millis, NodeId, Reason, Refusal, Shards, ShardsError, TraceParent,
-    TraceParentError,
+    Entropy, GroupId, Kind, LogId, Millis, NodeId, Reason, Refusal, TraceParent, TraceParentError,
 };
 pub use quorate_wire::v1;
 pub use quorate_wire::{

@@ -61,7 +61,7 @@ impl Client {
     ///
     /// # Errors
     /// [`CallError`]: `PERMISSION_DENIED`, `QUEUE_NOT_FOUND`, `TOPIC_NOT_FOUND`, or no answer. `INVALID_ARGUMENT` if the source
-    /// would deliver nothing or would be deleted, or if the virtual host has several shards.
+    /// would deliver nothing or would be deleted.
     pub async fn start_move(
         &self,
         source: &str,

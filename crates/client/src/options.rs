@@ -108,8 +108,7 @@ pub enum SeekTo {
     Latest,
     /// The oldest retained message of each topic.
     Earliest,
-    /// The first retained message at or after this offset. The queue must be bound to exactly one topic. If the
-    /// virtual host has several shards, select one with [`crate::Client::on_shard`].
+    /// The first retained message at or after this offset. The queue must be bound to exactly one topic.
     Offset(u64),
     /// The first retained message of each topic that was stored at or after this time.
     Time(Millis),
@@ -144,7 +143,7 @@ pub struct PublisherOptions {
     /// How long the cluster keeps the publisher's session while it is idle. After a longer outage, unconfirmed messages
     /// fail with [`crate::PublishError::OutcomeUnknown`]. Default 5 min.
     pub session_timeout: Duration,
-    /// Connect to the shard's leader if it is one of the configured nodes, which saves one network hop. If false,
+    /// Connect to the virtual host's leader if it is one of the configured nodes, which saves one network hop. If false,
     /// publishers spread over all nodes. Default true.
     pub prefer_leader: bool,
     /// Refuse messages that match no queue with `UNROUTABLE`. A message that is published alone fails alone. In
@@ -177,7 +176,7 @@ pub struct ProducerOptions {
     pub timeout: Duration,
     /// The producer expires after this long without a publish: 1 min to 365 days. Default 7 days.
     pub expiry: Duration,
-    /// Connect to the shard's leader. See [`PublisherOptions::prefer_leader`]. Default true.
+    /// Connect to the virtual host's leader. See [`PublisherOptions::prefer_leader`]. Default true.
     pub prefer_leader: bool,
     /// Refuse a request with `UNROUTABLE` if one of its messages matches no queue. Default false.
     pub mandatory: bool,
@@ -196,14 +195,13 @@ impl Default for ProducerOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerOptions {
     /// Maximum number of unsettled messages that the consumer can hold: 1 to 65,535. Throughput is at most the credit
-    /// divided by the time to process and settle one message. Default 1,000. A queue on several shards
-    /// gets a credit of at least 1 on each, so the total can be higher.
+    /// divided by the time to process and settle one message. Default 1,000.
     pub credit: u32,
     /// Limit on the total size of messages that have arrived and that the application has not taken yet.
     /// Default 32 MiB.
     ///
     /// Above the limit, deliveries pause until the prefetched size has fallen to half of the limit. Messages that are
-    /// already in flight still arrive, at most about 12 MiB for each shard. A message that is larger than the limit is
+    /// already in flight still arrive, at most about 12 MiB. A message that is larger than the limit is
     /// delivered like any other. Network buffers and the allocator add overhead: with the default and messages of 1 MB,
     /// a process uses about 150 MB.
     pub prefetch_bytes: usize,
@@ -211,7 +209,7 @@ pub struct ConsumerOptions {
     /// highest priority that have credit. In a failover queue, the consumer with the highest priority is active.
     /// Default 0.
     pub priority: i32,
-    /// Maximum number of messages to deliver from each shard. The consumer ends when they are settled. No further
+    /// Maximum number of messages to deliver. The consumer ends when they are settled. No further
     /// message is leased, so stopping does not use up delivery attempts. A redelivery counts as a message.
     /// Default 0: no limit.
     pub messages_max: u64,

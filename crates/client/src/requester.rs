@@ -3,7 +3,7 @@
 
 use crate::client::Client;
 use crate::consumer::{Attachment, Consumer};
-use crate::error::{CallError, PublishError, RequestError};
+use crate::error::{ConsumeError, PublishError, RequestError};
 use crate::message::Message;
 use crate::options::{ConsumerOptions, PublisherOptions};
 use crate::publisher::Publisher;
@@ -24,7 +24,6 @@ type Waiting = Arc<Mutex<BTreeMap<Bytes, oneshot::Sender<Message>>>>;
 /// The publishers and the consumer that all requests and replies of one client share.
 #[derive(Debug)]
 pub(crate) struct Requester {
-    /// Has selected no shard, because all replies use the shard of the default exchange.
     client: Client,
     requests: Publisher,
     replies: Publisher,
@@ -102,13 +101,13 @@ impl Client {
         self.requester().replies.publish(DEFAULT_EXCHANGE, reply).await.map(drop)
     }
 
-    /// The requester gets separate clients. A clone would form a reference cycle and never be dropped.
+    /// The requester gets a separate client. A clone would form a reference cycle and never be dropped.
     fn requester(&self) -> &Requester {
         self.requester.get_or_init(|| {
-            let client = Self { shard: None, ..self.with_own_sessions() };
+            let client = self.with_own_session();
 
             Requester {
-                requests: self.with_own_sessions().publisher(PublisherOptions::default()),
+                requests: client.publisher(PublisherOptions::default()),
                 replies: client
                     .publisher(PublisherOptions { mandatory: true, ..PublisherOptions::default() }),
                 client,
@@ -133,16 +132,14 @@ impl Requester {
 
             match self.start_receiver().await {
                 Ok(started) => *receiver = Some(started),
-                Err(CallError::Refused(refusal)) => return Err(refusal),
-                Err(CallError::TimedOut { .. }) => {}
+                Err(ConsumeError::Refused(refusal)) => return Err(refusal),
+                Err(ConsumeError::TimedOut { .. } | ConsumeError::Malformed { .. }) => {}
             }
         }
     }
 
-    async fn start_receiver(&self) -> Result<Receiver, CallError> {
-        let shard = self.client.get_or_fetch_shards().await?.home_shard(DEFAULT_EXCHANGE);
-        let clients = vec![self.client.on_shard(shard)];
-        let consumer = crate::consumer::attach(clients, DIRECT_REPLY_TO, &ConsumerOptions::default()).await?;
+    async fn start_receiver(&self) -> Result<Receiver, ConsumeError> {
+        let consumer = self.client.consume(DIRECT_REPLY_TO, ConsumerOptions::default()).await?;
 
         let attachment = consumer.attachment();
         let task = tokio::spawn(receive_replies(consumer, Arc::clone(&self.waiting))).abort_handle();

@@ -82,8 +82,7 @@ impl Client {
     /// [`CallError`]: as `bind_topic`.
     pub async fn add_topic_binding(&self, binding: v1::TopicBinding) -> Result<(), CallError> {
         let binding = Some(binding);
-        let request =
-            v1::BindTopicRequest { vhost: self.vhost_name(), binding, request_id: None, shard: None };
+        let request = v1::BindTopicRequest { vhost: self.vhost_name(), binding, request_id: None };
         self.change(request, async |node, r| node.admin().bind_topic(r).await).await.map(drop)
     }
 

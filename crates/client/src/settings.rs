@@ -75,8 +75,8 @@ impl Client {
     }
 }
 
-/// Makes a dry run on all shards first, so that no shard is changed if another would refuse. `change(true)` is the dry
-/// run. The two steps are not atomic: a shard can still refuse the real change.
+/// Calls `change` as `mode` requires; `change(true)` is a dry run. To keep messages, the dry run comes first, so that the
+/// refusal can state the loss in readable units. The node checks the real change again.
 async fn check_then_change<F>(
     object: &str,
     mode: ConfigureMode,
@@ -85,16 +85,20 @@ async fn check_then_change<F>(
 where
     F: Future<Output = Result<v1::Deletion, CallError>>,
 {
-    let deletion @ v1::Deletion { messages, bytes } = change(true).await?;
     match mode {
-        ConfigureMode::DryRun => Ok(deletion),
-        ConfigureMode::KeepMessages if messages > 0 => {
+        ConfigureMode::DryRun => change(true).await,
+        ConfigureMode::AllowDeletion => change(false).await,
+        ConfigureMode::KeepMessages => {
+            let v1::Deletion { messages, bytes } = change(true).await?;
+            if messages == 0 {
+                return change(false).await;
+            }
+
             let text = format!(
                 "{object} was not changed: the new settings would delete {messages} messages ({})",
                 format_rounded_size(bytes)
             );
             Err(Refusal::new(Reason::WouldDeleteMessages, text).into())
         }
-        ConfigureMode::KeepMessages | ConfigureMode::AllowDeletion => change(false).await,
     }
 }

@@ -16,8 +16,8 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(15);
 pub const NOT_FOUND_ADVICE: &str = "A publish that failed with an error can leave no record.";
 
 impl Client {
-    /// Searches the journals of all shards, or of the selected one. The client sets `vhost`, `shard` and `cursor`. During a long search,
-    /// `on_progress` receives percentages.
+    /// Searches the journal of the virtual host. The client sets `vhost` and `cursor`. During a long search, `on_progress`
+    /// receives percentages.
     ///
     /// # Errors
     /// [`CallError`]: `PERMISSION_DENIED`, or no answer. For an offset also `TOPIC_NOT_FOUND` and `OFFSET_OUT_OF_RANGE`.
@@ -26,20 +26,15 @@ impl Client {
         request: v1::TraceRequest,
         on_progress: impl Fn(u32),
     ) -> Result<v1::TraceResponse, CallError> {
-        let has_one_shard = self.shard.is_some() || request.id.is_empty();
         let mut all = v1::TraceResponse::default();
-        let mut number = 0;
         let mut cursor = None;
 
         loop {
-            let shard = if has_one_shard { self.shard } else { Some(number) };
-            let found = self.trace_step(v1::TraceRequest { shard, cursor, ..request.clone() }).await?;
-            let count = if has_one_shard { 1 } else { found.shards.max(1) };
+            let found = self.trace_step(v1::TraceRequest { cursor, ..request.clone() }).await?;
 
             cursor = add_result(&mut all, found);
             match &cursor {
-                Some(next) => on_progress((100 * number + next.percent) / count),
-                None if number + 1 < count => number += 1,
+                Some(next) => on_progress(next.percent),
                 None => return Ok(all),
             }
         }
@@ -57,7 +52,7 @@ impl Client {
     }
 }
 
-/// Adds one response to the result of all shards, and returns its cursor.
+/// Adds one response to the result of a search, which can cover several virtual hosts, and returns its cursor.
 pub fn add_result(all: &mut v1::TraceResponse, found: v1::TraceResponse) -> Option<v1::TraceCursor> {
     all.has_more |= found.has_more;
     all.stories.extend(found.stories);

@@ -38,7 +38,6 @@ impl Client {
         default_queue_type: Option<&str>,
     ) -> Result<(), CallError> {
         let request = v1::CreateVhostRequest {
-            shards: 1,
             vhost: self.vhost_name(),
             description: description.map(str::to_owned),
             default_queue_type: default_queue_type.map(str::to_owned),

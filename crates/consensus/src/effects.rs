@@ -11,7 +11,7 @@ pub trait EffectSink: Send + Sync + 'static {
     /// Receives one event of `group`.
     fn emit(&self, group: GroupId, event: GroupEvent);
 
-    /// Receives each entry that a shard has applied, after its replies and effects. A replay can pass an entry again.
+    /// Receives each entry that a virtual host has applied, after its replies and effects. A replay can pass an entry again.
     fn record(&self, _group: GroupId, _entry: &EntryEvents<'_>) {}
 }
 

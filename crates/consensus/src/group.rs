@@ -281,7 +281,7 @@ impl Group {
     /// Reads and verifies a part of an entry's payloads. Returns `None` if that fails for any reason. [`Group::entry`] then finds
     /// out why, and repairs any damage.
     pub async fn payloads(&self, index: u64, wanted: Range<usize>) -> Option<Bytes> {
-        let block_bytes = self.read(|machine| machine.shard()?.payload_bytes_of(index))?;
+        let block_bytes = self.read(|machine| machine.vhost()?.payload_bytes_of(index))?;
         let read = BlockRead::new(self.entry_len(index)?, block_bytes as usize, wanted)?;
 
         let parts = self.inner.replica.storage.unverified_parts(index, &read.ranges).await?;
@@ -331,17 +331,17 @@ impl Group {
         self.inner.replica.reads_pending.subscribe()
     }
 
-    /// Watches the bytes that compaction by key would free ([`quorate_machine::Shard::compactable_bytes`]).
+    /// Watches the bytes that compaction by key would free ([`quorate_machine::VhostState::compactable_bytes`]).
     pub fn compactable_bytes(&self) -> watch::Receiver<u64> {
         self.inner.replica.compactable_bytes.subscribe()
     }
 
-    /// Watches whether the shard retains enough small log entries for the leader to merge them.
+    /// Watches whether the virtual host retains enough small log entries for the leader to merge them.
     pub fn needs_merge(&self) -> watch::Receiver<bool> {
         self.inner.replica.needs_merge.subscribe()
     }
 
-    /// [`quorate_machine::Shard::bindings_added`], without locking the state machine.
+    /// [`quorate_machine::VhostState::bindings_added`], without locking the state machine.
     pub fn bindings_added(&self) -> u64 {
         self.inner.replica.bindings_added.load(Ordering::Relaxed)
     }

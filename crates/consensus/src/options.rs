@@ -53,7 +53,7 @@ pub struct ConsensusOptions {
     /// the disk has little room ([`crate::Registry::divide_log_budget`]). Default 1 GiB.
     pub catch_up_bytes: u64,
     /// The leader moves the payloads of small log entries into large ones while a group retains at least this many
-    /// ([`quorate_machine::Shard::movable_entries`]). Default 16,384, which takes about 4 MB of memory.
+    /// ([`quorate_machine::VhostState::movable_entries`]). Default 16,384, which takes about 4 MB of memory.
     pub merge_entries_min: u64,
     /// Settings of the channels to peers.
     pub channel: ChannelOptions,

@@ -14,7 +14,7 @@ use crate::replica::checkpointed_machine;
 use crate::type_config::{LeaderId, Membership, Payload, SnapshotMeta, StoredMembership, Vote, raft_log_id};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use quorate_machine::{Envelope, Machine, Origin, ShardOp, entry};
+use quorate_machine::{Envelope, Machine, Origin, VhostOp, entry};
 use quorate_storage::{DamagedEntry, GroupStorage, Record, Row, Storage, StorageError};
 use quorate_types::{GroupId, LogId, Millis, Voter};
 use std::collections::BTreeSet;
@@ -220,7 +220,7 @@ pub fn copy_to_new_group(
         let mut machine = plan.newest_state().await?;
         let Some(mut last) = machine.applied() else { return Ok(()) };
 
-        let op = ShardOp::BeginTimeline { at: now, is_copy: false }.into();
+        let op = VhostOp::BeginTimeline { at: now, is_copy: false }.into();
         if let Ok(batch) = entry::decode(entry::encode_parts(
             machine.now(),
             &[Envelope { origin: Origin::Unnumbered, op }],

@@ -334,14 +334,14 @@ async fn lease_expired(group: &Group, peers: &Peers, since: Instant) {
     }
 }
 
-/// Delays the election of a shard that has no traffic and no consumers. Hundreds of elections at once take a second, and those
-/// for which clients wait should not be among them.
+/// Delays the election of a virtual host that has no traffic and no consumers. Hundreds of elections at once take a second,
+/// and those for which clients wait should not be among them.
 async fn give_way_to_busy_groups(group: &Group, peers: &Peers) {
     let delay =
         DELAY_PER_GROUP * u32::try_from(peers.group_count.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
     let applied = *group.applied().borrow();
     let is_unused = group.idleness().was_idle_at(applied)
-        && group.read(|machine| machine.shard().is_some_and(|shard| !shard.has_consumers()));
+        && group.read(|machine| machine.vhost().is_some_and(|vhost| !vhost.has_consumers()));
 
     if is_unused {
         tokio::time::sleep(delay).await;

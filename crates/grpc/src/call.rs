@@ -9,14 +9,14 @@ use std::sync::Arc;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Response, Status};
 
-/// How a stream uses a shard.
+/// How a stream uses a virtual host.
 pub(crate) const STREAM: OpenOptions = OpenOptions {
     client_retries: true,
     is_long_lived: true,
     administrators_impersonate: true,
     form: MessageForm::Grpc,
 };
-/// How a unary call uses a shard.
+/// How a unary call uses a virtual host.
 pub(crate) const REQUEST: OpenOptions = OpenOptions { is_long_lived: false, ..STREAM };
 
 /// The result of a gRPC method.

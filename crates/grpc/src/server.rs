@@ -21,7 +21,7 @@ impl Grpc {
         Self(Proxied { inner: services::add_to(others, broker).prepare(), broker: broker.clone() })
     }
 
-    /// The server of the client port. A call for a shard that has no replica here is passed on to another node.
+    /// The server of the client port. A call for a virtual host that has no replica here is passed on to another node.
     pub fn for_clients(&self) -> Arc<dyn Server> {
         let broker = &self.0.broker;
         Arc::new(ClientServer::new(

@@ -103,14 +103,14 @@ service! {
 
 service! {
     impl Backup for Services {
-        type ExportShardStream = Responses<v1::BackupPart>;
+        type ExportVhostStream = Responses<v1::BackupPart>;
 
-        async fn export_shard(
+        async fn export_vhost(
             &self,
-            request: Request<v1::ExportShardRequest>,
-        ) -> RpcResult<Self::ExportShardStream> {
+            request: Request<v1::ExportVhostRequest>,
+        ) -> RpcResult<Self::ExportVhostStream> {
             let admin = admin(&self.broker, &request)?;
-            respond_with_stream(admin.client(), admin.export_shard(request.get_ref()).await)
+            respond_with_stream(admin.client(), admin.export_vhost(request.get_ref()).await)
         }
     }
 

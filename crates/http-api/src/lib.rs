@@ -1,7 +1,7 @@
 //! The HTTP API, with which scripts publish, pull and settle messages. `openapi.json` describes it.
 //!
-//! `server` logs the user in, and opens the shard or lets `relay` pass the request on. `publish`, `pull` and `settle` translate
-//! one request each. `message` maps between the stored form of a message and HTTP, and also serves webhooks.
+//! `server` logs the user in, and opens the virtual host or lets `relay` pass the request on. `publish`, `pull` and `settle`
+//! translate one request each. `message` maps between the stored form of a message and HTTP, and also serves webhooks.
 
 #[cfg(test)]
 mod fuzz;

@@ -4,9 +4,9 @@ use crate::message::Outgoing;
 use crate::problem::{Problem, Reply, ok};
 use axum::http::request::Parts as Head;
 use bytes::Bytes;
-use quorate_broker::{EncodedPublish, ShardClient};
+use quorate_broker::{EncodedPublish, VhostClient};
 use quorate_machine::{
-    Appended, OpError, PublishView, Publishes, PublishesBuilder, RunView, Runs, Shard, ShardOp, block,
+    Appended, OpError, PublishView, Publishes, PublishesBuilder, RunView, Runs, VhostOp, VhostState, block,
 };
 use quorate_topology::{PublishRules, TopicConfig};
 use quorate_types::Reason;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// Answers after the confirm, so a stored message is on the disks of a majority.
 pub(crate) async fn publish(
-    shard: &Arc<ShardClient>,
+    vhost: &Arc<VhostClient>,
     topic: TopicName,
     head: &Head,
     payload: Bytes,
@@ -28,12 +28,12 @@ pub(crate) async fn publish(
         may_be_discarded = message.mandatory == Some(false);
         // A topic may retain the message without a queue, so the receipt decides. A commit could not be undone then.
         message.mandatory.get_or_insert(false);
-        let (publishes, payloads) = encode(shard, vec![message]).await?;
+        let (publishes, payloads) = encode(vhost, vec![message]).await?;
 
-        Ok(EncodedPublish { op: ShardOp::Publish(publishes), payloads, refused: BTreeMap::new() })
+        Ok(EncodedPublish { op: VhostOp::Publish(publishes), payloads, refused: BTreeMap::new() })
     };
 
-    let receipt = submit(shard, request.await).await?.pop().unwrap_or_default();
+    let receipt = submit(vhost, request.await).await?.pop().unwrap_or_default();
 
     if receipt["discarded"] == true && !may_be_discarded {
         let text = "the message was not stored, because no queue matches it and the topic has no retention: check the routing key, or allow this with mandatory=false";
@@ -44,7 +44,7 @@ pub(crate) async fn publish(
 
 /// Returns one publish for each message, and their fragments.
 pub(crate) async fn encode(
-    shard: &ShardClient,
+    vhost: &VhostClient,
     messages: Vec<Outgoing>,
 ) -> Result<(Publishes, Rope), Refusal> {
     let mut publishes = PublishesBuilder::default();
@@ -52,11 +52,11 @@ pub(crate) async fn encode(
 
     for message in messages {
         let topic = message.topic.as_str();
-        shard.check_publish(topic)?;
+        vhost.check_publish(topic)?;
 
-        let stored = message.encode(find_rules(shard, &message).await?)?;
+        let stored = message.encode(find_rules(vhost, &message).await?)?;
         let bodies = std::slice::from_ref(&stored.bytes);
-        shard.check_user_ids(topic, bodies)?;
+        vhost.check_user_ids(topic, bodies)?;
 
         block::append_fragment_in_parts(&mut fragments, bodies);
         publishes.push(&PublishView {
@@ -68,7 +68,7 @@ pub(crate) async fn encode(
             }]),
             fragment_bytes: u32::try_from(block::fragment_bytes(1, stored.bytes.len())).unwrap_or(u32::MAX),
             message_bytes_max: u32::try_from(stored.bytes.len()).unwrap_or(u32::MAX),
-            create_topic: shard.limits().auto_create_topics,
+            create_topic: vhost.limits().auto_create_topics,
             mandatory: message.mandatory.unwrap_or(true),
             allow_partial: false,
         });
@@ -78,10 +78,10 @@ pub(crate) async fn encode(
 
 /// Submits a publish or a commit, and returns the receipt of each message. The broker reports all refusals.
 pub(crate) async fn submit(
-    shard: &Arc<ShardClient>,
+    vhost: &Arc<VhostClient>,
     request: Result<EncodedPublish, Refusal>,
 ) -> Result<Vec<Json>, Problem> {
-    let pending = shard.publish(request, None).await;
+    let pending = vhost.publish(request, None).await;
     let retry_after = pending.retry_after();
 
     let published = pending.outcome().await.map_err(|refusal| Problem::Refused { refusal, retry_after })?;
@@ -97,26 +97,26 @@ fn receipt(appended: &Appended) -> Json {
 }
 
 /// The local replica can lag, so an error is reported only after it has caught up.
-async fn find_rules(shard: &ShardClient, message: &Outgoing) -> Result<PublishRules, Refusal> {
-    let may_create = shard.limits().auto_create_topics;
-    if let Ok(rules) = shard.read(|state| rules_in(state, message, may_create))? {
+async fn find_rules(vhost: &VhostClient, message: &Outgoing) -> Result<PublishRules, Refusal> {
+    let may_create = vhost.limits().auto_create_topics;
+    if let Ok(rules) = vhost.read(|state| rules_in(state, message, may_create))? {
         return Ok(rules);
     }
 
-    shard.catch_up().await?;
-    shard.read(|state| rules_in(state, message, may_create))?
+    vhost.catch_up().await?;
+    vhost.read(|state| rules_in(state, message, may_create))?
 }
 
-fn rules_in(shard: &Shard, message: &Outgoing, may_create: bool) -> Result<PublishRules, Refusal> {
+fn rules_in(vhost: &VhostState, message: &Outgoing, may_create: bool) -> Result<PublishRules, Refusal> {
     let topic = message.topic.as_str();
     let is_default = topic == DEFAULT_EXCHANGE;
-    let config = shard.topic_config(topic);
+    let config = vhost.topic_config(topic);
     if config.is_none() && !is_default && !may_create {
         return Err(OpError::TopicNotFound(topic.to_owned()).into());
     }
 
     // A key that is silently ignored would make the client's retries unsafe.
-    let queue = shard.queue_state(message.routing_key.as_str()).filter(|_| is_default);
+    let queue = vhost.queue_state(message.routing_key.as_str()).filter(|_| is_default);
     let has_window = config.is_some_and(|config| config.message_id_window.is_some())
         || queue.is_some_and(|queue| queue.config.message_id_window.is_some());
     if message.idempotency_key.is_some() && !has_window {

@@ -5,7 +5,7 @@ use crate::message::Received;
 use crate::parameters::Parameters;
 use crate::problem::ok;
 use axum::response::Response;
-use quorate_broker::{PullRequest, ReadLimits, ShardClient, spawn_for_client};
+use quorate_broker::{PullRequest, ReadLimits, VhostClient, spawn_for_client};
 use quorate_types::{Entropy, QueueName, Refusal};
 use serde_json::{Map, Value as Json};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const LEASE_MS_DEFAULT: u64 = 60_000;
 const LEASE_MS_MAX: u64 = 43_200_000;
 
 pub(crate) async fn pull(
-    shard: &Arc<ShardClient>,
+    vhost: &Arc<VhostClient>,
     queue: QueueName,
     query: Option<&str>,
     entropy: &dyn Entropy,
@@ -43,14 +43,14 @@ pub(crate) async fn pull(
     let request = PullRequest { queue, token, limits, wait: Duration::from_millis(wait_ms) };
 
     let mut messages = Vec::new();
-    if let Some(pulled) = shard.pull(request).await? {
+    if let Some(pulled) = vhost.pull(request).await? {
         for run in &pulled.runs {
             for message in Received::from_run(run)? {
                 let lease = Lease { token, position: message.position, attempt: message.attempt };
                 messages.push(message.to_json(&lease.to_string()));
             }
         }
-        spawn_for_client(Arc::clone(&shard.client().admission), pulled.hold(Duration::from_millis(lease_ms)));
+        spawn_for_client(Arc::clone(&vhost.client().admission), pulled.hold(Duration::from_millis(lease_ms)));
     }
 
     Ok(ok(&Json::Object(Map::from_iter([("messages".to_owned(), Json::Array(messages))]))))

@@ -1,4 +1,4 @@
-//! Passes a request on to a node that has a replica of its shard.
+//! Passes a request on to a node that has a replica of its virtual host.
 
 use axum::BoxError;
 use axum::body::{Body, to_bytes};

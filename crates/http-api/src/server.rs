@@ -1,4 +1,4 @@
-//! Accepts the requests for `/v1`: logs the user in, reads the body, and opens the shard.
+//! Accepts the requests for `/v1`: logs the user in, reads the body, and opens the virtual host.
 
 use crate::problem::{Problem, Reply};
 use crate::route::{Action, Route};
@@ -79,32 +79,20 @@ impl HttpApi {
         };
         let body = read_body(body, &action, &client).await.map_err(report)?;
 
-        let shard = match self.open(&client, &vhost, may_relay).await.map_err(report)? {
-            Opened::Local(shard) => shard,
+        let handover = may_relay.then(|| Handover { protocol: Protocol::WEB, state: Bytes::new() });
+        let vhost = match self.broker.open(&client, &vhost, OPTIONS, handover).await.map_err(report)? {
+            Opened::Local(vhost) => vhost,
             Opened::Relayed(link) => {
                 return relay::forward(link, &client, head, body.bytes).await.map_err(report);
             }
         };
         match action {
-            Action::Publish(topic) => publish::publish(&shard, topic, &head, body.bytes).await,
+            Action::Publish(topic) => publish::publish(&vhost, topic, &head, body.bytes).await,
             Action::Pull(queue) => {
-                pull::pull(&shard, queue, head.uri.query(), &*self.entropy).await.map_err(report)
+                pull::pull(&vhost, queue, head.uri.query(), &*self.entropy).await.map_err(report)
             }
-            Action::Settle(queue) => settle::settle(&shard, queue, head.uri.query(), body).await,
+            Action::Settle(queue) => settle::settle(&vhost, queue, head.uri.query(), body).await,
         }
-    }
-
-    async fn open(&self, client: &Client, vhost: &str, may_relay: bool) -> Result<Opened, Refusal> {
-        let handover = may_relay.then(|| Handover { protocol: Protocol::WEB, state: Bytes::new() });
-
-        self.broker.open(client, vhost, OPTIONS, handover).await.map_err(|refusal| match refusal.reason {
-            Reason::WrongShard => {
-                let text =
-                    format!("virtual host {vhost} has several shards, and HTTP needs one: use gRPC instead");
-                Refusal::new(Reason::WrongShard, text)
-            }
-            _ => refusal,
-        })
     }
 }
 

@@ -6,8 +6,8 @@ use crate::parameters::{Parameters, must_be};
 use crate::problem::{Reply, ok};
 use crate::publish;
 use quorate_broker::definitions::fields::{decode_json, estimate_parsed_bytes};
-use quorate_broker::{EncodedPublish, RequestBody, ShardClient};
-use quorate_machine::{Commit, CommitSettle, ConsumerToken, Settlement, ShardOp, Verdict};
+use quorate_broker::{EncodedPublish, RequestBody, VhostClient};
+use quorate_machine::{Commit, CommitSettle, ConsumerToken, Settlement, Verdict, VhostOp};
 use quorate_types::{FailureText, Limits, QueueName, Refusal};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ pub(crate) struct SettleRequest {
 }
 
 pub(crate) async fn settle(
-    shard: &Arc<ShardClient>,
+    vhost: &Arc<VhostClient>,
     queue: QueueName,
     query: Option<&str>,
     mut body: RequestBody,
@@ -41,8 +41,8 @@ pub(crate) async fn settle(
     let receipts = match request {
         // A worker may settle the result of an empty pull.
         Ok(request) if request.settlements.is_empty() && request.messages.is_empty() => Vec::new(),
-        Ok(request) => publish::submit(shard, request.into_commit(shard, &queue).await).await?,
-        Err(refusal) => publish::submit(shard, Err(refusal)).await?,
+        Ok(request) => publish::submit(vhost, request.into_commit(vhost, &queue).await).await?,
+        Err(refusal) => publish::submit(vhost, Err(refusal)).await?,
     };
 
     Ok(ok(&json!({ "published": receipts })))
@@ -76,15 +76,15 @@ impl SettleRequest {
         Ok(Self { settlements, messages })
     }
 
-    async fn into_commit(self, shard: &ShardClient, queue: &QueueName) -> Result<EncodedPublish, Refusal> {
-        let (publishes, payloads) = publish::encode(shard, self.messages).await?;
+    async fn into_commit(self, vhost: &VhostClient, queue: &QueueName) -> Result<EncodedPublish, Refusal> {
+        let (publishes, payloads) = publish::encode(vhost, self.messages).await?;
         let settles = self
             .settlements
             .into_iter()
             .map(|(token, settlements)| CommitSettle { queue: queue.clone(), token, epoch: 0, settlements })
             .collect();
 
-        let op = ShardOp::Commit(Box::new(Commit { settles, publishes, must_store: false }));
+        let op = VhostOp::Commit(Box::new(Commit { settles, publishes, must_store: false }));
         Ok(EncodedPublish { op, payloads, refused: BTreeMap::new() })
     }
 }

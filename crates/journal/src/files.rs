@@ -20,7 +20,7 @@ pub(crate) struct JournalFile {
     pub(crate) group: GroupId,
     /// The first entry that no earlier file has.
     pub(crate) first: Position,
-    /// Differs between clusters, and between the timelines of a shard.
+    /// Differs between clusters, and between the timelines of a virtual host.
     pub(crate) history: u64,
     pub(crate) bytes: u64,
 }

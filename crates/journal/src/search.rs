@@ -1,4 +1,5 @@
-//! A search reads the journal of one shard from old to new. It finds the messages with an ID, and follows them from topic to topic.
+//! A search reads the journal of one virtual host from old to new. It finds the messages with an ID, and follows them from
+//! topic to topic.
 
 use crate::codec::{EVERY_BUCKET, Frame, Key, PlaceId, Record, bucket_of, hash_id};
 use quorate_machine::{Cause, EventKind, MessageRef};
@@ -75,7 +76,7 @@ pub struct Step {
     pub kind: EventKind,
 }
 
-/// The state of a search. Any replica of its shard can continue it.
+/// The state of a search. Any replica of its virtual host can continue it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Search {
     pub(crate) group: GroupId,
@@ -121,7 +122,7 @@ impl Target {
 }
 
 impl Search {
-    /// Starts at the first entry of a shard. Set [`Self::end`] next.
+    /// Starts at the first entry of a virtual host. Set [`Self::end`] next.
     pub fn new(group: GroupId, timeline: u64, target: Target, since: Millis) -> Self {
         let known = if let Target::Message(message) = target { Some(message) } else { None };
 

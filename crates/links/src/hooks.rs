@@ -16,7 +16,7 @@ pub const SYNTAX: LinkSyntax = LinkSyntax {
     keeps_own_queues: definition::keeps_own_queues,
 };
 
-/// Returns the function that runs the links of a shard while the node leads it.
+/// Returns the function that runs the links of a virtual host while the node leads it.
 pub fn runner(broker: Broker, amqp: Arc<AmqpServer>) -> RunLinks {
     let memory = memory::NodeMemory::new(broker.config().links.memory_bytes_max);
     let node = Arc::new(Node { broker, amqp, memory });

@@ -1,4 +1,4 @@
-//! Links: named tasks that move messages, and that the leader of their shard runs.
+//! Links: named tasks that move messages, and that the leader of their virtual host runs.
 //!
 //! The broker stores a link as a row with a JSON definition. This crate parses the definitions, and runs one task for each link.
 //! A link is a client of the broker like any other, with the permissions of its owner.

@@ -1,4 +1,4 @@
-//! Runs one task for each link of a shard, and follows the changes of the links.
+//! Runs one task for each link of a virtual host, and follows the changes of the links.
 
 use crate::context::Node;
 use crate::task::Task;
@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-/// The shortest time between two looks for changes, so that a busy shard does not wake this task for each entry.
+/// The shortest time between two looks for changes, so that a busy virtual host does not wake this task for each entry.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// With federation, a look visits every queue. The pause after it is this many times as long, so that it costs the shard 1 %.
+/// With federation, a look visits every queue. The pause after it is this many times as long, so that it takes 1 % of the time.
 const PAUSE_FACTOR: u32 = 100;
 /// A change of a policy waits 2 s for its links to stop.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ const RETIREMENT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the status of a finished link stays in the list, so that a command can read its counters.
 const FINISHED_SHOWN_FOR: Duration = Duration::from_secs(60);
 
-/// Runs the links of a shard until the term ends.
+/// Runs the links of a virtual host until the term ends.
 pub(crate) async fn run(node: Arc<Node>, term: LinkTerm) {
     let mut applied = term.applied();
     let mut known = Arc::<Links>::default();
@@ -40,7 +40,7 @@ pub(crate) async fn run(node: Arc<Node>, term: LinkTerm) {
     loop {
         applied.mark_unchanged();
         let started_at = Instant::now();
-        let current = term.read(|shard| (Arc::clone(shard.links()), FederatedObject::find_all(shard)));
+        let current = term.read(|vhost| (Arc::clone(vhost.links()), FederatedObject::find_all(vhost)));
         let next_look_at = started_at + PAUSE_MAX.min(PAUSE_FACTOR * started_at.elapsed());
 
         if let Some((links, objects)) = current
@@ -95,7 +95,7 @@ async fn pause(term: &LinkTerm, known: &Arc<Links>, until: Instant) {
     loop {
         sleep(CHECK_INTERVAL).await;
 
-        if Instant::now() >= until || term.read(|shard| !Arc::ptr_eq(shard.links(), known)) == Some(true) {
+        if Instant::now() >= until || term.read(|vhost| !Arc::ptr_eq(vhost.links(), known)) == Some(true) {
             return;
         }
     }
@@ -163,7 +163,7 @@ fn missed_plans(
     plans(&rows, objects, tasks, term).into_iter().filter(|plan| !known.contains(&plan.id)).collect()
 }
 
-/// Parses only a row that has changed, because a shard can have a thousand.
+/// Parses only a row that has changed, because a virtual host can have a thousand.
 fn plan_of_row(row: &Arc<Link>, tasks: &BTreeMap<LinkKey, Task>) -> Arc<Plan> {
     match tasks.get(&row.key) {
         Some(Task { plan, .. }) if plan.row.as_ref() == Some(row) => Arc::clone(plan),

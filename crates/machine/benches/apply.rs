@@ -7,7 +7,7 @@ use criterion::measurement::WallTime;
 use criterion::{BatchSize, BenchmarkGroup, BenchmarkId, Criterion, Throughput};
 use quorate_types::TopicName;
 use std::cell::{LazyCell, RefCell};
-use support::{Ack, BenchShard, publish_each, publishes};
+use support::{Ack, BenchVhost, publish_each, publishes};
 
 /// Messages per log entry.
 const MESSAGES: u32 = 1_000;
@@ -15,9 +15,9 @@ const BODY: &[u8] = &[b'x'; 256];
 /// Larger than an entry, so that every published message is granted immediately.
 const CREDIT: u32 = 10 * MESSAGES;
 
-/// A shard to which the same kind of entry is applied repeatedly.
+/// A virtual host to which the same kind of entry is applied repeatedly.
 struct Fixture {
-    world: BenchShard,
+    world: BenchVhost,
     /// Messages are published to these topics in rotation.
     topics: Vec<TopicName>,
     /// Whether all messages of an entry are published in one operation.
@@ -27,7 +27,7 @@ struct Fixture {
 impl Fixture {
     /// One topic whose messages go to all queues, each of which has a consumer with ample credit.
     fn fanned_out(queues: usize) -> Self {
-        let mut world = BenchShard::new();
+        let mut world = BenchVhost::new();
         let topic = world.topic("t");
         for number in 0..queues {
             let queue = world.queue(number);
@@ -39,7 +39,7 @@ impl Fixture {
 
     /// As many topics as messages, without queues.
     fn many_topics(single_operation: bool) -> Self {
-        let mut world = BenchShard::new();
+        let mut world = BenchVhost::new();
         let topics = (0..MESSAGES).map(|number| world.topic(&format!("topic.{number}"))).collect();
         Self { world, topics, single_operation }
     }
@@ -48,7 +48,7 @@ impl Fixture {
     /// as many messages as it acks, so the backlog stays constant. With one topic the backlog is one run; with two
     /// alternating topics, each message is a separate run.
     fn with_backlog(topics: usize, backlog: u32) -> Self {
-        let mut world = BenchShard::new();
+        let mut world = BenchVhost::new();
         let queue = world.queue(0);
         let topics: Vec<TopicName> = (0..topics).map(|number| world.topic(&format!("t{number}"))).collect();
         for topic in &topics {

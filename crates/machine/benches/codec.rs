@@ -10,7 +10,7 @@ use quorate_machine::block::{self, bodies};
 use quorate_machine::entry;
 use quorate_types::{Millis, Rope, TopicName};
 use std::hint::black_box;
-use support::{BenchShard, publishes};
+use support::{BenchVhost, publishes};
 
 /// Messages per block.
 const MESSAGES: u32 = 1_000;
@@ -52,7 +52,7 @@ fn whole_entry(criterion: &mut Criterion) {
     let topics = [TopicName::parse("orders").unwrap()];
     for bytes in BODY_BYTES {
         let (ops, fragments) = publishes(&topics, MESSAGES as usize, &vec![b'x'; bytes]);
-        let ops = BenchShard::new().batch(ops, &[]).ops;
+        let ops = BenchVhost::new().batch(ops, &[]).ops;
         let fragments: Vec<Rope> = fragments.into_iter().map(Rope::from).collect();
         let encode = || entry::encode_parts(Millis::new(1), black_box(&ops), black_box(&fragments));
         group.bench_function(BenchmarkId::new("encode", bytes), |bencher| bencher.iter(encode));

@@ -7,7 +7,7 @@ use criterion::{BatchSize, BenchmarkId, Criterion, Throughput};
 use quorate_types::{Filter, RoutingKey, TopicName};
 use std::cell::{LazyCell, RefCell};
 use std::hint::black_box;
-use support::{BenchShard, publish};
+use support::{BenchVhost, publish};
 
 /// Messages per log entry, each with its own routing key. Enough to make the fixed cost of an entry negligible.
 const ROUTING_KEYS: usize = 100;
@@ -30,8 +30,8 @@ fn routing_key(number: usize) -> RoutingKey {
     RoutingKey::parse(&format!("site.{number}.sensor.temperature")).unwrap()
 }
 
-fn world(bindings: usize, pattern: Pattern) -> BenchShard {
-    let mut world = BenchShard::new();
+fn world(bindings: usize, pattern: Pattern) -> BenchVhost {
+    let mut world = BenchVhost::new();
     let topic = world.topic("t");
     for first in (0..bindings).step_by(BINDINGS) {
         let queue = world.queue(first);

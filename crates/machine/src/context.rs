@@ -59,7 +59,7 @@ pub(crate) struct Context {
     pub(crate) new_queues: Vec<QueueName>,
     /// Queues that changed. At the end of the entry their ready messages are leased to consumers.
     pub(crate) changed_queues: BTreeSet<QueueId>,
-    /// Queues that only earlier operations of this entry have changed, if the shard has a backlog limit.
+    /// Queues that only earlier operations of this entry have changed, if the virtual host has a backlog limit.
     pub(crate) changed_earlier: BTreeSet<QueueId>,
     /// Topics that changed. At the end of the entry retention is applied to them.
     pub(crate) changed_topics: BTreeSet<TopicId>,

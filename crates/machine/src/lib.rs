@@ -7,7 +7,7 @@
 //! The state is persisted as rows. [`Machine::take_changes`] returns the rows that changed,
 //! [`Machine::image`] returns all rows, and [`Machine::load`] rebuilds the state from them.
 //!
-//! A group is either a [`Shard`], which holds topics and queues, or the [`System`] group (group 0), which holds
+//! A group is either a [`VhostState`], which holds topics and queues, or the [`System`] group (group 0), which holds
 //! nodes, virtual hosts and replica placement. Both kinds have sessions, log time and a hash chain.
 
 mod backup;
@@ -30,16 +30,16 @@ mod op_error;
 mod paged;
 mod rows;
 mod sessions;
-mod shard;
 mod source_entry;
 mod system;
 mod timer_queue;
+mod vhost;
 
-pub use backup::{ExtractedEntry, ShardBackup};
+pub use backup::{ExtractedEntry, VhostBackup};
 pub use codec::entry;
 pub use op::publish_batch::{NewMessage, PublishBatch};
 pub use op::restore::{
-    ContentHash, EncodedRow, Restore, RestoreEntry, RestoreStep, RestoreToken, ShardHeader, VhostRestore,
+    ContentHash, EncodedRow, Restore, RestoreEntry, RestoreStep, RestoreToken, VhostHeader, VhostRestore,
 };
 pub use op::split_publish::SplitPublish;
 pub use sessions::SEQUENCES_SKIPPED;
@@ -69,26 +69,13 @@ pub use op::{
     Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, ConsumerToken, DeadLetterAction,
     DeadLetterRange, DeadLetterRun, DeadLetterSource, DeleteConditions, Match, MeasuredRun, MovedBlock,
     MovedFragments, NodeFailure, NodeRecord, Op, ProducerInstance, Publish, PublishRun, RetainedRun, Rewrite,
-    RunLocation, RunRef, SeekTo, SessionOp, ShardOp, Start, SystemOp,
+    RunLocation, RunRef, SeekTo, SessionOp, Start, SystemOp, VhostOp,
 };
-pub use op_error::{
-    Entity, Invalid, InvalidMessage, Limit, OpError, RestoreError, UnsupportedVersion, WrongShard,
-};
+pub use op_error::{Entity, Invalid, InvalidMessage, Limit, OpError, RestoreError, UnsupportedVersion};
 pub use rows::{LoadError, is_page_row};
 pub use sessions::NodeSession;
 pub use sessions::owner::SessionOwner;
 pub use sessions::producers::ProducerView;
-pub use shard::mqtt::{
-    DeviceUsage, DueWill, MqttFilters, MqttMatch, MqttSessionView, MqttStats, NewArrivals, RetainedView,
-    SESSION_PACKET_IDS, UnknownIds, session_packet_id,
-};
-pub use shard::{
-    BackfillView, Backlog, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView,
-    EventCounts, Loss, MarkView, Pause, PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters,
-    PendingRun, QueueActivity, QueueBytes, QueueHealth, QueueLength, QueueProgress, QueuePurpose, QueueState,
-    QueueStats, QueueSummary, QueueView, Scan, Shard, ShardStats, SparseSearch, Stall, TopicBindingView,
-    TopicStats, TopicView, TraceRoute, Unmeasured, UnroutedKey, Violation, entries_in_row,
-};
 pub use system::definitions::{AppliedDefinitions, Fingerprint};
 pub use system::quota::{Quota, QuotaTarget};
 pub use system::sign_ins::{SignIn, SignIns, SigningKey, SigningKeys};
@@ -97,3 +84,14 @@ pub use system::users::{
     UserRecord,
 };
 pub use system::{Drain, Move, NodeStatus, Placement, RecoverySource, ReplicaCount, System, VhostView};
+pub use vhost::mqtt::{
+    DeviceUsage, DueWill, MqttFilters, MqttMatch, MqttSessionView, MqttStats, NewArrivals, RetainedView,
+    SESSION_PACKET_IDS, UnknownIds, session_packet_id,
+};
+pub use vhost::{
+    BackfillView, Backlog, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView,
+    EventCounts, Loss, MarkView, Pause, PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters,
+    PendingRun, QueueActivity, QueueBytes, QueueHealth, QueueLength, QueueProgress, QueuePurpose, QueueState,
+    QueueStats, QueueSummary, QueueView, Scan, SparseSearch, Stall, TopicBindingView, TopicStats, TopicView,
+    TraceRoute, Unmeasured, UnroutedKey, VhostState, VhostStats, Violation, entries_in_row,
+};

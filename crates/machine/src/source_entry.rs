@@ -2,7 +2,7 @@
 
 use crate::block::BlockError;
 use crate::op::{MovedBlock, MovedFragments};
-use crate::shard::Block;
+use crate::vhost::Block;
 use bytes::Bytes;
 use quorate_types::TopicId;
 use std::ops::Range;

@@ -1,6 +1,6 @@
 //! RabbitMQ's management HTTP API. `docs/reference/management-api.md` lists its paths.
 //!
-//! `server` logs the user in, and `routes` selects the handler. Handlers read the catalog of a shard. They change queues,
+//! `server` logs the user in, and `routes` selects the handler. Handlers read the catalog of a virtual host. They change queues,
 //! exchanges and bindings, and move messages, through an AMQP `channel` within the node. So both protocols have the same
 //! permissions, limits and errors.
 

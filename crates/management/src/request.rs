@@ -97,7 +97,7 @@ impl<'a> ApiRequest<'a> {
     /// Looks up a virtual host.
     pub(crate) async fn host(&self, name: &str) -> Result<VirtualHost, ApiError> {
         let vhost = VhostName::parse(name).map_err(|_| ApiError::NotFound)?;
-        self.admin.virtual_host(&vhost).await?.ok_or(ApiError::NotFound)
+        Ok(self.admin.virtual_host(vhost.as_str()).await?)
     }
 
     /// The named virtual host, or all that the user may see, sorted by name.

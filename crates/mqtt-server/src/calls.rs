@@ -6,7 +6,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use quorate_broker::{
     Caller, Client, Handover, LoginCredentials, MessageForm, MqttSession, OpenOptions, Opened, Protocol,
-    ShardClient, vhost_or_default,
+    VhostClient, vhost_or_default,
 };
 use quorate_mqtt::codec::Password;
 use quorate_mqtt::{Login, PacketLimit, Request};
@@ -85,8 +85,8 @@ pub(crate) fn open(server: Arc<MqttServer>, client: Client, virtual_host: String
 }
 
 /// Starts or resumes the session.
-pub(crate) fn connect(shard: &Arc<ShardClient>, connect: Connect) -> Call {
-    shard.connect_mqtt(connect).map(|result| result.map(|session| Done::Connected(Box::new(session)))).boxed()
+pub(crate) fn connect(vhost: &Arc<VhostClient>, connect: Connect) -> Call {
+    vhost.connect_mqtt(connect).map(|result| result.map(|session| Done::Connected(Box::new(session)))).boxed()
 }
 
 /// Performs a request of an open connection.

@@ -3,7 +3,7 @@
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use quorate_broker::ShardClient;
+use quorate_broker::VhostClient;
 use quorate_types::Refusal;
 use std::sync::Arc;
 
@@ -18,23 +18,23 @@ pub(crate) enum Notice {
     Draining,
     /// An operator closes the connection, for this reason.
     CloseRequested(String),
-    /// The node has lost the shard.
+    /// The node has lost the virtual host.
     Lost(Refusal),
 }
 
 /// Waits for each kind of notice once.
-pub(crate) fn watch(shard: &ShardClient) -> Notices {
-    let details = Arc::clone(shard.client().admission.details());
+pub(crate) fn watch(vhost: &VhostClient) -> Notices {
+    let details = Arc::clone(vhost.client().admission.details());
 
     Notices::from_iter([
-        access_change(shard),
-        shard.draining().map(|()| Notice::Draining).boxed(),
-        shard.session_ended().map(Notice::Lost).boxed(),
-        shard.cut_off().map(Notice::Lost).boxed(),
+        access_change(vhost),
+        vhost.draining().map(|()| Notice::Draining).boxed(),
+        vhost.session_ended().map(Notice::Lost).boxed(),
+        vhost.cut_off().map(Notice::Lost).boxed(),
         async move { Notice::CloseRequested(details.close_requested().await.to_owned()) }.boxed(),
     ])
 }
 
-pub(crate) fn access_change(shard: &ShardClient) -> BoxFuture<'static, Notice> {
-    shard.access_changed().map(|()| Notice::AccessChanged).boxed()
+pub(crate) fn access_change(vhost: &VhostClient) -> BoxFuture<'static, Notice> {
+    vhost.access_changed().map(|()| Notice::AccessChanged).boxed()
 }

@@ -5,7 +5,7 @@ use crate::calls::{self, Call, Done};
 use crate::notices::{self, Notice, Notices};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
-use quorate_broker::{Caller, Client, MqttSession, Opened, Relay, ShardClient, Socket};
+use quorate_broker::{Caller, Client, MqttSession, Opened, Relay, Socket, VhostClient};
 use quorate_mqtt::codec::ReasonCode;
 use quorate_mqtt::{Connection, Failure, Request};
 use quorate_types::Refusal;
@@ -36,7 +36,7 @@ pub(crate) struct ConnectionTask {
     started_at: Instant,
 
     /// Set once the virtual host is open on this node.
-    shard: Option<Arc<ShardClient>>,
+    vhost: Option<Arc<VhostClient>>,
     /// Set once another node has taken over from this one.
     relay: Option<Relay>,
     /// Set while the client has a session that no call is using.
@@ -64,7 +64,7 @@ impl ConnectionTask {
             server,
             client,
             source,
-            shard: None,
+            vhost: None,
             relay: None,
             session: None,
             call: None,
@@ -94,8 +94,8 @@ impl ConnectionTask {
         self.call = None;
         self.session = None;
         self.notices.clear();
-        if let Some(shard) = self.shard.take() {
-            shard.leave();
+        if let Some(vhost) = self.vhost.take() {
+            vhost.leave();
         }
 
         match result {
@@ -213,10 +213,10 @@ impl ConnectionTask {
     }
 
     fn next_call(&mut self) -> Option<Call> {
-        if let Some(shard) = self.shard.as_ref().filter(|_| self.has_access_changed && self.session.is_some())
+        if let Some(vhost) = self.vhost.as_ref().filter(|_| self.has_access_changed && self.session.is_some())
         {
             // The wait begins before the check, so that no change falls between the two.
-            self.notices.push(notices::access_change(shard));
+            self.notices.push(notices::access_change(vhost));
             self.has_access_changed = false;
             return self.session.take().map(calls::check_access);
         }
@@ -229,17 +229,17 @@ impl ConnectionTask {
             (Request::Login(login), Source::Relay) => {
                 Some(calls::adopt_login(Arc::clone(&self.server), login, self.client.caller.clone()))
             }
-            (Request::Connect(connect), _) => Some(calls::connect(self.shard.as_ref()?, *connect)),
+            (Request::Connect(connect), _) => Some(calls::connect(self.vhost.as_ref()?, *connect)),
             (request, _) => self.session.take().map(|session| calls::perform(session, request)),
         }
     }
 
-    /// Holds the waiting messages while the shard accepts none. Returns the most messages for one operation.
+    /// Holds the waiting messages while the virtual host accepts none. Returns the most messages for one operation.
     fn check_shortage(&mut self) -> usize {
-        let Some(shard) = self.shard.as_ref().filter(|_| self.protocol.has_waiting_publishes()) else {
+        let Some(vhost) = self.vhost.as_ref().filter(|_| self.protocol.has_waiting_publishes()) else {
             return 1;
         };
-        let shortage = shard.device_shortage();
+        let shortage = vhost.device_shortage();
 
         if shortage.is_some() != self.protocol.is_blocked() {
             self.protocol.set_blocked(shortage.is_some());
@@ -249,7 +249,7 @@ impl ConnectionTask {
                 self.client.report_refused_publish(&refusal);
             }
         }
-        shard.batch_messages_max() as usize
+        vhost.batch_messages_max() as usize
     }
 
     fn finish_call(&mut self, done: Done) -> Result<(), Refusal> {
@@ -258,9 +258,9 @@ impl ConnectionTask {
                 self.establish(&caller, virtual_host, &client_id)?
             }
             Done::Opened(Opened::Relayed(relay)) => self.relay = Some(relay),
-            Done::Opened(Opened::Local(shard)) => {
-                self.notices = notices::watch(&shard);
-                self.shard = Some(shard);
+            Done::Opened(Opened::Local(vhost)) => {
+                self.notices = notices::watch(&vhost);
+                self.vhost = Some(vhost);
                 self.protocol.logged_in();
             }
             Done::Connected(session) => {

@@ -502,15 +502,6 @@ settings! {
         policy: Some(Combine::Own),
         compare: Compare::Always,
     }
-    SPREAD, spread(bool) {
-        key: "spread",
-        summary: "Spread the topic over all shards of its virtual host, by key",
-        reach: Object,
-        kind: Flag,
-        types: &[Topic],
-        default: "false",
-        is_fixed: true,
-    }
 
     // Deduplication.
     DEDUPLICATION_WINDOW, deduplication_window(Duration) {

@@ -2,7 +2,7 @@
 
 use crate::{
     ClusterId, FailureText, Filter, FilterKind, HeaderMatch, MarkName, Permission, ProducerName, QueueName,
-    Reason, RoleName, RoutingKey, Selector, Shards, TopicName, TraceParent, UserName, VhostName,
+    Reason, RoleName, RoutingKey, Selector, TopicName, TraceParent, UserName, VhostName,
 };
 use quorate_fuzz::{InputStats, Source, run};
 use std::fmt::{Debug, Display};
@@ -44,7 +44,6 @@ fn fuzz_names() {
         let (reason, permission) = (Reason::from_code(text), Permission::from_text(text));
         assert!(reason.is_none_or(|reason| reason.code() == text));
         assert!(permission.is_none_or(|permission| permission.as_str() == text));
-        let _ = Shards::new(u32::from(source.byte())).map(|shards| shards.home_shard(text));
     });
 }
 

@@ -1,4 +1,4 @@
-//! Typed identifiers of clusters, nodes, Raft groups, log entries and the objects in a shard.
+//! Typed identifiers of clusters, nodes, Raft groups, log entries and the objects in a virtual host.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -45,9 +45,9 @@ ids! {
     GroupId,
     /// Identifies a virtual host. Assigned by the system group, never reused.
     VhostId,
-    /// Identifies a topic within a shard. Assigned by the state machine, never reused.
+    /// Identifies a topic within a virtual host. Assigned by the state machine, never reused.
     TopicId,
-    /// Identifies a queue within a shard. Assigned by the state machine, never reused.
+    /// Identifies a queue within a virtual host. Assigned by the state machine, never reused.
     QueueId,
     /// Identifies a session with one Raft group. Operations in a session have sequence numbers, so that a retry is not
     /// applied twice. Assigned by the state machine, never reused.
@@ -112,7 +112,7 @@ impl From<ClusterId> for String {
 /// opens a new session, so a consumer id is never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ConsumerId {
-    /// The node's session with the shard.
+    /// The node's session with the virtual host.
     pub session: SessionId,
     /// Unique within the session.
     pub number: u64,

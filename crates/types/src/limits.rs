@@ -7,7 +7,7 @@ use std::time::Duration;
 /// would have to wait for the replica if another one stopped.
 pub const LAG_MAX: u64 = 1_000;
 
-/// The limits of one shard.
+/// The limits of one virtual host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Limits {
@@ -16,16 +16,16 @@ pub struct Limits {
     pub message_bytes_max: u32,
     /// Maximum messages in one publish operation. Default 10,000: more would stall the state machine.
     pub publish_messages_max: u32,
-    /// Maximum topics in a shard. Default 100,000.
+    /// Maximum topics in a virtual host. Default 100,000.
     pub topics_max: u32,
-    /// Maximum queues in a shard. Every shard has all queues of its virtual host. Default 100,000.
+    /// Maximum queues in a virtual host. Default 100,000.
     pub queues_max: u32,
     /// Maximum bindings that one operation adds. Also limits the filters of an MQTT session.
     /// Default 10,000.
     pub bindings_max: u32,
     /// Maximum marks (saved points to seek to) of a queue. Default 100.
     pub marks_max: u32,
-    /// Maximum size of the annotations of all topics and queues in a shard. Default 64 MiB.
+    /// Maximum size of the annotations of all topics and queues in a virtual host. Default 64 MiB.
     pub annotation_bytes_max: u32,
     /// Maximum message ids that a topic remembers in its deduplication window. Default 1,000,000. Each takes about 110
     /// bytes of memory.
@@ -53,18 +53,18 @@ pub struct Limits {
     pub key_window_runs_max: u32,
     /// Maximum runs or blocks that are packed into one row. Default 256, which is also the highest value.
     pub page_records_max: u32,
-    /// Maximum open sessions in a shard, including those of producers and nodes. Default 100,000.
+    /// Maximum open sessions in a virtual host, including those of producers and nodes. Default 100,000.
     pub sessions_max: u32,
     /// Maximum open sessions of one user, or of one address if clients do not authenticate. Default 10,000.
     pub sessions_per_owner_max: u32,
-    /// Maximum producers in a shard. Default 10,000.
+    /// Maximum producers in a virtual host. Default 10,000.
     pub producers_max: u32,
     /// Maximum producers created by one user, or by one address if clients do not authenticate. Default 1,000.
     pub producers_per_owner_max: u32,
     /// Maximum replies in the reply cache of a session. Default 10,000. A retry whose reply was evicted is refused with
     /// `DUPLICATE`.
     pub reply_cache_entries_max: u32,
-    /// Byte budget for the reply caches of all clients of a shard. Default 256 MiB.
+    /// Byte budget for the reply caches of all clients of a virtual host. Default 256 MiB.
     ///
     /// A user's caches may grow until they are as large as the unused part of the budget, so a single user can use
     /// half. Beyond that, each session of the user is limited to this budget divided by `sessions_max`. The total can

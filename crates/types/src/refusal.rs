@@ -115,10 +115,6 @@ reasons! {
     WouldDeleteMessages = "WOULD_DELETE_MESSAGES", Refused;
     /// The queue is already bound to the topic. Only the first binding may start in the past.
     BindingExists = "BINDING_EXISTS", Refused;
-    /// The topic, key or shard number does not belong to this shard of the virtual host, or the request must name a shard.
-    WrongShard = "WRONG_SHARD", Refused;
-    /// The request would need an atomic change on several shards.
-    CrossShard = "CROSS_SHARD", Refused;
     /// A message is larger than the limit.
     MessageTooLarge = "MESSAGE_TOO_LARGE", Refused;
     /// A count (topics, bindings, consumers, messages of a publish…) is at its limit.

@@ -88,7 +88,6 @@ fn fuzz_publish_request() {
             extra_topics: (0..source.below(3)).map(|_| more(source)).collect(),
             commit: None,
             mandatory: source.boolean(),
-            shard: source.boolean().then(|| source.byte().into()),
         };
         stats.count_valid();
         let mut bytes = request.encode_to_vec();

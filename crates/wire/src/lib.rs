@@ -35,7 +35,6 @@ mod peer_convert;
 mod ping;
 mod queue_health;
 mod quorum;
-mod scope;
 mod settings;
 mod status;
 mod tcp;
@@ -46,7 +45,7 @@ mod view;
 
 pub use activity::{Activity, ActivityCounts, ChannelTraffic, ChannelUse};
 pub use buffered_socket::BufferedSocket;
-pub use change::{ChangeError, ChangeRequest, change_shards};
+pub use change::ChangeRequest;
 pub use client_name::{CLIENT_NAME_BYTES_MAX, CLIENT_NAME_KEY, is_control, sanitize_client_name};
 pub use closed_port::closes_its_port;
 pub use headers::{add_headers, replace_routing_key};
@@ -68,7 +67,6 @@ pub use parse::{
 pub use peer_convert::{forward_error, member, refusal_of_forward, voter};
 pub use ping::ping;
 pub use quorate_types::message::own_headers as headers;
-pub use scope::Scope;
 pub use status::{
     REASON_KEY, RETRY_AFTER_KEY, code_of, error_of, refusal_of, refusal_of_error, status_of, with_retry_after,
 };

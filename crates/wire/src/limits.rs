@@ -1,4 +1,4 @@
-//! Limits of the protocol itself. The limits that a shard enforces are in [`quorate_types::Limits`].
+//! Limits of the protocol itself. The limits that a virtual host enforces are in [`quorate_types::Limits`].
 
 use std::time::Duration;
 

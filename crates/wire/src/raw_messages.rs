@@ -9,7 +9,7 @@ use crate::limits::ELEMENTS_MAX;
 use crate::vectored_body;
 use bytes::Bytes;
 use prost::Message as _;
-use prost::encoding::{WireType, bool, encode_key, encode_varint, message, string, uint32, uint64};
+use prost::encoding::{WireType, bool, encode_key, encode_varint, message, string, uint64};
 use quorate_types::{Parts, Refusal};
 
 /// `quorate.v1.PublishRequest`. See `proto/` for the full description of its fields.
@@ -39,9 +39,6 @@ pub struct PublishRequest {
     /// Refuse `messages` if one of them matches no queue.
     #[prost(bool, tag = "10")]
     pub mandatory: bool,
-    /// Target shard, if neither the session nor the messages determine it.
-    #[prost(uint32, optional, tag = "14")]
-    pub shard: Option<u32>,
 }
 
 /// `quorate.v1.TopicMessages`. A publisher that alternates between topics sends one of these per message, so the topic
@@ -91,9 +88,6 @@ pub struct PublishHead {
     /// See [`PublishRequest::topic`].
     #[prost(string, tag = "4")]
     pub topic: String,
-    /// See [`PublishRequest::shard`].
-    #[prost(uint32, optional, tag = "14")]
-    pub shard: Option<u32>,
 }
 
 impl PublishRequest {
@@ -114,7 +108,7 @@ impl PublishRequest {
 
 impl vectored_body::Message for PublishRequest {
     fn append(&self, parts: &mut Parts) {
-        let Self { vhost, session, sequence, topic, messages, extra_topics, commit, mandatory, shard } = self;
+        let Self { vhost, session, sequence, topic, messages, extra_topics, commit, mandatory } = self;
         let inline = parts.inline();
         if !vhost.is_empty() {
             string::encode(1, vhost, inline);
@@ -147,9 +141,6 @@ impl vectored_body::Message for PublishRequest {
         if *mandatory {
             bool::encode(10, mandatory, parts.inline());
         }
-        if let Some(shard) = shard {
-            uint32::encode(14, shard, parts.inline());
-        }
     }
 }
 
@@ -176,7 +167,7 @@ mod tests {
             messages in messages(),
             more in proptest::collection::vec((".{0,3}", messages(), any::<bool>()), 0..4),
             commit in proptest::option::of((".{0,3}", 0_u64..9)),
-            (mandatory, shard) in any::<(bool, Option<u32>)>(),
+            mandatory in any::<bool>(),
         ) {
             let more = more.into_iter().map(|(topic, messages, mandatory)| {
                 TopicMessages { topic: topic.into(), messages, mandatory }
@@ -192,7 +183,7 @@ mod tests {
                 must_store: mandatory,
             });
             let request =
-                PublishRequest { vhost, session, sequence, topic, messages, extra_topics, commit, mandatory, shard };
+                PublishRequest { vhost, session, sequence, topic, messages, extra_topics, commit, mandatory };
             let mut parts = Parts::default();
             request.append(&mut parts);
             prop_assert_eq!(parts.concat(), request.encode_to_vec());

@@ -59,8 +59,6 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::TopicHasBindings
         | Reason::RoleInUse
         | Reason::Unroutable
-        | Reason::WrongShard
-        | Reason::CrossShard
         | Reason::QueueExclusive
         | Reason::QueueInUse
         | Reason::QueueNotEmpty

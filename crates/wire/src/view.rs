@@ -224,7 +224,6 @@ mod tests {
             extra_topics: vec![more],
             commit: None,
             mandatory: true,
-            shard: None,
         };
         assert_eq!(carried.encode_to_vec(), built.encode_to_vec());
         assert_eq!(raw_messages::PublishRequest::decode(&built.encode_to_vec()[..]), Ok(carried));

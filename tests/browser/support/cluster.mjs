@@ -51,8 +51,8 @@ export class Cluster {
   }
 
   /** Creates a virtual host, and returns the command line for it. */
-  async vhost(name, { shards = 1 } = {}) {
-    await this.cli.run(`vhost add ${name} --shards ${shards}`);
+  async vhost(name) {
+    await this.cli.run(`vhost add ${name}`);
     await this.balanceLeaders();
     return this.cli.with({ QUORATE_VHOST: name });
   }

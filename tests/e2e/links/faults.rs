@@ -164,17 +164,17 @@ async fn retries_do_not_flood_the_other_queues_of_an_exchange() -> Result<()> {
 
     put(
         &client,
-        "spread",
+        "fan-out",
         json!({ "src-queue": "from", "dest-uri": remote(&cluster), "dest-exchange": "amq.fanout" }),
     )
     .await?;
-    wait_for_link(&client, "spread", |link| link.discarded == 4).await?;
+    wait_for_link(&client, "fan-out", |link| link.discarded == 4).await?;
 
     for queue in ["full", "ring"] {
         application.0.bind_queue(CHANNEL, queue, "amq.fanout", "").await?;
     }
     application.publish("", "from", 0..10).await?;
-    wait_for_block(&client, "spread", "BACKLOG_FULL").await?;
+    wait_for_block(&client, "fan-out", "BACKLOG_FULL").await?;
     assert_eq!(cluster.counters("ring").await?.routed, 3);
 
     cluster.finish().await

@@ -1,7 +1,7 @@
 //! The ways in which a client can cause each operation. Words in capitals stand for random arguments.
 
 use Attempt::{Amqp, Command, Http, Mqtt};
-use quorate_machine::{MqttOp, ShardOp};
+use quorate_machine::{MqttOp, VhostOp};
 
 /// A request in one protocol.
 #[derive(Clone, Copy, Debug)]
@@ -33,98 +33,98 @@ const QUERIES: &[Attempt] = &[
 ];
 
 attempts! {
-    ShardOp {
-        ShardOp::Declare(_) => [
+    VhostOp {
+        VhostOp::Declare(_) => [
             Command("queue create NEW TOPIC PATTERN --start=earliest"),
             Command("queue create NEW --message-ttl=1ms --dead-letter-exchange=TOPIC --dead-letter-routing-key=KEY"),
             Command("topic create NEW --alternate-exchange=TOPIC"),
             Amqp("declare NEW TOPIC"),
             Http(r#"PUT /api/exchanges/HOST/NEW {"type": "direct", "arguments": {"alternate-exchange": "TOPIC"}}"#),
         ],
-        ShardOp::Configure { .. } => [
+        VhostOp::Configure { .. } => [
             Command("topic configure TOPIC --ttl=1ms --yes"),
             Command("topic configure TOPIC T_SETTINGS --yes"),
             Command("queue configure QUEUE Q_SETTINGS --yes"),
         ],
-        ShardOp::ConfigureVhost(_) => [
+        VhostOp::ConfigureVhost(_) => [
             Command("policy set all . max-length=0 --yes"),
             Http(r#"PUT /api/operator-policies/HOST/all {"pattern": ".", "definition": {"max-length": 0}}"#),
         ],
-        ShardOp::Bind { .. } => [
+        VhostOp::Bind { .. } => [
             Command("queue bind eve.inbox TOPIC PATTERN --start=earliest"),
             Amqp("bind eve.inbox TOPIC PATTERN"),
             Amqp("bind QUEUE TOPIC PATTERN"),
             Http(r#"POST /api/bindings/HOST/e/TOPIC/q/QUEUE {"routing_key": "PATTERN"}"#),
         ],
-        ShardOp::BindTopic { .. } => [
+        VhostOp::BindTopic { .. } => [
             Command("topic bind TOPIC eve.topic PATTERN"),
             Command("topic bind eve.topic TOPIC PATTERN"),
             Amqp("bind-exchange TOPIC TOPIC PATTERN"),
             Http(r#"POST /api/bindings/HOST/e/TOPIC/e/TOPIC {"routing_key": "PATTERN"}"#),
         ],
-        ShardOp::ChangeLink(_) => [
+        VhostOp::ChangeLink(_) => [
             Command("link create NEW --src-exchange=TOPIC --src-exchange-key=PATTERN --dest-queue=eve.inbox"),
             Command("move QUEUE TOPIC --topic --yes"),
         ],
-        ShardOp::Publish(_) => [
+        VhostOp::Publish(_) => [
             Command("publish TOPIC forged --routing-key=KEY"),
             Command("publish eve.topic forged --routing-key=bob.a"),
             Command("publish --queue QUEUE forged"),
             Amqp("publish TOPIC KEY KEY"),
             Http("POST /v1/vhosts/HOST/topics/TOPIC/messages?routing_key=KEY forged"),
         ],
-        ShardOp::Commit(_) => [
+        VhostOp::Commit(_) => [
             Amqp("commit TOPIC KEY KEY"),
             Http(r#"POST /v1/vhosts/HOST/queues/eve.inbox/settle {"publish": [{"topic": "TOPIC", "routing_key": "KEY", "payload": ""}]}"#),
         ],
-        ShardOp::Attach { .. } | ShardOp::SetCredit { .. } | ShardOp::ReportSent { .. } | ShardOp::Settle { .. } | ShardOp::Detach { .. } => [
+        VhostOp::Attach { .. } | VhostOp::SetCredit { .. } | VhostOp::ReportSent { .. } | VhostOp::Settle { .. } | VhostOp::Detach { .. } => [
             Command("consume QUEUE --idle=100ms --reject"),
         ],
-        ShardOp::MakePassive { .. } => [Amqp("consume QUEUE")],
-        ShardOp::Pull { .. } | ShardOp::RenewQueue { .. } => [
+        VhostOp::MakePassive { .. } => [Amqp("consume QUEUE")],
+        VhostOp::Pull { .. } | VhostOp::RenewQueue { .. } => [
             Amqp("get QUEUE"),
             Http("POST /v1/vhosts/HOST/queues/QUEUE/pull"),
             Http(r#"POST /api/queues/HOST/QUEUE/get {"count": 9, "ackmode": "ack_requeue_false", "encoding": "auto"}"#),
         ],
-        ShardOp::ResolveDeadLetters { .. } => [
+        VhostOp::ResolveDeadLetters { .. } => [
             Command("redrive QUEUE --yes"),
             Command("redrive QUEUE --to-origin --yes"),
             Command("discard QUEUE --queued --yes"),
         ],
-        ShardOp::Mark { .. } => [Command("queue mark QUEUE here")],
-        ShardOp::DeleteMark { .. } => [Command("queue unmark QUEUE here")],
-        ShardOp::Seek { .. } | ShardOp::PreviewSeek { .. } => [Command("queue seek QUEUE earliest --yes")],
-        ShardOp::SetPaused { .. } => [Command("queue pause QUEUE"), Command("queue resume eve.inbox")],
-        ShardOp::Cancel { .. } => [Command("topic cancel TOPIC 0")],
-        ShardOp::Purge { .. } => [
+        VhostOp::Mark { .. } => [Command("queue mark QUEUE here")],
+        VhostOp::DeleteMark { .. } => [Command("queue unmark QUEUE here")],
+        VhostOp::Seek { .. } | VhostOp::PreviewSeek { .. } => [Command("queue seek QUEUE earliest --yes")],
+        VhostOp::SetPaused { .. } => [Command("queue pause QUEUE"), Command("queue resume eve.inbox")],
+        VhostOp::Cancel { .. } => [Command("topic cancel TOPIC 0")],
+        VhostOp::Purge { .. } => [
             Command("queue purge QUEUE --yes"),
             Amqp("purge QUEUE"),
             Http("DELETE /api/queues/HOST/QUEUE/contents"),
         ],
-        ShardOp::Unbind { .. } => [Command("queue unbind QUEUE TOPIC bob.#"), Amqp("unbind QUEUE TOPIC bob.#")],
-        ShardOp::UnbindTopic { .. } => [
+        VhostOp::Unbind { .. } => [Command("queue unbind QUEUE TOPIC bob.#"), Amqp("unbind QUEUE TOPIC bob.#")],
+        VhostOp::UnbindTopic { .. } => [
             Command("topic unbind events amq.topic bob.#"),
             Amqp("unbind-exchange amq.topic events bob.#"),
         ],
-        ShardOp::DeleteQueue { .. } => [
+        VhostOp::DeleteQueue { .. } => [
             Command("queue delete QUEUE --yes"),
             Command("mqtt delete-session CLIENT"),
             Amqp("delete QUEUE"),
             Http("DELETE /api/queues/HOST/QUEUE"),
         ],
-        ShardOp::DeleteTopic { .. } => [
+        VhostOp::DeleteTopic { .. } => [
             Command("topic delete events --yes"),
             Amqp("delete-exchange events"),
             Http("DELETE /api/exchanges/HOST/events"),
         ],
-        ShardOp::CloseShard { .. } | ShardOp::OpenShard { .. } => [
+        VhostOp::Close { .. } | VhostOp::Open { .. } => [
             Http("DELETE /api/vhosts/HOST"),
             Http("PUT /api/vhosts/HOST"),
         ],
-        ShardOp::CloseForRestore { .. } | ShardOp::Restore(_) | ShardOp::BeginTimeline { .. } => [Command("restore --file=BACKUP")],
+        VhostOp::CloseForRestore { .. } | VhostOp::Restore(_) | VhostOp::BeginTimeline { .. } => [Command("restore --file=BACKUP")],
         // Only the leader proposes these.
-        ShardOp::Backfill { .. } | ShardOp::Rewrite(_) | ShardOp::MoveDeadLetters { .. } | ShardOp::Measure { .. } => [],
-        ShardOp::Mqtt(_) => [],
+        VhostOp::Backfill { .. } | VhostOp::Rewrite(_) | VhostOp::MoveDeadLetters { .. } | VhostOp::Measure { .. } => [],
+        VhostOp::Mqtt(_) => [],
     }
 
     MqttOp {

@@ -1,4 +1,4 @@
-//! Resource shortages that affect only the leader of a shard.
+//! Resource shortages that affect only the leader of a virtual host.
 //!
 //! A shortage is injected after all other faults have ended. Another node must then take over leadership.
 

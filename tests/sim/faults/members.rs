@@ -11,7 +11,7 @@ pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> O
         node.transfer_leadership();
         return Some(format!("{} is asked to transfer leadership", node.host));
     }
-    let leader = world.shard_leader()?;
+    let leader = world.vhost_leader()?;
     let mut others = world.running_nodes();
     others.retain(|node_index| *node_index != leader && !world.cluster.node(*node_index).is_standby);
     let node_index = rng.pick(&others)?;

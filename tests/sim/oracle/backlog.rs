@@ -7,7 +7,7 @@ use super::Violation;
 use super::dead_letters::MessageSet;
 use super::history::History;
 use quorate_consensus::Group;
-use quorate_machine::{QueueView, Shard};
+use quorate_machine::{QueueView, VhostState};
 use quorate_types::{QueueId, QueueName, TopicId};
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub(super) fn record_eviction(
 pub(super) fn check_limits(history: &History, node: &str, group: &Group) -> Result<(), Violation> {
     for queue in history.queues.values().filter(|s| s.has_strict_limit) {
         let Ok(name) = QueueName::parse(&queue.name) else { continue };
-        let Some(view) = group.read(|m| m.shard().and_then(|shard| shard.queue(&name))) else {
+        let Some(view) = group.read(|m| m.vhost().and_then(|vhost| vhost.queue(&name))) else {
             continue;
         };
         let QueueView { counters, config, backlog_bytes, .. } = view;
@@ -47,11 +47,11 @@ pub(super) fn check_limits(history: &History, node: &str, group: &Group) -> Resu
 }
 
 /// The evicted messages, with their queue and topic IDs translated to names.
-pub(super) fn evicted_messages(history: &History, shard: &Shard) -> MessageSet {
+pub(super) fn evicted_messages(history: &History, vhost: &VhostState) -> MessageSet {
     let queues: BTreeMap<QueueId, String> =
-        shard.queues().into_iter().map(|s| (s.id, s.name.to_string())).collect();
+        vhost.queues().into_iter().map(|s| (s.id, s.name.to_string())).collect();
     let named = |(queue, topic, offset): &(QueueId, TopicId, u64)| {
-        Some((queues.get(queue)?.clone(), shard.topic_name(*topic)?.to_string(), *offset))
+        Some((queues.get(queue)?.clone(), vhost.topic_name(*topic)?.to_string(), *offset))
     };
     history.evicted.iter().filter_map(named).collect()
 }

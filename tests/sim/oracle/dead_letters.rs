@@ -3,7 +3,7 @@
 
 use super::Violation;
 use super::history::{History, ObservedDelivery};
-use quorate_machine::{Death, DeathReason, Shard};
+use quorate_machine::{Death, DeathReason, VhostState};
 use quorate_types::{QueueName, TopicName};
 use std::collections::BTreeSet;
 
@@ -40,12 +40,16 @@ pub(super) fn origin(history: &History, arrival: &ObservedDelivery) -> Result<(u
 
 /// Checks and returns a replica's dead letters at the end of a run. They must contain no duplicates, match each
 /// queue's counter, include every rejected message, and include no acked message.
-pub(super) fn check_replica(node: &str, history: &History, shard: &Shard) -> Result<MessageSet, Violation> {
+pub(super) fn check_replica(
+    node: &str,
+    history: &History,
+    vhost: &VhostState,
+) -> Result<MessageSet, Violation> {
     let dead_letters =
-        collect(history, shard).map_err(|detail| Violation::new(NAME, format!("{node}: {detail}")))?;
+        collect(history, vhost).map_err(|detail| Violation::new(NAME, format!("{node}: {detail}")))?;
     for queue in history.queues.values().filter(|s| s.has_dead_letter_topic) {
         let Ok(name) = QueueName::parse(&queue.name) else { continue };
-        let Some(view) = shard.queue(&name) else { continue };
+        let Some(view) = vhost.queue(&name) else { continue };
         let count = dead_letters.iter().filter(|(by, ..)| *by == queue.name).count() as u64;
         if count != view.counters.dead_lettered {
             let detail = format!("{node}: {name} has {count} dead letters, but counts {:?}", view.counters);
@@ -66,12 +70,12 @@ pub(super) fn check_replica(node: &str, history: &History, shard: &Shard) -> Res
     Ok(dead_letters)
 }
 
-fn collect(history: &History, shard: &Shard) -> Result<MessageSet, String> {
+fn collect(history: &History, vhost: &VhostState) -> Result<MessageSet, String> {
     let mut dead_letters = MessageSet::new();
     let name = history.dead_letter_topic.and_then(|topic| history.topics.get(&topic));
-    let topic = name.and_then(|name| TopicName::parse(name).ok()).and_then(|name| shard.topic(&name));
+    let topic = name.and_then(|name| TopicName::parse(name).ok()).and_then(|name| vhost.topic(&name));
     let Some(topic) = topic else { return Ok(dead_letters) };
-    for slice in shard.locate(topic.id, 0, topic.next_offset) {
+    for slice in vhost.locate(topic.id, 0, topic.next_offset) {
         let not_dead_letter = || format!("offset {} is not a dead letter", slice.offset);
         let from = slice.provenance.ok_or_else(not_dead_letter)?;
         let death = from.death().ok_or_else(not_dead_letter)?;

@@ -5,9 +5,9 @@
 
 use super::dead_letters::{self, MessageSet};
 use super::{Oracle, backlog, conservation, forwarding, lost, order, replicas};
-use crate::cluster::{Cluster, ProcessState};
+use crate::cluster::{Cluster, DEFAULT_GROUP, ProcessState};
 use quorate_consensus::Group;
-use quorate_machine::{Machine, MessageCounters, Shard};
+use quorate_machine::{Machine, MessageCounters, VhostState};
 use quorate_types::{QueueName, TopicName};
 
 /// Describes why the cluster is not idle yet, or returns `None` if it is. The liveness check requires `None` within a
@@ -33,9 +33,9 @@ pub(crate) fn pending_work(cluster: &Cluster, oracle: &Oracle) -> Option<String>
             return Some(format!("{node}: {queue} is not drained: {counters:?}"));
         }
     }
-    let queues = read_default_shard(cluster, |shard| {
-        let links = || oracle.links.pending_work(shard);
-        oracle.queues.pending_work(shard).or_else(links).or_else(|| oracle.mqtt.pending_work(shard))
+    let queues = read_default_vhost(cluster, |vhost| {
+        let links = || oracle.links.pending_work(vhost);
+        oracle.queues.pending_work(vhost).or_else(links).or_else(|| oracle.mqtt.pending_work(vhost))
     });
     queues
         .into_iter()
@@ -45,7 +45,7 @@ pub(crate) fn pending_work(cluster: &Cluster, oracle: &Oracle) -> Option<String>
         .or_else(|| {
             let mut groups = replicas_by_node(cluster).into_iter().flat_map(|(_, groups)| groups);
             groups.find_map(|group| {
-                group.read(|machine| super::fates::pending_work(machine.shard()?, &machine.live_blocks()))
+                group.read(|machine| super::fates::pending_work(machine.vhost()?, &machine.live_blocks()))
             })
         })
 }
@@ -61,7 +61,7 @@ pub(crate) fn check(cluster: &Cluster, oracle: &mut Oracle) {
     oracle.check(order::check_final(&oracle.history));
     oracle.check(forwarding::check_final(&oracle.history));
     oracle.check(oracle.mqtt.check_final());
-    for result in read_default_shard(cluster, |shard| oracle.queues.check_final(&oracle.history, shard)) {
+    for result in read_default_vhost(cluster, |vhost| oracle.queues.check_final(&oracle.history, vhost)) {
         oracle.check(result);
     }
     let letters = dead_or_evicted_messages(cluster, oracle);
@@ -79,33 +79,18 @@ pub(crate) fn check(cluster: &Cluster, oracle: &mut Oracle) {
     }
 }
 
-/// Calls `read` for each replica of the shard of the virtual host `/`, the only one that is not sharded.
-fn read_default_shard<T>(cluster: &Cluster, read: impl Fn(&Shard) -> T) -> Vec<T> {
+/// Calls `read` for each replica of the virtual host `/`.
+fn read_default_vhost<T>(cluster: &Cluster, read: impl Fn(&VhostState) -> T) -> Vec<T> {
     let groups = replicas_by_node(cluster).into_iter().flat_map(|(_, groups)| groups);
-    groups.filter_map(|group| group.read(|machine| matching_shard(machine, None).map(&read))).collect()
+    let replicas = groups.filter(|group| group.id() == DEFAULT_GROUP);
+    replicas.filter_map(|group| group.read(|machine| machine.vhost().map(&read))).collect()
 }
 
 /// Number of messages ever stored in a topic, according to one node.
 fn stored_count(cluster: &Cluster, node: &str, topic: &str) -> Option<u64> {
-    let (topic, shard) = split_shard(topic);
     let topic = TopicName::parse(topic).ok()?;
     let groups = replicas_by_node(cluster).into_iter().find(|(name, _)| name == node)?.1;
-    groups.iter().find_map(|group| group.read(|m| Some(matching_shard(m, shard)?.topic(&topic)?.next_offset)))
-}
-
-/// Splits a name from the history into the real name and the shard. In a sharded virtual host, the history uses
-/// `name@shard`.
-fn split_shard(name: &str) -> (&str, Option<u32>) {
-    let (name, shard) = name.split_once('@').map_or((name, None), |(name, shard)| (name, Some(shard)));
-    (name, shard.and_then(|shard| shard.parse().ok()))
-}
-
-/// Returns the state machine's shard if it has the number `shard`. `None` selects the shard of an unsharded virtual host.
-fn matching_shard(machine: &Machine, shard: Option<u32>) -> Option<&Shard> {
-    let placement = machine.shard()?.place();
-    let is_match =
-        placement.shards.is_sharded() == shard.is_some() && shard.is_none_or(|s| s == placement.shard);
-    machine.shard().filter(|_| is_match)
+    groups.iter().find_map(|group| group.read(|m| Some(m.vhost()?.topic(&topic)?.next_offset)))
 }
 
 /// Checks the dead letters of every replica, and returns all messages that were dead-lettered or evicted.
@@ -114,12 +99,12 @@ fn dead_or_evicted_messages(cluster: &Cluster, oracle: &mut Oracle) -> MessageSe
     for (node, groups) in replicas_by_node(cluster) {
         for group in groups {
             let check_replica =
-                |m: &Machine| m.shard().map(|s| dead_letters::check_replica(&node, &oracle.history, s));
+                |m: &Machine| m.vhost().map(|s| dead_letters::check_replica(&node, &oracle.history, s));
             match group.read(check_replica) {
                 Some(Ok(letters)) => {
                     found.extend(letters);
                     let evicted =
-                        |m: &Machine| m.shard().map(|s| backlog::evicted_messages(&oracle.history, s));
+                        |m: &Machine| m.vhost().map(|s| backlog::evicted_messages(&oracle.history, s));
                     found.extend(group.read(evicted).unwrap_or_default());
                 }
                 Some(Err(violation)) => oracle.report(violation),
@@ -141,11 +126,8 @@ fn queue_counters(cluster: &Cluster, oracle: &Oracle) -> Vec<(String, String, Me
     let mut found = Vec::new();
     for (node, groups) in replicas_by_node(cluster) {
         for name in &names {
-            let (plain, shard) = split_shard(name);
-            let Ok(parsed) = QueueName::parse(plain) else { continue };
-            let view = |group: &Group| {
-                group.read(|m| matching_shard(m, shard).and_then(|shard| shard.queue(&parsed)))
-            };
+            let Ok(parsed) = QueueName::parse(name) else { continue };
+            let view = |group: &Group| group.read(|m| m.vhost()?.queue(&parsed));
             // Treat a queue as not drained if it is missing, which would hide lost messages, or if it is still
             // backfilling.
             let not_drained = MessageCounters { ready: 1, ..MessageCounters::default() };

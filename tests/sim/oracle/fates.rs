@@ -5,7 +5,7 @@
 //! offered. A request can take effect although it has failed, so all settings that were ever requested count as possible.
 
 use super::Violation;
-use quorate_machine::{DeathReason, PeekStates, Shard};
+use quorate_machine::{DeathReason, PeekStates, VhostState};
 use quorate_topology::{AppliedPolicies, Declaration, QueueConfig, Routing, Settings, TopicConfig, WhenFull};
 use quorate_types::simulation::reached;
 use std::collections::{BTreeMap, BTreeSet};
@@ -243,29 +243,29 @@ impl Ledger {
     }
 }
 
-/// Describes the work that the leader of a drained shard still has to do.
-pub(super) fn pending_work(shard: &Shard, live_blocks: &[u64]) -> Option<String> {
-    if shard.stats(0).removals.forbidden > 0 {
+/// Describes the work that the leader of a drained virtual host still has to do.
+pub(super) fn pending_work(vhost: &VhostState, live_blocks: &[u64]) -> Option<String> {
+    if vhost.stats(0).removals.forbidden > 0 {
         return Some("the gate has forbidden a removal".to_owned());
     }
-    if shard.has_pending_dead_letters() {
+    if vhost.has_pending_dead_letters() {
         return Some("a move is left".to_owned());
     }
 
     let retaining =
-        shard.topics().into_iter().filter(|topic| topic.config.has_retention() || topic.config.compacted);
+        vhost.topics().into_iter().filter(|topic| topic.config.has_retention() || topic.config.compacted);
     let mut needed: u64 = retaining.map(|topic| topic.bytes).sum();
-    for queue in shard.queues() {
+    for queue in vhost.queues() {
         let pages =
-            [PeekStates::ALL, PeekStates::DEAD].map(|states| shard.peek(&queue.name, 0, u64::MAX, states));
+            [PeekStates::ALL, PeekStates::DEAD].map(|states| vhost.peek(&queue.name, 0, u64::MAX, states));
         let runs = pages.into_iter().flatten().flat_map(|page| page.runs);
         needed += runs
-            .flat_map(|run| shard.locate(run.topic, run.offset, run.count))
+            .flat_map(|run| vhost.locate(run.topic, run.offset, run.count))
             .map(|slice| u64::from(slice.bytes))
             .sum::<u64>();
     }
 
-    let sizes = live_blocks.iter().filter_map(|index| shard.payload_bytes_of(*index));
+    let sizes = live_blocks.iter().filter_map(|index| vhost.payload_bytes_of(*index));
     let used: u64 = sizes.map(|bytes| u64::from(bytes).saturating_sub(WASTE_BYTES_MAX)).sum();
     (used > 2 * needed).then(|| format!("the log holds {used} bytes for {needed} that are retained"))
 }

@@ -3,7 +3,7 @@
 //! The messages pass a chain of links. Another queue receives a copy of each message that enters the chain.
 
 use super::Violation;
-use quorate_machine::Shard;
+use quorate_machine::VhostState;
 use quorate_topology::is_link_queue;
 
 const NAME: &str = "links";
@@ -32,16 +32,16 @@ pub(crate) struct ChainContents {
 }
 
 impl LinkChecker {
-    pub(super) fn pending_work(&self, shard: &Shard) -> Option<String> {
+    pub(super) fn pending_work(&self, vhost: &VhostState) -> Option<String> {
         if self.is_required && !self.is_checked {
-            let queues = shard.queues().into_iter().filter(|queue| queue.name.as_str().starts_with("link-"));
+            let queues = vhost.queues().into_iter().filter(|queue| queue.name.as_str().starts_with("link-"));
             let counts = queues.map(|queue| (queue.name, queue.counters.ready, queue.counters.leased));
             return Some(format!("the links have not moved all messages: {:?}", Vec::from_iter(counts)));
         }
 
         let is_running =
-            shard.queues().iter().any(|queue| is_link_queue(queue.name.as_str()) && queue.consumers > 0);
-        (is_running || !shard.links().is_empty()).then(|| "a deleted link still runs".to_owned())
+            vhost.queues().iter().any(|queue| is_link_queue(queue.name.as_str()) && queue.consumers > 0);
+        (is_running || !vhost.links().is_empty()).then(|| "a deleted link still runs".to_owned())
     }
 }
 

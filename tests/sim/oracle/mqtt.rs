@@ -5,7 +5,7 @@
 
 use super::Violation;
 use crate::workload::mixture;
-use quorate_machine::Shard;
+use quorate_machine::VhostState;
 use quorate_mqtt::codec::{Publish, Qos};
 use quorate_types::simulation::reached;
 use std::collections::{BTreeMap, BTreeSet};
@@ -162,7 +162,7 @@ impl MqttChecker {
         Ok(())
     }
 
-    pub(super) fn pending_work(&self, shard: &Shard) -> Option<String> {
+    pub(super) fn pending_work(&self, vhost: &VhostState) -> Option<String> {
         if !self.is_required {
             return None;
         }
@@ -170,13 +170,13 @@ impl MqttChecker {
             return Some(format!("only the MQTT devices {:?} have finished", self.finished_devices));
         }
 
-        let stats = shard.mqtt_stats();
-        let queues = shard.queues().into_iter().filter(|queue| queue.config.queue_type.is_mqtt());
+        let stats = vhost.mqtt_stats();
+        let queues = vhost.queues().into_iter().filter(|queue| queue.config.queue_type.is_mqtt());
         let unsettled: u64 = queues.map(|queue| queue.counters.ready + queue.counters.leased).sum();
 
         if unsettled + stats.wills > 0
             || stats.connected != PAIRS as u64
-            || stats.sessions != 2 * PAIRS as u64 + u64::from(shard.queue_state(mixture::SESSION).is_some())
+            || stats.sessions != 2 * PAIRS as u64 + u64::from(vhost.queue_state(mixture::SESSION).is_some())
         {
             return Some(format!("MQTT has {unsettled} unsettled messages, and {stats:?}"));
         }

@@ -7,7 +7,7 @@ use super::Violation;
 use super::history::{History, MessageUid, Outcome, uid_of};
 use bytes::Bytes;
 use quorate_amqp::client::Delivery;
-use quorate_machine::{MessageCounters, Shard};
+use quorate_machine::{MessageCounters, VhostState};
 use quorate_types::Filter;
 use quorate_types::simulation::reached;
 use std::collections::{BTreeMap, BTreeSet};
@@ -168,10 +168,10 @@ impl QueueChecker {
     }
 
     /// Describes what the AMQP clients or the cluster still have to do, according to one replica.
-    pub(super) fn pending_work(&self, shard: &Shard) -> Option<String> {
+    pub(super) fn pending_work(&self, vhost: &VhostState) -> Option<String> {
         for (name, queue) in &self.queues {
             let is_unbound = matches!(queue.source, Source::Binding(_)) && queue.binding.is_none();
-            let Some(counters) = counters(shard, name).filter(|_| !is_unbound) else {
+            let Some(counters) = counters(vhost, name).filter(|_| !is_unbound) else {
                 return Some(format!("queue {name} is not set up"));
             };
 
@@ -180,12 +180,12 @@ impl QueueChecker {
             }
         }
 
-        let delayed = self.delay_queue.and_then(|name| counters(shard, name));
+        let delayed = self.delay_queue.and_then(|name| counters(vhost, name));
         if let Some(counters) = delayed.filter(|counters| counters.ready + counters.dead > 0) {
             return Some(format!("the delay queue is not drained: {counters:?}"));
         }
 
-        let temporary = shard.queue_summaries(Default::default()).into_iter().find(|summary| {
+        let temporary = vhost.queue_summaries(Default::default()).into_iter().find(|summary| {
             let name = summary.name.as_str();
             name.starts_with(SERVER_NAMED_PREFIX) || self.used_auto_delete_queues.contains(name)
         });
@@ -193,9 +193,9 @@ impl QueueChecker {
     }
 
     /// Checks the queues of one replica of an idle cluster.
-    pub(super) fn check_final(&self, history: &History, shard: &Shard) -> Result<(), Violation> {
+    pub(super) fn check_final(&self, history: &History, vhost: &VhostState) -> Result<(), Violation> {
         for (name, queue) in &self.queues {
-            let counters = counters(shard, name).unwrap_or_default();
+            let counters = counters(vhost, name).unwrap_or_default();
             let delivered = queue.delivered.len() as u64;
 
             match queue.source {
@@ -251,7 +251,7 @@ fn matches(binding_key: &str, routing_key: &str) -> bool {
     Filter::parse(binding_key).is_ok_and(|filter| filter.matches(routing_key))
 }
 
-fn counters(shard: &Shard, queue: &str) -> Option<MessageCounters> {
+fn counters(vhost: &VhostState, queue: &str) -> Option<MessageCounters> {
     let name = quorate_types::QueueName::parse(queue).ok()?;
-    Some(shard.queue(&name)?.counters)
+    Some(vhost.queue(&name)?.counters)
 }

@@ -101,14 +101,8 @@ async fn entities(client: &Client, vhost: &str) -> Result<Vec<Entity>, Box<dyn E
     for topic in client.topics().await? {
         // The copy continues with offsets that the original cannot have reached.
         let first_offset = if topic.messages == 0 { 0 } else { topic.first_offset };
-        let topic = v1::Topic {
-            group: 0,
-            shards: Vec::new(),
-            first_offset,
-            next_offset: 0,
-            skipped_offsets: Vec::new(),
-            ..topic
-        };
+        let topic =
+            v1::Topic { group: 0, first_offset, next_offset: 0, skipped_offsets: Vec::new(), ..topic };
         entities.push(Entity::Topic(Box::new(topic)));
     }
     for queue in client.queues().await? {

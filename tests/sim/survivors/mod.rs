@@ -1,4 +1,5 @@
-//! Invariant: if clients keep their state while their shard goes back in time, each message that is confirmed afterwards arrives.
+//! Invariant: if clients keep their state while their virtual host goes back in time, each message that is confirmed
+//! afterwards arrives.
 //!
 //! gRPC, AMQP and MQTT each have a publisher and a receiver. They remember sessions, leases, offsets and packet identifiers.
 
@@ -129,7 +130,7 @@ async fn restore_later(client: &Client, delay: Duration) -> Result<(), Box<dyn E
 }
 
 async fn set_up(client: &Client, vhost: &str, has_users: bool) -> Result<(), CallError> {
-    client.create_vhost(vhost, 1).await?;
+    client.create_vhost(vhost).await?;
     if has_users {
         let [configure, write, read] = [".*"; 3].map(str::to_owned);
         client

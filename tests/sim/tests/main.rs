@@ -3,6 +3,7 @@
 //! The run before a merge (`cargo xtask check sim-sample`) uses few seeds. A *full run* (`cargo xtask check sim`) uses all of them and includes the
 //! ignored tests.
 
+mod balancing;
 mod bugs;
 mod byte_limits;
 mod determinism;
@@ -18,16 +19,20 @@ mod restores;
 mod routing;
 mod runner;
 mod seeds;
-mod shards;
 mod sick_nodes;
 mod standby;
 mod vhosts;
 
+use quorate_client::{CallError, Client};
 use quorate_fuzz::is_full_run;
 use quorate_sim::{Pool, Report};
+use quorate_types::GroupId;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+/// As many virtual hosts as a scenario has nodes at its start.
+const VHOSTS: [&str; 3] = ["one", "two", "three"];
 
 static CORES: RwLock<()> = RwLock::new(());
 
@@ -45,6 +50,15 @@ fn all_cores() -> RwLockWriteGuard<'static, ()> {
 /// Seeds for a test that repeats a scenario: 1 to `count` in a full run, only seed 1 before a merge.
 fn first_seeds(count: u64) -> RangeInclusive<u64> {
     1..=if is_full_run() { count } else { 1 }
+}
+
+/// Creates the [`VHOSTS`] and returns their groups.
+async fn create_vhosts(client: Client) -> Result<Vec<GroupId>, CallError> {
+    let mut groups = Vec::new();
+    for name in VHOSTS {
+        groups.push(GroupId::new(client.create_vhost(name).await?.group));
+    }
+    Ok(groups)
 }
 
 fn pool() -> Pool {

@@ -1,7 +1,7 @@
 //! Scenarios that add, remove and drain nodes.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use crate::{first_seeds, one_core};
+use crate::{create_vhosts, first_seeds, one_core};
 use quorate_client::{
     CallError, Client, ConsumerOptions, Kind, Message, PublishError, PublisherOptions, Reason, Settings,
 };
@@ -16,7 +16,7 @@ const DRAIN_DURATION: Duration = Duration::from_secs(600);
 pub(crate) async fn prepare(client: Client) -> Result<(), CallError> {
     client.create_topic("t", Settings::new()).await?;
     client.create_queue("s", Default::default(), &[("t", "#")]).await?;
-    client.create_vhost("n", 3).await.map(drop)
+    create_vhosts(client).await.map(drop)
 }
 
 /// A call can time out, because a simulated client waits no longer for a node than that node waits for the lost one.
@@ -155,14 +155,14 @@ fn drained_node_stops_leading_and_serving_until_it_restarts() {
     let _core = one_core();
     let script = |scenario: &mut Scenario| {
         scenario.run_client(prepare).unwrap();
-        let shard = GroupId::new(1);
+        let group = GroupId::new(1);
         let publishing = scenario.spawn(None, |client| publish_steadily(client, 1_000));
-        let drained = scenario.leader(shard).unwrap();
+        let drained = scenario.leader(group).unwrap();
         let within = Duration::from_secs(5);
         scenario
             .run_client(async move |client: Client| client.drain(drained, within, DRAIN_DURATION).await)
             .unwrap();
-        assert!(!scenario.is_ready(drained) && scenario.leader(shard) != Some(drained));
+        assert!(!scenario.is_ready(drained) && scenario.leader(group) != Some(drained));
         let elsewhere = scenario.spawn(Some(drained), |client| publish_steadily(client, 1));
         scenario.advance(Duration::from_secs(1));
 

@@ -65,14 +65,14 @@ fn candidate_with_a_shorter_log_barely_delays_the_election() {
         scenario.run_client(async |client| client.create_topic("t", Settings::new()).await).unwrap();
         let publishing = scenario.spawn(None, |client| publish_steadily(client, 200));
         scenario.advance(Duration::from_millis(200));
-        let shard = GroupId::new(1);
-        let leader = scenario.leader(shard).unwrap();
+        let group = GroupId::new(1);
+        let leader = scenario.leader(group).unwrap();
         let first = (1..=3).find(|node| *node != leader).unwrap();
         scenario.set_partitioned(leader, first, true);
         scenario.advance(Duration::from_millis(20));
         scenario.kill(leader);
         let killed = scenario.now();
-        scenario.wait_until(|scenario| scenario.leader(shard).is_some());
+        scenario.wait_until(|scenario| scenario.leader(group).is_some());
         let leaderless_for = scenario.now() - killed;
         // Detecting the broken connection takes half a second. The rest must take much less than a leader lease.
         assert!(leaderless_for < Duration::from_millis(900), "no leader for {leaderless_for:?}");
@@ -582,10 +582,10 @@ fn rule_8_reopened_producer_resumes_and_fences_the_old_one_despite_crashes() {
         |_| {},
         |scenario| {
             scenario.run_client(async |client: Client| client.create_topic("t", retain_all()).await).unwrap();
-            let shard = GroupId::new(1);
+            let group = GroupId::new(1);
             // The first instance is cut off with its node, and reconnects after a second instance has opened the
             // producer.
-            let isolated = scenario.leader(shard).unwrap();
+            let isolated = scenario.leader(group).unwrap();
             let former = scenario.spawn(Some(isolated), |client| ingest(client, 1..=200));
             scenario.advance(Duration::from_secs(1));
             scenario.set_isolated(isolated, true);
@@ -601,7 +601,7 @@ fn rule_8_reopened_producer_resumes_and_fences_the_old_one_despite_crashes() {
             assert!(fenced(&answers[stored]) || answers[stored] == Err(PublishError::OutcomeUnknown));
             assert!(answers[stored + 1..].iter().all(fenced), "{:?}", answers.last());
             // Kill the leader while the second instance publishes, and all nodes before the third instance starts.
-            let dead = scenario.leader(shard).unwrap();
+            let dead = scenario.leader(group).unwrap();
             scenario.kill(dead);
             let answers = scenario.finish(&others).unwrap();
             scenario.start(dead);

@@ -1,7 +1,7 @@
 //! Scenarios in which a node restarts with an outdated placement.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use crate::one_core;
+use crate::{create_vhosts, one_core};
 use quorate_client::Client;
 use quorate_sim::Scenario;
 use quorate_types::{GroupId, LogId};
@@ -14,9 +14,8 @@ fn without_checkpoints(config: &mut quorate_node::Config) {
 }
 
 /// Finds one of the first three nodes and one of `groups` that it no longer hosts.
-fn find_departed_group(scenario: &Scenario, groups: &[u64]) -> Option<(u64, GroupId)> {
-    let groups = || groups.iter().map(|group| GroupId::new(*group));
-    let departed = |node| groups().find(|group| !scenario.groups(node).contains(group));
+fn find_departed_group(scenario: &Scenario, groups: &[GroupId]) -> Option<(u64, GroupId)> {
+    let departed = |node| groups.iter().copied().find(|group| !scenario.groups(node).contains(group));
     (1..=3).find_map(|node| Some((node, departed(node)?)))
 }
 
@@ -52,8 +51,8 @@ fn outdated_placement_does_not_delete_a_newer_group() {
     Scenario::run(1, without_checkpoints, |scenario| {
         // The node's last checkpoint contains the cluster, but not the virtual host.
         scenario.restart(3);
-        let created = scenario.run_client(async |client: Client| client.create_vhost("n", 1).await).unwrap();
-        let group = GroupId::new(created.groups[0]);
+        let created = scenario.run_client(async |client: Client| client.create_vhost("n").await).unwrap();
+        let group = GroupId::new(created.group);
         scenario.wait_until(|scenario| (1..=3).all(|node| scenario.groups(node).contains(&group)));
         scenario.advance(Duration::from_secs(1));
         scenario.kill(3);
@@ -78,12 +77,12 @@ fn outdated_placement_does_not_delete_a_newer_group() {
 fn outdated_placement_does_not_restart_a_departed_group() {
     let _core = one_core();
     Scenario::run(1, without_checkpoints, |scenario| {
-        let created = scenario.run_client(async |client: Client| client.create_vhost("n", 3).await).unwrap();
+        let groups = scenario.run_client(create_vhosts).unwrap();
         // The last checkpoints of these nodes contain the initial placement.
         (1..=3).for_each(|node| scenario.restart(node));
         assert_eq!(scenario.join(), 4);
-        scenario.wait_until(|scenario| find_departed_group(scenario, &created.groups).is_some());
-        let (node, group) = find_departed_group(scenario, &created.groups).unwrap();
+        scenario.wait_until(|scenario| find_departed_group(scenario, &groups).is_some());
+        let (node, group) = find_departed_group(scenario, &groups).unwrap();
         scenario.advance(Duration::from_millis(200));
         scenario.kill(node);
         scenario.set_isolated(node, true);
@@ -95,23 +94,23 @@ fn outdated_placement_does_not_restart_a_departed_group() {
     });
 }
 
-/// The leader of the system group decides the placement. A shard leader that cannot reach it may have missed a move. It
+/// The leader of the system group decides the placement. Another leader that cannot reach it may have missed a move. It
 /// must not add back the old voter, whose node deletes its files as soon as it learns of the move.
 #[test]
 fn leader_with_an_outdated_placement_does_not_change_members() {
     let _core = one_core();
     Scenario::run(1, without_checkpoints, |scenario| {
-        let created = scenario.run_client(async |client: Client| client.create_vhost("n", 3).await).unwrap();
+        let groups = scenario.run_client(create_vhosts).unwrap();
         // The last checkpoints of these nodes contain the initial placement. That of node 4 will be newer.
         (1..=3).for_each(|node| scenario.restart(node));
         assert_eq!(scenario.join(), 4);
-        scenario.wait_until(|scenario| find_departed_group(scenario, &created.groups).is_some());
+        scenario.wait_until(|scenario| find_departed_group(scenario, &groups).is_some());
         scenario.wait_until(|scenario| scenario.system(4, |system| system.moves().is_empty()) == Some(true));
         scenario.restart(4);
-        let (former_host, group) = find_departed_group(scenario, &created.groups).unwrap();
+        let (former_host, group) = find_departed_group(scenario, &groups).unwrap();
         let stale = (1..=3).find(|node| *node != former_host).unwrap();
         (1..=4).for_each(|node| scenario.kill(node));
-        // These nodes are a majority of the shard, but not of the system group.
+        // These nodes are a majority of the moved group, but not of the system group.
         [stale, 4].into_iter().for_each(|node| scenario.start(node));
         scenario.wait_until(|scenario| {
             if scenario.leader(group) == Some(4) {

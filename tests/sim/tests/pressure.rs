@@ -123,26 +123,26 @@ fn replay_advances_only_for_a_waiting_consumer_while_memory_is_short() {
 
 const DISK_FREE_MIN: u64 = 32 << 20;
 
-/// The only shard of the virtual host `/`.
-const SHARD: GroupId = GroupId::new(1);
+/// The group of the virtual host `/`.
+const GROUP: GroupId = GroupId::new(1);
 
 /// Gives only the leader a shortage. Checks that another node soon takes over, confirms publishes quickly, and stays
 /// leader after the first one has recovered.
 fn assert_leader_hands_over(set_shortage: impl Fn(&Scenario, u64, bool) + Send + 'static) {
     let script = move |scenario: &mut Scenario| {
         scenario.run_client(async |client: Client| client.create_topic("t", Settings::new()).await).unwrap();
-        scenario.wait_until(|scenario| scenario.leader(SHARD).is_some());
-        let first = scenario.leader(SHARD).unwrap();
+        scenario.wait_until(|scenario| scenario.leader(GROUP).is_some());
+        let first = scenario.leader(GROUP).unwrap();
         set_shortage(scenario, first, true);
         // A slow disk is detected only when the node writes to it.
         let mut publishes = 0;
-        while scenario.leader(SHARD).is_none_or(|leader| leader == first) {
+        while scenario.leader(GROUP).is_none_or(|leader| leader == first) {
             assert!(publishes < 30, "node {first} keeps leading");
             drop(scenario.run_client(publish));
             scenario.advance(Duration::from_millis(300));
             publishes += 1;
         }
-        let second = scenario.leader(SHARD).unwrap();
+        let second = scenario.leader(GROUP).unwrap();
         scenario.advance(Duration::from_secs(2));
         let started = scenario.now();
         let others: Vec<u64> = (1..=3).filter(|node| *node != first).collect();
@@ -151,7 +151,7 @@ fn assert_leader_hands_over(set_shortage: impl Fn(&Scenario, u64, bool) + Send +
         assert!(scenario.now() - started < Duration::from_secs(1), "{:?}", scenario.now() - started);
         set_shortage(scenario, first, false);
         scenario.advance(Duration::from_secs(5));
-        assert_eq!(scenario.leader(SHARD), Some(second), "leadership must not move back");
+        assert_eq!(scenario.leader(GROUP), Some(second), "leadership must not move back");
     };
     Scenario::run(1, |config| config.disk_free_bytes_min = Some(DISK_FREE_MIN), script);
 }
@@ -183,7 +183,7 @@ fn leader_with_a_slow_disk_hands_over() {
 /// Stores 400 kB in each of eight virtual hosts.
 async fn fill_vhosts(client: Client) {
     for number in 0..8 {
-        client.create_vhost(&format!("n{number}"), 1).await.unwrap();
+        client.create_vhost(&format!("n{number}")).await.unwrap();
         let client = client.vhost(&format!("n{number}"));
         client.create_topic("t", Settings::new()).await.unwrap();
         client.create_queue("s", Settings::new(), &[("t", "#")]).await.unwrap();

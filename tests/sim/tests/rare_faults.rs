@@ -122,7 +122,7 @@ fn restarted_node_catches_up_during_a_dns_outage() {
         |scenario| {
             let follower = scenario.leader(GroupId::SYSTEM).unwrap() % 3 + 1;
             scenario.kill(follower);
-            scenario.run_client(async |client: Client| client.create_vhost("new", 1).await.unwrap());
+            scenario.run_client(async |client: Client| client.create_vhost("new").await.unwrap());
             scenario.set_names_resolve(false);
             // Wait for connection attempts that have already resolved the name to end.
             scenario.advance(Duration::from_secs(3));
@@ -346,9 +346,9 @@ fn node_that_lost_old_blocks_and_their_index_is_rebuilt() {
 fn follower_that_lost_acknowledged_entries_catches_up_under_the_same_leader() {
     let _core = one_core();
     Scenario::run(1, log_only, |scenario| {
-        let shard = GroupId::new(1);
+        let group = GroupId::new(1);
         scenario.advance(Duration::from_secs(1));
-        let leader = scenario.leader(shard).unwrap();
+        let leader = scenario.leader(group).unwrap();
         let follower = leader % 3 + 1;
 
         let files = scenario.disk(follower).files();

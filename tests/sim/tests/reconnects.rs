@@ -109,7 +109,7 @@ fn restarted_node_is_not_ready_until_the_leader_reaches_it() {
 
 #[test]
 fn idle_group_keeps_its_leader_wakes_at_once_and_fails_over() {
-    const SHARD: GroupId = GroupId::new(1);
+    const GROUP: GroupId = GroupId::new(1);
     // Much longer than the leases of openraft.
     const IDLE_TIME: Duration = Duration::from_secs(10);
 
@@ -119,13 +119,13 @@ fn idle_group_keeps_its_leader_wakes_at_once_and_fails_over() {
         |_| {},
         |scenario| {
             scenario.advance(IDLE_TIME);
-            let leader = scenario.leader(SHARD).unwrap();
-            let term = scenario.idle_term(leader, SHARD).unwrap();
+            let leader = scenario.leader(GROUP).unwrap();
+            let term = scenario.idle_term(leader, GROUP).unwrap();
 
             // A follower that restarts must find its leader again.
             scenario.restart(leader % 3 + 1);
             scenario.advance(IDLE_TIME);
-            assert_eq!(scenario.idle_term(leader, SHARD), Some(term));
+            assert_eq!(scenario.idle_term(leader, GROUP), Some(term));
 
             let woken_at = scenario.now();
             scenario
@@ -133,9 +133,9 @@ fn idle_group_keeps_its_leader_wakes_at_once_and_fails_over() {
             assert!(scenario.now() - woken_at < Duration::from_millis(300));
 
             scenario.advance(IDLE_TIME);
-            assert_eq!(scenario.idle_term(leader, SHARD), Some(term));
+            assert_eq!(scenario.idle_term(leader, GROUP), Some(term));
             scenario.kill(leader);
-            scenario.wait_until(|scenario| scenario.leader(SHARD).is_some_and(|new| new != leader));
+            scenario.wait_until(|scenario| scenario.leader(GROUP).is_some_and(|new| new != leader));
         },
     );
 }

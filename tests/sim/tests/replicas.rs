@@ -8,7 +8,7 @@ use quorate_sim::Scenario;
 use quorate_types::GroupId;
 use std::time::Duration;
 
-const DEFAULT_SHARD: GroupId = GroupId::new(1);
+const DEFAULT_GROUP: GroupId = GroupId::new(1);
 
 fn voter_count(scenario: &Scenario, group: GroupId) -> usize {
     scenario.leader(group).map_or(0, |leader| scenario.members(leader, group).0.len())
@@ -20,7 +20,7 @@ fn set_replicas(scenario: &mut Scenario, count: u32) {
 
 fn wait_for_voters(scenario: &mut Scenario, count: usize) {
     scenario.wait_until(|scenario| {
-        voter_count(scenario, DEFAULT_SHARD) == count && voter_count(scenario, GroupId::SYSTEM) >= count
+        voter_count(scenario, DEFAULT_GROUP) == count && voter_count(scenario, GroupId::SYSTEM) >= count
     });
 }
 
@@ -65,7 +65,7 @@ fn lower_replica_count_does_not_cost_the_majority_while_two_nodes_are_down() {
         scenario.advance(Duration::from_secs(4));
 
         set_replicas(scenario, 3);
-        scenario.wait_until(|scenario| voter_count(scenario, DEFAULT_SHARD) == 3);
+        scenario.wait_until(|scenario| voter_count(scenario, DEFAULT_GROUP) == 3);
 
         scenario
             .run_client(async |client: Client| client.create_topic("u", Default::default()).await)

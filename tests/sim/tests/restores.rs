@@ -23,7 +23,7 @@ fn long_operation_timeout(config: &mut quorate_node::Config) {
 
 /// Creates a virtual host with a queue and messages, and returns its backup.
 async fn prepare(client: Client) -> Vec<u8> {
-    client.create_vhost("shop", 1).await.unwrap();
+    client.create_vhost("shop").await.unwrap();
     let shop = client.vhost("shop");
     shop.create_topic("t", Settings::new()).await.unwrap();
     shop.create_queue("s", Settings::new(), &[("t", "#")]).await.unwrap();
@@ -44,8 +44,8 @@ async fn restore(client: Client, backup: Vec<u8>, target: &str) -> Result<usize,
 
 type Restoring = ClientTask<Option<Result<usize, RestoreError>>>;
 
-/// Starts a restore that `stop` can cancel, and waits until the new shard is being restored on all nodes. Returns the
-/// task, the shard's group and its leader.
+/// Starts a restore that `stop` can cancel, and waits until the new virtual host is being restored on all nodes.
+/// Returns the task, the virtual host's group and its leader.
 fn start_restore(
     scenario: &mut Scenario,
     backup: Vec<u8>,
@@ -102,7 +102,7 @@ async fn consume(client: Client, vhost: &str) -> Vec<u8> {
 }
 
 #[test]
-fn restore_survives_the_death_of_the_shard_leader() {
+fn restore_survives_the_death_of_the_vhost_leader() {
     let _core = one_core();
     Scenario::run(1, long_operation_timeout, |scenario| {
         let backup = scenario.run_client(prepare);

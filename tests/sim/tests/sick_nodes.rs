@@ -11,7 +11,7 @@ use quorate_types::GroupId;
 use std::time::Duration;
 use tokio::time::sleep;
 
-const SHARD: GroupId = GroupId::new(1);
+const GROUP: GroupId = GroupId::new(1);
 
 fn production_timeouts(config: &mut Config) {
     config.consensus = ConsensusOptions::default();
@@ -35,7 +35,7 @@ fn assert_survived(sickness: Sickness, code: Option<&'static str>) {
 
     for (seed, offset) in first_seeds(5).flat_map(|seed| [(seed, 0), (seed, 1)]) {
         Scenario::run(seed, production_timeouts, move |scenario| {
-            let sick = (scenario.leader(SHARD).unwrap() - 1 + offset) % 3 + 1;
+            let sick = (scenario.leader(GROUP).unwrap() - 1 + offset) % 3 + 1;
             let violation = scenario.check_progress(sick, sickness);
             assert!(violation.is_none(), "{violation:?}, with the node {offset} after the leader");
 
@@ -82,7 +82,7 @@ fn leader_that_cannot_replicate_for_an_unknown_reason_hands_over() {
     let _core = one_core();
 
     Scenario::run(1, production_timeouts, |scenario| {
-        let leader = scenario.leader(SHARD).unwrap();
+        let leader = scenario.leader(GROUP).unwrap();
         let violation = scenario.check_progress(leader, Sickness::Loses(PeerLoss::SentEntries));
 
         assert!(violation.is_none(), "{violation:?}");
@@ -97,7 +97,7 @@ fn equally_slow_disks_keep_their_leader() {
     let _core = one_core();
 
     Scenario::run(1, production_timeouts, |scenario| {
-        let leader = scenario.leader(SHARD);
+        let leader = scenario.leader(GROUP);
         (1..=3).for_each(|node| scenario.set_disk_latency(node, Duration::from_millis(400)));
 
         let publishing = scenario.spawn(None, async |client: Client| {
@@ -109,7 +109,7 @@ fn equally_slow_disks_keep_their_leader() {
         });
 
         scenario.wait_until(|scenario| {
-            assert_eq!(scenario.leader(SHARD), leader);
+            assert_eq!(scenario.leader(GROUP), leader);
             publishing.is_done()
         });
     });
@@ -122,7 +122,7 @@ fn nodes_with_wrong_clocks_do_not_hand_over_to_a_silent_one() {
     Scenario::run(1, production_timeouts, |scenario| {
         scenario.jump_clock(1, -20_000);
         scenario.jump_clock(3, 20_000);
-        scenario.wait_until(|scenario| scenario.leads(2, SHARD));
+        scenario.wait_until(|scenario| scenario.leads(2, GROUP));
 
         let violation = scenario.check_progress(2, Sickness::Silent);
         assert!(violation.is_none(), "{violation:?}");
@@ -134,15 +134,15 @@ fn slow_leader_hands_over_although_another_disk_was_slow_recently() {
     let _core = one_core();
 
     Scenario::run(1, production_timeouts, |scenario| {
-        let first = scenario.leader(SHARD).unwrap();
+        let first = scenario.leader(GROUP).unwrap();
         scenario.set_disk_latency(first, Duration::from_millis(400));
         scenario
             .run_client(async |client: Client| client.create_topic("t", Default::default()).await)
             .unwrap();
-        scenario.wait_until(|scenario| scenario.leader(SHARD).is_some_and(|leader| leader != first));
+        scenario.wait_until(|scenario| scenario.leader(GROUP).is_some_and(|leader| leader != first));
         scenario.set_disk_latency(first, Duration::ZERO);
 
-        let violation = scenario.check_progress(scenario.leader(SHARD).unwrap(), Sickness::SlowDisk);
+        let violation = scenario.check_progress(scenario.leader(GROUP).unwrap(), Sickness::SlowDisk);
         assert!(violation.is_none(), "{violation:?}");
     });
 }
@@ -160,7 +160,7 @@ fn each_missing_remedy_is_detected() {
     for (bug, sickness, promise) in cases {
         Scenario::run(1, production_timeouts, move |scenario| {
             scenario.enable_bug(bug);
-            let violation = scenario.check_progress(scenario.leader(SHARD).unwrap(), sickness);
+            let violation = scenario.check_progress(scenario.leader(GROUP).unwrap(), sickness);
             assert!(
                 violation.as_ref().is_some_and(|violation| violation.to_string().contains(promise)),
                 "{bug}: {violation:?}"
@@ -191,7 +191,7 @@ fn client_that_leaves_a_silent_leader_is_not_harmed_by_its_former_connection() {
     for auto_delete in [false, true] {
         Scenario::run(1, production_timeouts, move |scenario| {
             let queue = QueueDeclare { queue: b"jobs", durable: true, auto_delete, ..Default::default() };
-            let leader = scenario.leader(SHARD).unwrap();
+            let leader = scenario.leader(GROUP).unwrap();
             consume(scenario, leader, queue, Duration::from_secs(60));
             scenario.advance(Duration::from_secs(1));
 
@@ -233,7 +233,7 @@ fn exchange_that_is_declared_again_is_not_deleted_with_a_former_queue() {
         Scenario::run(1, production_timeouts, move |scenario| {
             let queue =
                 QueueDeclare { queue: b"mine", exclusive, auto_delete: !exclusive, ..Default::default() };
-            let leader = scenario.leader(SHARD).unwrap();
+            let leader = scenario.leader(GROUP).unwrap();
             let follower = leader % 3 + 1;
             subscribe(scenario, follower, queue, Duration::from_secs(60));
             scenario.advance(Duration::from_secs(2));
@@ -251,7 +251,7 @@ fn exchange_with_a_healthy_subscriber_is_declared_without_a_wait() {
 
     Scenario::run(1, production_timeouts, |scenario| {
         let queue = |name| QueueDeclare { queue: name, exclusive: true, ..Default::default() };
-        let leader = scenario.leader(SHARD).unwrap();
+        let leader = scenario.leader(GROUP).unwrap();
         let silent = leader % 3 + 1;
         subscribe(scenario, silent, queue(b"first"), Duration::from_secs(60));
         scenario.advance(Duration::from_secs(1));
@@ -310,7 +310,7 @@ fn node_that_is_killed_after_a_silence_is_replaced_at_once() {
 
     Scenario::run(1, production_timeouts, |scenario| {
         let queue = QueueDeclare { queue: b"replies", exclusive: true, ..Default::default() };
-        let leader = scenario.leader(SHARD).unwrap();
+        let leader = scenario.leader(GROUP).unwrap();
         let frozen = leader % 3 + 1;
         let others = [leader, frozen % 3 + 1];
         consume(scenario, frozen, queue, Duration::from_secs(60));
@@ -334,7 +334,7 @@ fn exit_is_noticed_although_a_new_process_has_opened_the_port() {
 
     Scenario::run(1, production_timeouts, |scenario| {
         let queue = QueueDeclare { queue: b"replies", exclusive: true, ..Default::default() };
-        let leader = scenario.leader(SHARD).unwrap();
+        let leader = scenario.leader(GROUP).unwrap();
         let restarted = leader % 3 + 1;
         consume(scenario, restarted, queue, Duration::from_secs(60));
         scenario.advance(Duration::from_secs(2));
@@ -352,18 +352,18 @@ fn exit_is_noticed_although_a_new_process_has_opened_the_port() {
 }
 
 #[test]
-fn stuttering_leader_hands_over_and_does_not_get_its_shard_back_at_once() {
+fn stuttering_leader_hands_over_and_does_not_get_its_vhost_back_at_once() {
     let _core = one_core();
 
     Scenario::run(1, production_timeouts, |scenario| {
-        scenario.run_client(async |client: Client| client.create_vhost("second", 1).await).unwrap();
+        scenario.run_client(async |client: Client| client.create_vhost("second").await).unwrap();
         scenario.advance(Duration::from_secs(10));
-        let sick = scenario.leader(SHARD).unwrap();
+        let sick = scenario.leader(GROUP).unwrap();
 
         scenario.stutter(sick, Duration::from_secs(8));
         for _ in 0..3 {
             scenario.advance(Duration::from_secs(7));
-            assert_ne!(scenario.leader(SHARD).unwrap(), sick);
+            assert_ne!(scenario.leader(GROUP).unwrap(), sick);
         }
         assert!(
             problems(scenario, sick)
@@ -371,6 +371,6 @@ fn stuttering_leader_hands_over_and_does_not_get_its_shard_back_at_once() {
                 .any(|problem| problem.starts_with(&format!("NODE_SLOW node {sick}")))
         );
 
-        scenario.wait_until(|scenario| scenario.leader(SHARD) == Some(sick));
+        scenario.wait_until(|scenario| scenario.leader(GROUP) == Some(sick));
     });
 }

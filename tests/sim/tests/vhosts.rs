@@ -1,7 +1,7 @@
 //! Scenarios that delete a virtual host while another client uses it. In every interleaving, confirmed messages must
 //! survive.
 //!
-//! A delete has two steps: it closes the virtual host's empty shard, then removes the virtual host from the system group.
+//! A delete has two steps: it closes the empty virtual host, then removes it from the system group.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use crate::{first_seeds, one_core};
@@ -46,13 +46,13 @@ async fn read(client: &Client, topic: &str) -> Vec<StoredMessage> {
     messages
 }
 
-/// The roles of the three nodes, in a cluster where the system group and the virtual host's shard have different leaders.
+/// The roles of the three nodes, in a cluster where the system group and the virtual host have different leaders.
 struct Roles {
     vhost: String,
     /// Leader of the system group.
     system: u64,
-    /// Leader of the virtual host's shard.
-    shard: u64,
+    /// Leader of the virtual host.
+    leader: u64,
     /// The third node, through which the virtual host is deleted.
     deleter: u64,
     group: GroupId,
@@ -63,18 +63,17 @@ impl Roles {
         for n in 1..20 {
             let vhost = format!("n{n}");
             let name = vhost.clone();
-            let created =
-                scenario.run_client(async move |client| client.create_vhost(&name, 1).await).unwrap();
-            let group = GroupId::new(created.groups[0]);
+            let created = scenario.run_client(async move |client| client.create_vhost(&name).await).unwrap();
+            let group = GroupId::new(created.group);
             scenario.wait_until(|scenario| {
                 scenario.leader(group).is_some() && (1..=3).all(|node| scenario.groups(node).contains(&group))
             });
             scenario.advance(Duration::from_millis(500));
-            let (system, shard) =
-                (scenario.leader(GroupId::SYSTEM).unwrap(), scenario.leader(group).unwrap());
-            let deleter = (1..=3).find(|node| *node != system && *node != shard).unwrap();
-            if system != shard {
-                return Self { vhost, system, shard, deleter, group };
+            let system = scenario.leader(GroupId::SYSTEM).unwrap();
+            let leader = scenario.leader(group).unwrap();
+            let deleter = (1..=3).find(|node| *node != system && *node != leader).unwrap();
+            if system != leader {
+                return Self { vhost, system, leader, deleter, group };
             }
             // A new group is led by its first voter, so move the system group's leadership to another node.
             scenario.kill(system);
@@ -84,12 +83,12 @@ impl Roles {
             scenario.start(system);
             scenario.wait_until(|scenario| scenario.is_ready(system));
         }
-        panic!("the system group and the shard always had the same leader");
+        panic!("the system group and the virtual host always had the same leader");
     }
 }
 
 #[test]
-fn new_shard_serves_before_the_next_regular_heartbeat() {
+fn new_vhost_serves_before_the_next_regular_heartbeat() {
     let _core = one_core();
     // A node sends a heartbeat every 3 s.
     let rare_heartbeats =
@@ -97,8 +96,8 @@ fn new_shard_serves_before_the_next_regular_heartbeat() {
 
     Scenario::run(1, rare_heartbeats, |scenario| {
         for vhost in ["first", "second"] {
-            let created = scenario.run_client(async move |client| client.create_vhost(vhost, 1).await);
-            let group = GroupId::new(created.unwrap().groups[0]);
+            let created = scenario.run_client(async move |client| client.create_vhost(vhost).await);
+            let group = GroupId::new(created.unwrap().group);
             scenario.wait_until(|scenario| {
                 scenario.leader(group).is_some() && (1..=3).all(|node| scenario.groups(node).contains(&group))
             });
@@ -133,15 +132,15 @@ fn client_waits_for_its_vhost_while_the_cluster_forms() {
 fn message_confirmed_during_a_vhost_delete_is_not_lost() {
     let _core = one_core();
     Scenario::run(1, long_operation_timeout, |scenario| {
-        let Roles { vhost, system, shard, deleter, .. } = Roles::set_up(scenario);
-        // The deleting node can reach the shard's leader, but not the leader of the system group.
+        let Roles { vhost, system, leader, deleter, .. } = Roles::set_up(scenario);
+        // The deleting node can reach the virtual host's leader, but not the leader of the system group.
         scenario.hold(deleter, system);
         let name = vhost.clone();
         let deleting = scenario.spawn(Some(deleter), async move |client| client.delete_vhost(&name).await);
         scenario.advance(Duration::from_millis(200));
         let name = vhost.clone();
         let creating = scenario
-            .spawn(Some(shard), async move |client| create_and_publish(&client.vhost(&name), "t").await);
+            .spawn(Some(leader), async move |client| create_and_publish(&client.vhost(&name), "t").await);
         let created = scenario.finish(&creating);
         scenario.release(deleter, system);
         let deleted = scenario.finish(&deleting);
@@ -157,12 +156,11 @@ fn message_confirmed_during_a_vhost_delete_is_not_lost() {
     });
 }
 
-/// Starts a delete and returns as soon as the shard is closed, before the deleting node learns of that.
+/// Starts a delete and returns as soon as the virtual host is closed, before the deleting node learns of that.
 fn start_delete(scenario: &mut Scenario, roles: &Roles) -> ClientTask<Result<(), CallError>> {
     let name = roles.vhost.clone();
     let deleting = scenario.spawn(Some(roles.deleter), async move |client| client.delete_vhost(&name).await);
-    let (shard, group) = (roles.shard, roles.group);
-    scenario.wait_until(|scenario| scenario.is_closed(shard, group));
+    scenario.wait_until(|scenario| scenario.is_closed(roles.leader, roles.group));
     deleting
 }
 
@@ -174,10 +172,10 @@ fn vhost_recreated_during_its_delete_keeps_confirmed_messages() {
         let deleting = start_delete(scenario, &roles);
         scenario.hold(roles.deleter, roles.system);
         let name = roles.vhost.clone();
-        let creating = scenario.spawn(Some(roles.shard), async move |client| {
+        let creating = scenario.spawn(Some(roles.leader), async move |client| {
             let inside = client.vhost(&name);
             let refused = inside.create_topic("t", retain_all()).await;
-            client.create_vhost(&name, 1).await.unwrap();
+            client.create_vhost(&name).await.unwrap();
             create_and_publish(&inside, "t").await.unwrap();
             refused
         });
@@ -193,7 +191,7 @@ fn vhost_recreated_during_its_delete_keeps_confirmed_messages() {
     });
 }
 
-/// Kills the deleting node after it has closed the shard. The virtual host then still exists, but is closed.
+/// Kills the deleting node after it has closed the virtual host, which then still exists.
 fn interrupt_delete(scenario: &mut Scenario) -> Roles {
     let roles = Roles::set_up(scenario);
     let deleting = start_delete(scenario, &roles);
@@ -202,13 +200,13 @@ fn interrupt_delete(scenario: &mut Scenario) -> Roles {
     let timed_out = scenario.finish(&deleting);
     assert!(matches!(timed_out, Err(CallError::TimedOut { .. })), "{timed_out:?}");
     scenario.start(roles.deleter);
-    // The shard must still be closed after a restart.
-    scenario.restart(roles.shard);
+    // The virtual host must still be closed after a restart.
+    scenario.restart(roles.leader);
     scenario.wait_until(|scenario| (1..=3).all(|node| scenario.is_ready(node)));
     let (name, group) = (roles.vhost.clone(), roles.group.get());
     scenario.run_client(async move |client| {
         let listed = client.vhosts().await.unwrap();
-        assert!(listed.iter().any(|n| n.name == name && n.groups == [group]), "{listed:?}");
+        assert!(listed.iter().any(|n| n.name == name && n.group == group), "{listed:?}");
         let refused = client.vhost(&name).create_topic("t", retain_all()).await;
         assert_eq!(reason(&refused), Some(Reason::VhostNotFound));
     });
@@ -242,8 +240,8 @@ fn interrupted_delete_is_undone_by_a_create() {
         |scenario| {
             let Roles { vhost, group, .. } = interrupt_delete(scenario);
             let read = scenario.run_client(async move |client| {
-                let created = client.create_vhost(&vhost, 1).await.unwrap();
-                assert_eq!(created.groups, [group.get()], "the virtual host must keep its group");
+                let created = client.create_vhost(&vhost).await.unwrap();
+                assert_eq!(created.group, group.get(), "the virtual host must keep its group");
                 let inside = client.vhost(&vhost);
                 create_and_publish(&inside, "t").await.unwrap();
                 read(&inside, "t").await
@@ -278,7 +276,7 @@ fn race_delete_and_create(scenario: &mut Scenario) -> [u32; 3] {
     let creating = scenario.spawn(Some(2), async move |client: Client| {
         let (mut confirmed, mut refused) = (0, 0);
         for _ in 0..60 {
-            if client.create_vhost("n", 1).await.is_err() {
+            if client.create_vhost("n").await.is_err() {
                 refused += 1;
                 continue;
             }

@@ -3,6 +3,7 @@
 
 use super::worker::Worker;
 use super::{Phase, Shared, requester};
+use crate::cluster::DEFAULT_GROUP;
 use crate::oracle::{ObservedDelivery, Verdict, failure_text};
 use crate::rng::Rng;
 use crate::trace;
@@ -16,8 +17,6 @@ use std::time::Duration;
 
 /// How often to check for new queues.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The Raft group of the virtual host `/`.
-const DEFAULT_GROUP: u64 = 1;
 
 /// How a consumer behaves during one attachment.
 #[derive(Clone, Copy, Debug)]
@@ -79,10 +78,10 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64) -> turmoil::Result {
                 continue;
             }
             // Even-numbered queues have consumers on both hosts, odd-numbered ones on a single host.
-            let spread = number % 2 == 0;
+            let on_both_hosts = number % 2 == 0;
             let count = rng.between(1, shared.workload.consumers_max);
-            let mine = spread || (number / 2) % super::HOSTS.len() as u64 == host;
-            let alone = !spread && count == 1;
+            let mine = on_both_hosts || (number / 2) % super::HOSTS.len() as u64 == host;
+            let alone = !on_both_hosts && count == 1;
             for _ in (0..count).filter(|_| mine) {
                 let mut consumer_rng = Rng::new(rng.next(), "consumer");
                 if let Some(client) = shared.client(&mut consumer_rng, None) {
@@ -167,7 +166,7 @@ async fn process_deliveries(
             },
             () = shared.phase_changed.notified() => continue,
         };
-        let consumer_id = format!("{DEFAULT_GROUP}:{}", attachment.borrow().consumer);
+        let consumer_id = format!("{}:{}", DEFAULT_GROUP.get(), attachment.borrow().consumer);
         report_delivery(shared, queue, consumer_id, &delivery);
         // A slow worker finishes after its lease has ended, while the next attempt is running.
         if let Some(stale) = forgotten.remove(&delivery.position) {
@@ -198,7 +197,7 @@ async fn process_deliveries(
 
 /// How a delivery is settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Settle {
+pub(super) enum Settle {
     Ack,
     Nack,
     NackAfter(Duration),
@@ -221,7 +220,7 @@ fn choose_settlement(behavior: Behavior, rng: &mut Rng) -> Option<Settle> {
 }
 
 /// Sends the settlement immediately. The returned future waits for the response and reports it to the oracle.
-fn settle<'a>(
+pub(super) fn settle<'a>(
     shared: &'a Shared,
     queue: u64,
     delivery: &Delivery,
@@ -245,7 +244,7 @@ fn settle<'a>(
     }
 }
 
-fn report_delivery(shared: &Shared, queue: u64, consumer: String, delivery: &Delivery) {
+pub(super) fn report_delivery(shared: &Shared, queue: u64, consumer: String, delivery: &Delivery) {
     let arrival = ObservedDelivery {
         queue,
         consumer,

@@ -19,8 +19,8 @@ mod retrier;
 mod rounds;
 mod routes;
 mod seeker;
-mod sharded;
 mod takeovers;
+mod vhosts;
 mod worker;
 
 use crate::determinism;
@@ -32,6 +32,7 @@ use quorate_client::{Client, ClientOptions, Credentials};
 use quorate_types::NodeId;
 use quorate_wire::ChannelOptions;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,8 +70,8 @@ pub(crate) struct Shared {
     compacted_topic: Cell<compacted::CompactedTopic>,
     /// The input file of each named producer.
     files: Vec<RefCell<producer::InputFile>>,
-    /// The sharded virtual host, once it exists.
-    sharded: RefCell<Option<sharded::ShardedVhost>>,
+    /// The virtual hosts other than `/` that are set up, by index.
+    vhosts: RefCell<BTreeMap<u32, Rc<vhosts::Vhost>>>,
     /// The state of each MQTT client's session.
     mqtt_sessions: mqtt::Sessions,
     /// Counts client starts, so that each one gets a different random stream.
@@ -90,7 +91,7 @@ impl Shared {
             publishers: RefCell::default(),
             compacted_topic: Cell::new(None),
             files: (0..plan.workload.producers).map(|_| RefCell::default()).collect(),
-            sharded: RefCell::default(),
+            vhosts: RefCell::default(),
             mqtt_sessions: mqtt::Sessions::default(),
             clients_started: Cell::new(0),
         })
@@ -218,8 +219,8 @@ async fn run_host(shared: Rc<Shared>, host_index: u64) -> turmoil::Result {
         tokio::task::spawn_local(reader::run(Rc::clone(&shared), number));
     }
     // Spawn no task unless it is needed: an extra task would shift the IDs of all later tasks and change the run.
-    if shared.workload.shards > 0 {
-        tokio::task::spawn_local(sharded::run(Rc::clone(&shared), host_index));
+    if shared.workload.other_vhosts > 0 {
+        vhosts::start(&shared, host_index);
     }
     if shared.workload.links && host_index == 0 {
         tokio::task::spawn_local(amqp::links::run(Rc::clone(&shared)));

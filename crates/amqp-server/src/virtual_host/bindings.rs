@@ -3,14 +3,14 @@
 use super::queues::QueueOrStream;
 use super::{VirtualHost, refused};
 use quorate_amqp::{Exception, ReplyCode};
-use quorate_machine::{ShardOp, Start};
+use quorate_machine::{Start, VhostOp};
 use quorate_topology::{Binding, Destination, ExchangeKind, Route};
 use quorate_types::{Filter, Reason, Refusal};
 
 impl VirtualHost {
     pub(crate) async fn bind(&self, binding: &Binding) -> Result<(), Exception> {
         let route = self.check_binding("bind", binding).await?;
-        let op = ShardOp::add_route(binding.source.clone(), route);
+        let op = VhostOp::add_route(binding.source.clone(), route);
         self.check_operation("bind", &op, self.exchange(&binding.source))?;
 
         self.call(op).await?.map(drop).map_err(|refusal| self.binding_exception(binding, &refusal))
@@ -25,8 +25,8 @@ impl VirtualHost {
         let source = binding.source.clone();
 
         let op = match route {
-            Route::ToQueue(queue, selector) => ShardOp::Unbind { topic: source, queue, selector },
-            Route::ToTopic(to, selector) => ShardOp::UnbindTopic { from: source, to, selector },
+            Route::ToQueue(queue, selector) => VhostOp::Unbind { topic: source, queue, selector },
+            Route::ToTopic(to, selector) => VhostOp::UnbindTopic { from: source, to, selector },
         };
 
         let Err(refusal) = self.call(op).await? else { return Ok(()) };
@@ -43,7 +43,7 @@ impl VirtualHost {
         let selectors = Vec::new();
         let (mut op, destination) = match &binding.destination {
             Destination::Queue(queue) => (
-                ShardOp::Bind {
+                VhostOp::Bind {
                     topic: source,
                     queue: queue.clone(),
                     selectors,
@@ -53,18 +53,18 @@ impl VirtualHost {
                 self.queue(queue),
             ),
             Destination::Exchange(to) => {
-                (ShardOp::BindTopic { from: source, to: to.clone(), selectors }, self.exchange(to))
+                (VhostOp::BindTopic { from: source, to: to.clone(), selectors }, self.exchange(to))
             }
         };
         self.check_operation(act, &op, destination)?;
 
         let kind = self
-            .look_up(|shard| self.find_exchange(shard, &binding.source).map(|config| config.kind))
+            .look_up(|vhost| self.find_exchange(vhost, &binding.source).map(|config| config.kind))
             .await?;
 
         // The key of such a binding is a weight, so it receives messages with any routing key.
         if kind == ExchangeKind::ConsistentHash
-            && let ShardOp::Bind { selectors, .. } | ShardOp::BindTopic { selectors, .. } = &mut op
+            && let VhostOp::Bind { selectors, .. } | VhostOp::BindTopic { selectors, .. } = &mut op
         {
             selectors.push(Filter::match_all().into());
             self.check_operation(act, &op, destination)?;
@@ -77,7 +77,7 @@ impl VirtualHost {
                 QueueOrStream::Stream(topic) => topic,
             },
             Destination::Exchange(exchange) => {
-                self.look_up(|shard| self.find_exchange(shard, exchange).map(drop)).await?;
+                self.look_up(|vhost| self.find_exchange(vhost, exchange).map(drop)).await?;
                 exchange.clone()
             }
         };

@@ -10,7 +10,7 @@ use quorate_amqp::{
     AttachedConsumer, ConsumeRequest, Deliveries, Exception, LinkConsumer, Pulled, Reply, ReplyCode,
 };
 use quorate_broker::{AttachRequest, DeliveryRun, ReadLimits};
-use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, Shard, ShardOp};
+use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, VhostOp, VhostState};
 use quorate_topology::{QueueKind, QueueType, is_stream_topic};
 use quorate_types::{ConsumerId, QueueName, Reason, Refusal};
 use tokio::time::timeout;
@@ -24,7 +24,7 @@ impl VirtualHost {
         let mut attachment = match (self.check_usable(queue).await?, request.link) {
             (QueueOrStream::Queue, None) => {
                 let queue_type =
-                    self.look_up(|shard| Ok(self.find_queue(shard, queue)?.config.queue_type)).await?;
+                    self.look_up(|vhost| Ok(self.find_queue(vhost, queue)?.config.queue_type)).await?;
                 let credit = limit_credit(request.credit, queue_type == QueueType::Quorum && !request.no_ack);
                 self.attach(queue, Some(queue), credit, request.priority, mode).await?
             }
@@ -69,17 +69,17 @@ impl VirtualHost {
         self.check_may_consume(queue)?;
         let not_found = || self.queue(queue).not_found();
 
-        let progress = self.read_current(|shard| {
-            if find_stream(shard, queue).is_some() {
+        let progress = self.read_current(|vhost| {
+            if find_stream(vhost, queue).is_some() {
                 let stream = self.queue(queue);
                 return Err(ReplyCode::PreconditionFailed
                     .because(format_args!("{stream} is a stream, which a link cannot consume")));
             }
-            shard.queue_progress(queue.as_str(), consumer).ok_or_else(not_found)
+            vhost.queue_progress(queue.as_str(), consumer).ok_or_else(not_found)
         });
         let progress = progress.await?;
 
-        Ok(Reply::Progress { origin: self.shard.queue_origin(queue).ok_or_else(not_found)?, progress })
+        Ok(Reply::Progress { origin: self.handle.queue_origin(queue).ok_or_else(not_found)?, progress })
     }
 
     /// Creates the queue for a channel's direct replies, and attaches its consumer.
@@ -103,9 +103,10 @@ impl VirtualHost {
         self.check_may_consume(queue)?;
 
         // Workers poll empty queues all day. That must not write to the log.
-        let now = self.shard.log_time();
-        let needs_pull =
-            |shard: &Shard| Ok(self.needs_pull(shard, queue)? || shard.must_record_poll(queue.as_str(), now));
+        let now = self.handle.log_time();
+        let needs_pull = |vhost: &VhostState| {
+            Ok(self.needs_pull(vhost, queue)? || vhost.must_record_poll(queue.as_str(), now))
+        };
         if self.read(needs_pull) != Ok(true) && !self.read_current(needs_pull).await? {
             return Ok(Pulled::default());
         }
@@ -117,7 +118,7 @@ impl VirtualHost {
             };
             let consumer = Some(*attachment.names.clone());
 
-            match self.call(ShardOp::Pull { consumer: attachment.names.id }).await? {
+            match self.call(VhostOp::Pull { consumer: attachment.names.id }).await? {
                 Ok(Answer::Pulled { run: Some(_), remaining }) => {
                     let message = self.read_pulled(attachment).await?;
                     return Ok(Pulled { consumer, message, remaining });
@@ -132,16 +133,17 @@ impl VirtualHost {
     /// Whether a consumer was closed because its queue was deleted. A node that has missed the deletion, for example in a
     /// snapshot, only finds the consumer gone. The other cause of that is the end of the node's session.
     pub(crate) fn is_queue_deletion(&self, refusal: &Refusal) -> bool {
-        matches!(refusal.reason, Reason::QueueNotFound | Reason::ConsumerNotFound) && self.shard.has_session()
+        matches!(refusal.reason, Reason::QueueNotFound | Reason::ConsumerNotFound)
+            && self.handle.has_session()
     }
 
     /// A pull is needed if a message is ready, or to restart the queue's `x-expires`.
-    fn needs_pull(&self, shard: &Shard, queue: &QueueName) -> Result<bool, Exception> {
-        if let QueueOrStream::Stream(_) = self.kind_of(shard, queue)? {
+    fn needs_pull(&self, vhost: &VhostState, queue: &QueueName) -> Result<bool, Exception> {
+        if let QueueOrStream::Stream(_) = self.kind_of(vhost, queue)? {
             return Err(self.refuse_for_stream("basic.get", queue));
         }
 
-        let state = self.find_queue(shard, queue)?;
+        let state = self.find_queue(vhost, queue)?;
 
         if state.config.kind == QueueKind::Failover {
             return Err(ReplyCode::ResourceLocked.because(format_args!(
@@ -157,7 +159,7 @@ impl VirtualHost {
     /// ended, for example because the queue was deleted.
     async fn read_pulled(&self, attachment: &mut Attachment) -> Result<Option<Deliveries>, Exception> {
         let getter = &mut attachment.consumer;
-        match timeout(self.shard.limits().operation_timeout, getter.ready()).await {
+        match timeout(self.handle.limits().operation_timeout, getter.ready()).await {
             Ok(Ok(())) => {}
             Ok(Err(refusal)) if self.is_queue_deletion(&refusal) => return Ok(None),
             Ok(Err(refusal)) => return Err(unavailable(&refusal)),
@@ -212,14 +214,14 @@ impl VirtualHost {
             held: Vec::new(),
         };
 
-        let consumer = match self.shard.attach(request).await {
+        let consumer = match self.handle.attach(request).await {
             Ok(consumer) => Box::new(consumer),
             Err(refusal) if !refusal.is_final() => return Err(unavailable(&refusal)),
             Err(refusal) => return Err(self.queue_exception(queue, &refusal)),
         };
 
-        let names = self.look_up(|shard| {
-            let config = self.find_queue(shard, queue)?.config;
+        let names = self.look_up(|vhost| {
+            let config = self.find_queue(vhost, queue)?.config;
 
             Ok(AttachedConsumer {
                 id: consumer.id(),

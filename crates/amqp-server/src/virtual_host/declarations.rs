@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 use quorate_amqp::topology::{QueueDeclaration, Resource};
 use quorate_amqp::{Exception, QueueStatus, ReplyCode};
 use quorate_broker::Holders;
-use quorate_machine::{Answer, Declare, Entity, Limit, OpError, Shard};
+use quorate_machine::{Answer, Declare, Entity, Limit, OpError, VhostState};
 use quorate_topology::{Declaration, STANDARD_EXCHANGES, is_reserved, is_standard_exchange};
 use quorate_types::{DEFAULT_EXCHANGE, Reason, Refusal, TopicName};
 
@@ -44,8 +44,8 @@ impl VirtualHost {
 
     /// The local replica has caught up, because the virtual host was just opened.
     pub(super) async fn create_standard_exchanges(&self) -> Result<(), Exception> {
-        let missing: Vec<Declare> = self.read(|shard| {
-            let missing = STANDARD_EXCHANGES.iter().filter(|(name, _)| shard.topic_config(name).is_none());
+        let missing: Vec<Declare> = self.read(|vhost| {
+            let missing = STANDARD_EXCHANGES.iter().filter(|(name, _)| vhost.topic_config(name).is_none());
             Ok(missing.filter_map(|(name, _)| Declare::standard_exchange(name)).collect())
         })?;
 
@@ -55,7 +55,7 @@ impl VirtualHost {
 
     fn operation_for(&self, queue: &QueueDeclaration) -> Declare {
         Declare {
-            owner: self.shard.owner().filter(|_| queue.exclusive),
+            owner: self.handle.owner().filter(|_| queue.exclusive),
             ..Declare::queue(queue.name.clone(), *queue.declaration.clone())
         }
     }
@@ -65,13 +65,13 @@ impl VirtualHost {
     }
 
     async fn declare(&self, declare: &Declare, holders: Holders<'_>) -> Result<QueueStatus, Exception> {
-        let mut may_exist = self.read(|shard| Ok(shard.is_declared(declare) != Ok(false)))?;
+        let mut may_exist = self.read(|vhost| Ok(vhost.is_declared(declare) != Ok(false)))?;
 
         // Another connection can create or delete the object between the two steps.
         loop {
             if may_exist {
-                self.shard.wait_for_failed_holders(holders).await;
-                match (self.read_current(|shard| self.compare(shard, declare)).await?, &declare.object) {
+                self.handle.wait_for_failed_holders(holders).await;
+                match (self.read_current(|vhost| self.compare(vhost, declare)).await?, &declare.object) {
                     (Some(existing), Entity::Queue(name)) if !self.renew(name, &existing).await? => {}
                     (Some(existing), _) => return Ok(existing.status),
                     (None, _) => {}
@@ -86,13 +86,13 @@ impl VirtualHost {
     }
 
     /// Returns `None` if the object does not exist, and fails if it differs from the declaration.
-    fn compare(&self, shard: &Shard, declare: &Declare) -> Result<Option<ExistingQueue>, Exception> {
-        match (shard.is_declared(declare), &declare.object) {
+    fn compare(&self, vhost: &VhostState, declare: &Declare) -> Result<Option<ExistingQueue>, Exception> {
+        match (vhost.is_declared(declare), &declare.object) {
             (Ok(false), _) => Ok(None),
             (Ok(true), Entity::Topic(_)) => Ok(Some(ExistingQueue::default())),
-            (Ok(true), Entity::Queue(name)) => self.existing_queue(shard, name).map(Some),
+            (Ok(true), Entity::Queue(name)) => self.existing_queue(vhost, name).map(Some),
             (Err(conflict), object) => {
-                let sees_all_names = self.shard.client().caller.sees_all_names(self.shard.vhost().as_str());
+                let sees_all_names = self.handle.client().caller.sees_all_names(self.handle.vhost().as_str());
                 Err(self.resource(object).conflict(&conflict, sees_all_names))
             }
         }
@@ -122,7 +122,7 @@ impl VirtualHost {
 
     /// Uses RabbitMQ's words for the limit of a virtual host.
     fn creation_exception(&self, name: &str, refusal: &Refusal) -> Exception {
-        let limit = self.shard.settings().properties().queues_max;
+        let limit = self.handle.settings().properties().queues_max;
         let Some(limit) =
             limit.filter(|limit| *refusal == OpError::from(Limit::VhostQueues { max: *limit }).into())
         else {

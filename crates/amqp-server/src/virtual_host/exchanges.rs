@@ -2,7 +2,7 @@
 
 use super::{VirtualHost, refused};
 use quorate_amqp::{Exception, PublishTarget, ReplyCode};
-use quorate_machine::{Shard, ShardOp};
+use quorate_machine::{VhostOp, VhostState};
 use quorate_topology::{TopicConfig, is_stream_topic};
 use quorate_types::{DEFAULT_EXCHANGE, Reason, TopicName};
 
@@ -10,12 +10,12 @@ impl VirtualHost {
     pub(crate) async fn inspect_exchange(&self, name: &TopicName) -> Result<(), Exception> {
         self.check_may_inspect("describe_topic", self.exchange(name))?;
 
-        self.read_current(|shard| self.find_exchange(shard, name).map(drop)).await
+        self.read_current(|vhost| self.find_exchange(vhost, name).map(drop)).await
     }
 
     pub(crate) async fn delete_exchange(&self, name: &TopicName, if_unused: bool) -> Result<(), Exception> {
         let resource = self.exchange(name);
-        let op = ShardOp::DeleteTopic { topic: name.clone(), if_unused };
+        let op = VhostOp::DeleteTopic { topic: name.clone(), if_unused };
         self.check_operation("delete_topic", &op, resource)?;
 
         let Err(refusal) = self.call(op).await? else {
@@ -43,16 +43,16 @@ impl VirtualHost {
         let resource = self.exchange(&topic);
         let key_check = self.check_may_publish(&topic)?;
 
-        let may_impersonate = self.shard.may_impersonate();
-        let is_administrator = self.shard.is_administrator();
-        let may_set_address = is_default && self.shard.may_set_address();
+        let may_impersonate = self.handle.may_impersonate();
+        let is_administrator = self.handle.is_administrator();
+        let may_set_address = is_default && self.handle.may_set_address();
 
-        let target = self.look_up(|shard| {
+        let target = self.look_up(|vhost| {
             if !is_default {
-                self.find_exchange(shard, &topic)?;
+                self.find_exchange(vhost, &topic)?;
             }
-            // The shard would refuse the message too, but RabbitMQ closes the channel instead of sending a nack.
-            if shard.topic_config(topic.as_str()).is_some_and(|config| config.is_internal) {
+            // The virtual host would refuse the message too, but RabbitMQ closes the channel instead of sending a nack.
+            if vhost.topic_config(topic.as_str()).is_some_and(|config| config.is_internal) {
                 return Err(
                     ReplyCode::AccessRefused.because(format_args!("cannot publish to internal {resource}"))
                 );
@@ -60,13 +60,13 @@ impl VirtualHost {
 
             Ok(PublishTarget {
                 topic: topic.clone(),
-                steps_per_message: shard.publish_steps_per_message_bound(topic.as_str()),
-                steps_per_word: shard.publish_steps_per_word_bound(topic.as_str()),
+                steps_per_message: vhost.publish_steps_per_message_bound(topic.as_str()),
+                steps_per_word: vhost.publish_steps_per_word_bound(topic.as_str()),
                 may_impersonate,
                 key_check: key_check.clone(),
                 is_administrator,
                 may_set_address,
-                rules: shard.topic_config(topic.as_str()).map(TopicConfig::publish_rules).unwrap_or_default(),
+                rules: vhost.topic_config(topic.as_str()).map(TopicConfig::publish_rules).unwrap_or_default(),
             })
         });
         target.await
@@ -75,11 +75,11 @@ impl VirtualHost {
     /// Returns the configuration of an exchange. Clients cannot name the topics of the default exchange and of streams.
     pub(super) fn find_exchange<'s>(
         &self,
-        shard: &'s Shard,
+        vhost: &'s VhostState,
         name: &TopicName,
     ) -> Result<&'s TopicConfig, Exception> {
         let is_hidden = name.as_str() == DEFAULT_EXCHANGE || is_stream_topic(name.as_str());
-        let config = shard.topic_config(name.as_str()).filter(|_| !is_hidden);
+        let config = vhost.topic_config(name.as_str()).filter(|_| !is_hidden);
 
         config.ok_or_else(|| self.exchange(name).not_found())
     }

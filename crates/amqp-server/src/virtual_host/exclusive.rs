@@ -1,11 +1,11 @@
 //! The exclusive queues of a connection.
 //!
-//! The shard deletes them when the node's session ends. When only the connection ends, the node must delete them.
+//! The virtual host deletes them when the node's session ends. When only the connection ends, the node must delete them.
 
 use super::VirtualHost;
 use futures::StreamExt;
 use quorate_amqp::Exception;
-use quorate_machine::{DeleteConditions, ShardOp};
+use quorate_machine::{DeleteConditions, VhostOp};
 use quorate_types::QueueName;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The names of the queues that a connection has created.
 #[derive(Default)]
 pub(super) struct CreatedQueues {
-    /// Every exclusive queue that may exist. The shard may have deleted some, or may never have created them.
+    /// Every exclusive queue that may exist. The virtual host may have deleted some, or may never have created them.
     exclusive: BTreeSet<QueueName>,
     /// Size of `exclusive` after the last search for deleted queues.
     pruned_len: usize,
@@ -72,9 +72,9 @@ impl VirtualHost {
 
     /// A client that creates a queue for each request would otherwise make the set of names grow without a limit.
     async fn forget_deleted_queues(&self) -> Result<(), Exception> {
-        let pruned = self.read_current(|shard| {
+        let pruned = self.read_current(|vhost| {
             let mut queues = self.created_queues.lock();
-            queues.exclusive.retain(|name| self.find_queue(shard, name).is_ok());
+            queues.exclusive.retain(|name| self.find_queue(vhost, name).is_ok());
             queues.pruned_len = queues.exclusive.len();
             Ok(())
         });
@@ -95,18 +95,18 @@ impl VirtualHost {
 
             tokio::select! {
                 biased;
-                _ = virtual_host.shard.session_ended() => {}
+                _ = virtual_host.handle.session_ended() => {}
                 () = deletions => {}
             }
         };
         Some(Handle::try_current().ok()?.spawn(task))
     }
 
-    /// Repeats the deletion until the shard answers. The shard refuses it if the name now belongs to somebody else.
+    /// Repeats the deletion until the virtual host answers. The deletion is refused if the name now belongs to somebody else.
     async fn delete_exclusive_queue(&self, name: QueueName) {
-        let conditions = DeleteConditions { owner: self.shard.owner(), ..DeleteConditions::default() };
+        let conditions = DeleteConditions { owner: self.handle.owner(), ..DeleteConditions::default() };
 
-        while self.call_as_broker(ShardOp::DeleteQueue { queue: name.clone(), conditions }).await.is_err() {
+        while self.call_as_broker(VhostOp::DeleteQueue { queue: name.clone(), conditions }).await.is_err() {
             sleep(RETRY_INTERVAL).await;
         }
     }

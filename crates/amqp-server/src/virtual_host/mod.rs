@@ -1,6 +1,6 @@
-//! A virtual host as one connection uses it: its shard, the user's permissions, and the connection's exclusive queues.
+//! A virtual host as one connection uses it: its state, the user's permissions, and the connection's exclusive queues.
 //!
-//! The local replica can lag behind the leader. A check that passes there is trusted, because the shard checks the
+//! The local replica can lag behind the leader. A check that passes there is trusted, because the virtual host checks the
 //! operation again. An error or a count is reported only after the replica has caught up.
 
 mod bindings;
@@ -22,8 +22,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_amqp::{Exception, Outcomes, ReplyCode};
-use quorate_broker::{Caller, EncodedPublish, ShardClient};
-use quorate_machine::{RenderedReply, Shard, ShardOp};
+use quorate_broker::{Caller, EncodedPublish, VhostClient};
+use quorate_machine::{RenderedReply, VhostOp, VhostState};
 use quorate_types::{Entropy, Reason, Refusal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub(crate) type PendingAnswer = BoxFuture<'static, Result<Outcomes, Exception>>;
 pub(crate) struct VirtualHost {
     /// The name that the client has sent.
     name: String,
-    pub(crate) shard: Arc<ShardClient>,
+    pub(crate) handle: Arc<VhostClient>,
     /// The source of the tokens that name the client's consumers in commits.
     entropy: Arc<dyn Entropy>,
     created_queues: Mutex<CreatedQueues>,
@@ -48,12 +48,12 @@ impl VirtualHost {
     /// Creates the standard exchanges if they are missing.
     pub(crate) async fn new(
         name: String,
-        shard: Arc<ShardClient>,
+        handle: Arc<VhostClient>,
         entropy: Arc<dyn Entropy>,
     ) -> Result<Arc<Self>, Exception> {
         let virtual_host = Self {
             name,
-            shard,
+            handle,
             entropy,
             created_queues: Mutex::default(),
             creating_exclusive_queue: tokio::sync::Mutex::default(),
@@ -64,16 +64,16 @@ impl VirtualHost {
     }
 
     /// Queues a publish, commit or settle, and returns a future for its final outcome. Waits for the rate quotas and for room.
-    pub(crate) async fn submit(&self, op: ShardOp, fragment: Bytes) -> Result<PendingAnswer, Exception> {
-        let spans_channels = matches!(op, ShardOp::Publish(_));
+    pub(crate) async fn submit(&self, op: VhostOp, fragment: Bytes) -> Result<PendingAnswer, Exception> {
+        let spans_channels = matches!(op, VhostOp::Publish(_));
         let is_queued;
-        let answer = if let ShardOp::Settle { consumer, settlements } = op {
-            let pending = self.shard.settle(consumer, Ok(settlements)).await;
+        let answer = if let VhostOp::Settle { consumer, settlements } = op {
+            let pending = self.handle.settle(consumer, Ok(settlements)).await;
             is_queued = pending.early_refusal().is_none();
             pending.outcome().map(|outcome| final_outcome(outcome.map(|_| Vec::new()))).boxed()
         } else {
             let request = EncodedPublish { op, payloads: fragment.into(), refused: BTreeMap::new() };
-            let pending = self.shard.publish(Ok(request), None).await;
+            let pending = self.handle.publish(Ok(request), None).await;
             is_queued = pending.early_refusal().is_none();
             pending
                 .outcome()
@@ -92,33 +92,33 @@ impl VirtualHost {
         }
     }
 
-    /// Submits an operation without payloads, and waits for the shard's final reply.
-    pub(crate) async fn call(&self, op: ShardOp) -> Result<RenderedReply, Exception> {
-        final_outcome(self.shard.change(op).await)
+    /// Submits an operation without payloads, and waits for the virtual host's final reply.
+    pub(crate) async fn call(&self, op: VhostOp) -> Result<RenderedReply, Exception> {
+        final_outcome(self.handle.change(op).await)
     }
 
-    /// See [`ShardClient::change_as_broker`].
-    pub(crate) async fn call_as_broker(&self, op: ShardOp) -> Result<RenderedReply, Exception> {
-        final_outcome(self.shard.change_as_broker(op).await)
+    /// See [`VhostClient::change_as_broker`].
+    pub(crate) async fn call_as_broker(&self, op: VhostOp) -> Result<RenderedReply, Exception> {
+        final_outcome(self.handle.change_as_broker(op).await)
     }
 
     /// Reads the local replica, which may lag.
-    fn read<T>(&self, query: impl FnOnce(&Shard) -> Result<T, Exception>) -> Result<T, Exception> {
-        self.shard.read(query).map_err(|refusal| unavailable(&refusal))?
+    fn read<T>(&self, query: impl FnOnce(&VhostState) -> Result<T, Exception>) -> Result<T, Exception> {
+        self.handle.read(query).map_err(|refusal| unavailable(&refusal))?
     }
 
     /// Reads a state that includes every operation that was confirmed before this call.
     async fn read_current<T>(
         &self,
-        query: impl FnOnce(&Shard) -> Result<T, Exception>,
+        query: impl FnOnce(&VhostState) -> Result<T, Exception>,
     ) -> Result<T, Exception> {
-        self.shard.catch_up().await.map_err(|refusal| unavailable(&refusal))?;
+        self.handle.catch_up().await.map_err(|refusal| unavailable(&refusal))?;
 
         self.read(query)
     }
 
     /// Reads the local replica, and catches up only if the query fails.
-    async fn look_up<T>(&self, query: impl Fn(&Shard) -> Result<T, Exception>) -> Result<T, Exception> {
+    async fn look_up<T>(&self, query: impl Fn(&VhostState) -> Result<T, Exception>) -> Result<T, Exception> {
         if let Ok(found) = self.read(&query) {
             return Ok(found);
         }
@@ -131,7 +131,7 @@ pub(crate) fn unavailable(refusal: &Refusal) -> Exception {
     ReplyCode::ConnectionForced.for_refusal(refusal)
 }
 
-/// The exception for a final refusal for which RabbitMQ has no words, such as a limit of the shard.
+/// The exception for a final refusal for which RabbitMQ has no words, such as a limit of the virtual host.
 fn refused(refusal: &Refusal) -> Exception {
     match refusal.reason {
         Reason::PermissionDenied => ReplyCode::AccessRefused.for_refusal(refusal),
@@ -148,9 +148,6 @@ pub(crate) fn open_exception(name: &str, caller: &Caller, refusal: &Refusal) -> 
         Reason::QuotaExceeded => {
             let user = caller.user().unwrap_or_default();
             format!("access to vhost '{name}' refused for user '{user}': {}", refusal.message)
-        }
-        Reason::WrongShard => {
-            format!("vhost '{name}' has several shards, and AMQP needs one shard")
         }
         _ => return unavailable(refusal),
     };

@@ -8,8 +8,8 @@
 use super::{VirtualHost, unavailable};
 use quorate_amqp::topology::Resource;
 use quorate_amqp::{Exception, KeyCheck, ReplyCode};
-use quorate_broker::{Denial, ShardClient};
-use quorate_machine::{ConsumerMode, ShardOp};
+use quorate_broker::{Denial, VhostClient};
+use quorate_machine::{ConsumerMode, VhostOp};
 use quorate_types::{Permission, QueueName, Reason, Refusal, TopicName};
 use std::fmt::Display;
 use std::sync::Arc;
@@ -17,37 +17,37 @@ use std::sync::Arc;
 impl VirtualHost {
     pub(crate) fn check_access(&self) -> Result<(), Exception> {
         let text = "the user may no longer access the virtual host";
-        self.shard
+        self.handle
             .check_access()
             .map_err(|refusal| ReplyCode::ConnectionForced.because(text).with_reason(refusal.reason))
     }
 
     pub(crate) fn check_may_consume(&self, queue: &QueueName) -> Result<(), Exception> {
-        self.shard.check_consume(queue).map_err(|refusal| self.denial("read", self.queue(queue), &refusal))
+        self.handle.check_consume(queue).map_err(|refusal| self.denial("read", self.queue(queue), &refusal))
     }
 
     pub(super) fn check_may_attach(&self, queue: &QueueName, mode: ConsumerMode) -> Result<(), Exception> {
-        self.shard.check_attach(queue, mode).map_err(|denied| self.explain(&denied, self.queue(queue)))
+        self.handle.check_attach(queue, mode).map_err(|denied| self.explain(&denied, self.queue(queue)))
     }
 
     /// Returns a check for each routing key, if a topic permission restricts them.
     pub(super) fn check_may_publish(&self, exchange: &TopicName) -> Result<Option<KeyCheck>, Exception> {
         let resource = self.exchange(exchange);
-        let restricts = self.shard.restricts_routing_keys(exchange.as_str());
+        let restricts = self.handle.restricts_routing_keys(exchange.as_str());
         if !restricts.map_err(|refusal| self.denial("write", resource, &refusal))? {
             return Ok(None);
         }
 
-        // The protocol outlives the virtual host while the connection closes, and must not keep the shard open.
-        let shard = Arc::downgrade(&self.shard);
+        // The protocol outlives `self` while the connection closes, and must not keep the virtual host open.
+        let vhost = Arc::downgrade(&self.handle);
         let place = resource.to_string();
         let exchange = exchange.clone();
 
         Ok(Some(KeyCheck(Arc::new(move |key: &str| {
-            let Some(shard) = shard.upgrade() else { return Ok(()) };
+            let Some(vhost) = vhost.upgrade() else { return Ok(()) };
 
-            shard.check_routing_keys(exchange.as_str(), key).map_err(|refusal| {
-                denial(&shard, "write", format_args!("topic '{key}' in {place}"), &refusal)
+            vhost.check_routing_keys(exchange.as_str(), key).map_err(|refusal| {
+                denial(&vhost, "write", format_args!("topic '{key}' in {place}"), &refusal)
             })
         }))))
     }
@@ -56,17 +56,17 @@ impl VirtualHost {
     pub(super) fn check_operation(
         &self,
         act: &str,
-        op: &ShardOp,
+        op: &VhostOp,
         resource: Resource<'_>,
     ) -> Result<(), Exception> {
-        self.shard
+        self.handle
             .authorize(act, |rules| rules.operation(op))
             .map_err(|denied| self.explain(&denied, resource))
     }
 
     /// Checks a passive declaration.
     pub(super) fn check_may_inspect(&self, act: &str, resource: Resource<'_>) -> Result<(), Exception> {
-        self.shard
+        self.handle
             .authorize(act, |rules| rules.inspect(resource.name()))
             .map_err(|denied| self.explain(&denied, resource))
     }
@@ -82,7 +82,7 @@ impl VirtualHost {
 
         match &denied.routing_key {
             Some(key) => {
-                denial(&self.shard, word, format_args!("topic '{key}' in {exchange}"), &denied.refusal)
+                denial(&self.handle, word, format_args!("topic '{key}' in {exchange}"), &denied.refusal)
             }
             None if denied.object == resource.name() => self.denial(word, resource, &denied.refusal),
             None => self.denial(word, exchange, &denied.refusal),
@@ -90,7 +90,7 @@ impl VirtualHost {
     }
 
     fn denial(&self, permission: &str, resource: Resource<'_>, refusal: &Refusal) -> Exception {
-        denial(&self.shard, permission, resource, refusal)
+        denial(&self.handle, permission, resource, refusal)
     }
 
     pub(super) fn queue<'a>(&'a self, name: &'a QueueName) -> Resource<'a> {
@@ -102,12 +102,12 @@ impl VirtualHost {
     }
 }
 
-fn denial(shard: &ShardClient, permission: &str, object: impl Display, refusal: &Refusal) -> Exception {
+fn denial(vhost: &VhostClient, permission: &str, object: impl Display, refusal: &Refusal) -> Exception {
     if refusal.reason != Reason::PermissionDenied {
         return unavailable(refusal);
     }
 
-    let user = shard.client().caller.user().unwrap_or_default();
+    let user = vhost.client().caller.user().unwrap_or_default();
     ReplyCode::AccessRefused
         .because(format_args!("{permission} access to {object} refused for user '{user}'"))
 }

@@ -4,7 +4,7 @@ use super::streams::{find_stream, stream_status};
 use super::{VirtualHost, refused};
 use quorate_amqp::{Exception, QueueStatus, ReplyCode};
 use quorate_broker::Holders;
-use quorate_machine::{Answer, DeleteConditions, QueueState, RenderedReply, Shard, ShardOp};
+use quorate_machine::{Answer, DeleteConditions, QueueState, RenderedReply, VhostOp, VhostState};
 use quorate_types::{QueueName, Reason, Refusal, TopicName};
 
 /// The object that a client names as a queue.
@@ -25,9 +25,9 @@ pub(super) struct ExistingQueue {
 impl VirtualHost {
     pub(crate) async fn inspect_queue(&self, name: &QueueName) -> Result<QueueStatus, Exception> {
         self.check_may_inspect("describe_queue", self.queue(name))?;
-        self.shard.wait_for_failed_holders(Holders::Owner(name)).await;
+        self.handle.wait_for_failed_holders(Holders::Owner(name)).await;
 
-        let existing = self.read_current(|shard| self.existing_queue(shard, name)).await?;
+        let existing = self.read_current(|vhost| self.existing_queue(vhost, name)).await?;
         if self.renew(name, &existing).await? {
             Ok(existing.status)
         } else {
@@ -37,7 +37,7 @@ impl VirtualHost {
 
     /// Like RabbitMQ, this reveals only whether a channel waits at the address.
     pub(crate) async fn inspect_reply_address(&self, address: &QueueName) -> Result<QueueStatus, Exception> {
-        let status = self.read_current(|shard| match shard.queue_state(address.as_str()) {
+        let status = self.read_current(|vhost| match vhost.queue_state(address.as_str()) {
             Some(state) if state.config.lifetime.owner.is_some() => {
                 Ok(QueueStatus { messages: 0, consumers: 1 })
             }
@@ -49,7 +49,7 @@ impl VirtualHost {
 
     /// Returns the number of purged messages.
     pub(crate) async fn purge_queue(&self, name: &QueueName) -> Result<u64, Exception> {
-        let op = ShardOp::Purge { queue: name.clone(), before: None };
+        let op = VhostOp::Purge { queue: name.clone(), before: None };
         self.check_operation("purge_queue", &op, self.queue(name))?;
         if let QueueOrStream::Stream(_) = self.check_usable(name).await? {
             return Err(self.refuse_for_stream("queue.purge", name));
@@ -67,7 +67,7 @@ impl VirtualHost {
         if_empty: bool,
     ) -> Result<u64, Exception> {
         let conditions = DeleteConditions { if_unused, if_empty, owner: None };
-        let op = ShardOp::DeleteQueue { queue: name.clone(), conditions };
+        let op = VhostOp::DeleteQueue { queue: name.clone(), conditions };
         self.check_operation("delete_queue", &op, self.queue(name))?;
 
         let deleted = async {
@@ -90,10 +90,10 @@ impl VirtualHost {
 
     /// Checks that a queue or stream exists, and is not exclusive to another connection.
     pub(super) async fn check_usable(&self, name: &QueueName) -> Result<QueueOrStream, Exception> {
-        self.shard.wait_for_failed_holders(Holders::Owner(name)).await;
+        self.handle.wait_for_failed_holders(Holders::Owner(name)).await;
         let is_own = self.created_queues.lock().is_newest(name);
 
-        let checked = self.look_up(|shard| match self.kind_of(shard, name) {
+        let checked = self.look_up(|vhost| match self.kind_of(vhost, name) {
             // The replica may not have applied the connection's own declaration yet.
             Err(exception) if is_own && exception.code == ReplyCode::NotFound => Ok(QueueOrStream::Queue),
             found => found,
@@ -102,28 +102,28 @@ impl VirtualHost {
     }
 
     /// Finds a stream, or a queue that is not exclusive to another connection.
-    pub(super) fn kind_of(&self, shard: &Shard, name: &QueueName) -> Result<QueueOrStream, Exception> {
-        match self.find_queue(shard, name) {
+    pub(super) fn kind_of(&self, vhost: &VhostState, name: &QueueName) -> Result<QueueOrStream, Exception> {
+        match self.find_queue(vhost, name) {
             Ok(_) => Ok(QueueOrStream::Queue),
-            Err(exception) => find_stream(shard, name).map(QueueOrStream::Stream).ok_or(exception),
+            Err(exception) => find_stream(vhost, name).map(QueueOrStream::Stream).ok_or(exception),
         }
     }
 
     /// Finds a queue that is not exclusive to another connection.
     pub(super) fn find_queue<'s>(
         &self,
-        shard: &'s Shard,
+        vhost: &'s VhostState,
         name: &QueueName,
     ) -> Result<QueueState<'s>, Exception> {
-        let state = shard.queue_state(name.as_str()).ok_or_else(|| self.queue(name).not_found())?;
+        let state = vhost.queue_state(name.as_str()).ok_or_else(|| self.queue(name).not_found())?;
 
         match state.config.lifetime.owner {
-            Some(owner) if Some(owner) != self.shard.owner() => Err(self.queue(name).locked()),
+            Some(owner) if Some(owner) != self.handle.owner() => Err(self.queue(name).locked()),
             _ => Ok(state),
         }
     }
 
-    /// The exception for the shard's final refusal of an operation on a queue.
+    /// The exception for the virtual host's final refusal of an operation on a queue.
     pub(super) fn queue_exception(&self, name: &QueueName, refusal: &Refusal) -> Exception {
         let resource = self.queue(name);
 
@@ -141,12 +141,16 @@ impl VirtualHost {
         exception.with_reason(refusal.reason)
     }
 
-    pub(super) fn existing_queue(&self, shard: &Shard, name: &QueueName) -> Result<ExistingQueue, Exception> {
-        if let QueueOrStream::Stream(topic) = self.kind_of(shard, name)? {
-            return Ok(ExistingQueue { status: stream_status(shard, &topic), expires: false });
+    pub(super) fn existing_queue(
+        &self,
+        vhost: &VhostState,
+        name: &QueueName,
+    ) -> Result<ExistingQueue, Exception> {
+        if let QueueOrStream::Stream(topic) = self.kind_of(vhost, name)? {
+            return Ok(ExistingQueue { status: stream_status(vhost, &topic), expires: false });
         }
 
-        let state = self.find_queue(shard, name)?;
+        let state = self.find_queue(vhost, name)?;
         Ok(ExistingQueue {
             status: QueueStatus { messages: state.ready, consumers: state.consumers.into() },
             expires: state.config.lifetime.expires_after.is_some(),
@@ -159,7 +163,7 @@ impl VirtualHost {
             return Ok(true);
         }
 
-        Ok(self.call(ShardOp::RenewQueue { queue: name.clone(), is_poll: false }).await?.is_ok())
+        Ok(self.call(VhostOp::RenewQueue { queue: name.clone(), is_poll: false }).await?.is_ok())
     }
 }
 

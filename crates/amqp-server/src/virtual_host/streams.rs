@@ -8,17 +8,17 @@ use super::{VirtualHost, refused};
 use crate::event::Attachment;
 use quorate_amqp::topology::{QueueDeclaration, StreamStart};
 use quorate_amqp::{ConsumeRequest, Exception, QueueStatus, ReplyCode};
-use quorate_machine::{ConsumerMode, DeleteConditions, Shard, ShardOp, Start};
+use quorate_machine::{ConsumerMode, DeleteConditions, Start, VhostOp, VhostState};
 use quorate_topology::{Declaration, QueueType, STREAM_READER_PREFIX, Settings, stream_topic};
 use quorate_types::{Filter, Millis, QueueName, Reason, TopicName};
 
 /// The topic of the stream with this name, if it exists.
-pub(super) fn find_stream(shard: &Shard, name: &QueueName) -> Option<TopicName> {
-    stream_topic(name).filter(|topic| shard.topic_config(topic.as_str()).is_some())
+pub(super) fn find_stream(vhost: &VhostState, name: &QueueName) -> Option<TopicName> {
+    stream_topic(name).filter(|topic| vhost.topic_config(topic.as_str()).is_some())
 }
 
-pub(super) fn stream_status(shard: &Shard, topic: &TopicName) -> QueueStatus {
-    let status = shard
+pub(super) fn stream_status(vhost: &VhostState, topic: &TopicName) -> QueueStatus {
+    let status = vhost
         .topic(topic)
         .map(|view| QueueStatus { messages: view.messages, consumers: view.bindings.len() as u64 });
     status.unwrap_or_default()
@@ -61,12 +61,12 @@ impl VirtualHost {
         if_empty: bool,
     ) -> Result<u64, Exception> {
         let stream = self.queue(name);
-        let view = self.read_current(|shard| shard.topic(&topic).ok_or_else(|| stream.not_found())).await?;
+        let view = self.read_current(|vhost| vhost.topic(&topic).ok_or_else(|| stream.not_found())).await?;
         if if_empty && view.messages > 0 {
             return Err(ReplyCode::PreconditionFailed.because(format_args!("{stream} not empty")));
         }
 
-        self.call(ShardOp::DeleteTopic { topic, if_unused }).await?.map_err(|refusal| {
+        self.call(VhostOp::DeleteTopic { topic, if_unused }).await?.map_err(|refusal| {
             match refusal.reason {
                 Reason::TopicNotFound => stream.not_found(),
                 Reason::TopicHasBindings => {
@@ -92,17 +92,17 @@ impl VirtualHost {
         reader: &QueueName,
     ) -> Result<Attachment, Exception> {
         let stream = self.queue(&request.queue);
-        let last_offset = self.read_current(|shard| {
-            shard
+        let last_offset = self.read_current(|vhost| {
+            vhost
                 .topic(&topic)
-                .map(|view| shard.offset_of_newest(view.id, 1))
+                .map(|view| vhost.offset_of_newest(view.id, 1))
                 .ok_or_else(|| stream.not_found())
         });
         let last_offset = last_offset.await?;
 
-        let start = start_of(request.stream_start, last_offset, self.shard.log_time());
+        let start = start_of(request.stream_start, last_offset, self.handle.log_time());
         let selectors = vec![Filter::match_all().into()];
-        let bind = ShardOp::Bind { topic, queue: reader.clone(), selectors, start, create_topic: false };
+        let bind = VhostOp::Bind { topic, queue: reader.clone(), selectors, start, create_topic: false };
         self.call_as_broker(bind).await?.map_err(|refusal| match refusal.reason {
             Reason::TopicNotFound => stream.not_found(),
             _ => refused(&refusal),
@@ -117,7 +117,7 @@ impl VirtualHost {
 
     /// Does nothing if the reader is already deleted.
     async fn delete_reader(&self, queue: QueueName) -> Result<(), Exception> {
-        self.call_as_broker(ShardOp::DeleteQueue { queue, conditions: DeleteConditions::default() })
+        self.call_as_broker(VhostOp::DeleteQueue { queue, conditions: DeleteConditions::default() })
             .await
             .map(drop)
     }

@@ -1,4 +1,4 @@
-//! Turns the shard's answers to publishes and commits into confirms, returns and exceptions.
+//! Turns the virtual host's answers to publishes and commits into confirms, returns and exceptions.
 
 use super::Connection;
 use super::batch::SubmittedBatch;

@@ -12,14 +12,14 @@ use crate::connection::Block;
 use crate::topology::DIRECT_REPLY_TO;
 use crate::{Call, Pulled, QueueStatus, Reply, ReplyCode, Request};
 use quorate_fuzz::{Source, peak_bytes, run};
-use quorate_machine::{Appended, Discarded, Publishes, Settlement, ShardOp};
+use quorate_machine::{Appended, Discarded, Publishes, Settlement, VhostOp};
 use quorate_types::{Reason, Refusal};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The node's side. It checks that each leased message is settled at most once, and never after its consumer's detach.
 struct Node {
     harness: Harness,
-    operations: VecDeque<ShardOp>,
+    operations: VecDeque<VhostOp>,
     calls: Vec<(u16, Call)>,
     /// The channel of each consumer that can receive messages, by the consumer's number.
     active: BTreeMap<u64, u16>,
@@ -76,11 +76,11 @@ impl Node {
         }
     }
 
-    fn submit(&mut self, op: ShardOp, fragment_bytes: usize) {
+    fn submit(&mut self, op: VhostOp, fragment_bytes: usize) {
         match &op {
-            ShardOp::Publish(publishes) => assert_eq!(publishes.fragment_bytes(), fragment_bytes as u64),
-            ShardOp::Settle { consumer, settlements } => self.settle(consumer.number, settlements),
-            ShardOp::Commit(commit) => {
+            VhostOp::Publish(publishes) => assert_eq!(publishes.fragment_bytes(), fragment_bytes as u64),
+            VhostOp::Settle { consumer, settlements } => self.settle(consumer.number, settlements),
+            VhostOp::Commit(commit) => {
                 assert_eq!(commit.publishes.fragment_bytes(), fragment_bytes as u64);
                 for settle in &commit.settles {
                     self.settle(u128::from_le_bytes(settle.token).try_into().unwrap(), &settle.settlements);
@@ -133,15 +133,15 @@ impl Node {
         let Some(op) = self.operations.pop_front() else { return };
 
         let reply = match op {
-            ShardOp::Settle { .. } if source.one_in(16) => {
+            VhostOp::Settle { .. } if source.one_in(16) => {
                 Err(Refusal::new(Reason::ConsumerNotFound, "deleted"))
             }
-            ShardOp::Publish(_) | ShardOp::Commit(_) if source.one_in(16) => {
+            VhostOp::Publish(_) | VhostOp::Commit(_) if source.one_in(16) => {
                 let reason = if source.boolean() { Reason::BacklogFull } else { Reason::TopicNotFound };
                 Err(Refusal::new(reason, "refused"))
             }
-            ShardOp::Publish(publishes) => Ok(appended(&publishes, source).into_iter().map(Ok).collect()),
-            ShardOp::Commit(commit) => Ok(appended(&commit.publishes, source).into_iter().map(Ok).collect()),
+            VhostOp::Publish(publishes) => Ok(appended(&publishes, source).into_iter().map(Ok).collect()),
+            VhostOp::Commit(commit) => Ok(appended(&commit.publishes, source).into_iter().map(Ok).collect()),
             _ => Ok(Vec::new()),
         };
         self.harness.connection.answered(reply);

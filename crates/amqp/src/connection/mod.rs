@@ -1,7 +1,7 @@
 //! The state machine of one connection.
 //!
 //! This file has the methods that the node calls. `frames` passes each frame to the handshake or to its channel,
-//! `answers` handles the answers of the shard, and `closing` ends the connection.
+//! `answers` handles the answers of the virtual host, and `closing` ends the connection.
 
 mod answers;
 mod batch;
@@ -263,7 +263,7 @@ impl Connection {
         is_sent
     }
 
-    /// Reports that the shard has detached a consumer, because its queue was deleted.
+    /// Reports that the virtual host has detached a consumer, because its queue was deleted.
     pub fn queue_deleted(&mut self, channel: u16, consumer: ConsumerId) {
         self.context.changed_channels.insert(channel);
         self.with_channel(channel, |channel, context| {

@@ -6,7 +6,7 @@
 use super::batch::{Batch, EncodedBatch, Message, SubmittedBatch};
 use crate::request::Request;
 use bytes::Bytes;
-use quorate_machine::{Commit, CommitSettle, Settlement, ShardOp, Verdict};
+use quorate_machine::{Commit, CommitSettle, Settlement, Verdict, VhostOp};
 use quorate_types::{ConsumerId, Limits};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 const BATCH_MESSAGES_MAX: usize = 1_000;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// The most messages that one settle covers. The shard limits both the ranges and the leases of a settle.
+/// The most messages that one settle covers. The virtual host limits both the ranges and the leases of a settle.
 const SETTLED_MESSAGES_MAX: u64 = Settlement::PER_OP_MAX as u64;
 
 /// The memory that an unanswered operation holds in addition to its payloads, in bytes.
@@ -23,7 +23,7 @@ const OPERATION_BYTES: usize = 512;
 /// The least that a message counts towards the limit on unconfirmed bytes. So a burst of tiny messages fits the send window of a consumer.
 const MESSAGE_BYTES_MIN: usize = 512;
 
-/// The requests of a connection, and its operations that the shard has not answered.
+/// The requests of a connection, and its operations that the virtual host has not answered.
 #[derive(Debug, Default)]
 pub(super) struct Operations {
     batch: Batch,
@@ -114,7 +114,7 @@ impl Operations {
         self.flush();
 
         let EncodedBatch { publishes, fragments, submitted } = batch.encode();
-        let op = ShardOp::Commit(Box::new(Commit { settles, publishes, must_store }));
+        let op = VhostOp::Commit(Box::new(Commit { settles, publishes, must_store }));
         self.submit(op, fragments, Unanswered::Commit { channel, batch: submitted });
     }
 
@@ -172,7 +172,7 @@ impl Operations {
 
         while let Some((consumer, Settle { settlements, awaited_by, .. })) = self.settles.pop_first() {
             self.submit(
-                ShardOp::Settle { consumer, settlements },
+                VhostOp::Settle { consumer, settlements },
                 Bytes::new(),
                 Unanswered::Settle { awaited_by },
             );
@@ -185,16 +185,16 @@ impl Operations {
         }
 
         let EncodedBatch { publishes, fragments, submitted } = std::mem::take(&mut self.batch).encode();
-        self.submit(ShardOp::Publish(publishes), fragments, Unanswered::Publish(submitted));
+        self.submit(VhostOp::Publish(publishes), fragments, Unanswered::Publish(submitted));
     }
 
-    fn submit(&mut self, op: ShardOp, fragment: Bytes, operation: Unanswered) {
+    fn submit(&mut self, op: VhostOp, fragment: Bytes, operation: Unanswered) {
         for channel in operation.awaited_by() {
             *self.awaited.entry(channel).or_default() += 1;
         }
 
         let messages = match &op {
-            ShardOp::Publish(publishes) => usize::try_from(publishes.messages()).unwrap_or_default(),
+            VhostOp::Publish(publishes) => usize::try_from(publishes.messages()).unwrap_or_default(),
             _ => 0,
         };
         let bytes = OPERATION_BYTES + fragment.len().max(messages * MESSAGE_BYTES_MIN);

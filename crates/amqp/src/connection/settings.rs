@@ -11,7 +11,7 @@ pub struct Settings {
     pub version: String,
     /// The server property `cluster_name`.
     pub cluster_name: String,
-    /// The limits of the state machine. A connection refuses a message that the shard would refuse.
+    /// The limits of the state machine. A connection refuses a message that the virtual host would refuse.
     pub limits: Limits,
     /// The most bytes of messages in one transaction.
     pub transaction_bytes_max: usize,

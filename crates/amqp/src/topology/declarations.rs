@@ -1,4 +1,5 @@
-//! Reads `queue.declare` and `exchange.declare`. The shard checks a declaration again, but applications expect RabbitMQ's words.
+//! Reads `queue.declare` and `exchange.declare`. The virtual host checks a declaration again, but applications expect
+//! RabbitMQ's words.
 
 use super::{Resource, parse_exchange_name};
 use crate::codec::method::{ExchangeDeclare, QueueDeclare};

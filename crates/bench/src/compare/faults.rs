@@ -48,7 +48,7 @@ impl Cluster {
     }
 
     /// Returns the index, starting at 0, of the node that leads the JetStream stream `topic` or the RabbitMQ queue
-    /// `queue`. For Quorate, both are ignored, and the leader is that of the default virtual host's shard.
+    /// `queue`. For Quorate, both are ignored, and the leader is that of the default virtual host.
     pub(crate) async fn leader(&self, topic: &str, queue: &str) -> Result<usize> {
         match self.broker {
             Broker::Quorate | Broker::QuorateBaseline | Broker::QuorateAmqp => {
@@ -68,7 +68,7 @@ impl Cluster {
 
 async fn quorate_leader(addresses: &[String]) -> Result<usize> {
     let status = Client::connect(addresses, ClientOptions::default()).await?.status().await?;
-    let shard = status.groups.iter().find(|group| group.id == GROUP && group.leader != 0);
+    let group = status.groups.iter().find(|group| group.id == GROUP && group.leader != 0);
     // Nodes are numbered from 1.
-    Ok(usize::try_from(shard.context("the shard has no leader")?.leader)?.saturating_sub(1))
+    Ok(usize::try_from(group.context("the virtual host has no leader")?.leader)?.saturating_sub(1))
 }

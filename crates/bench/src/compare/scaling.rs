@@ -1,4 +1,4 @@
-//! `compare scaling`: measures how shards divide the work of a topic among the nodes.
+//! `compare scaling`: measures how virtual hosts divide the work of publishing among the nodes.
 //!
 //! One machine cannot show the throughput of a larger cluster, because the nodes share its cores. With a machine for
 //! each node, the busiest node sets the limit. So this measures that node's CPU time for each message of the whole cluster.
@@ -14,23 +14,23 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const VHOST: &str = "scaling";
+const VHOST_PREFIX: &str = "scaling-";
 
-/// A node starts to hand shards over five seconds after their election, and moves one per second.
-const SPREAD_TIMEOUT: Duration = Duration::from_secs(20);
+/// A node starts to hand groups over five seconds after their election, and moves one per second.
+const BALANCE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The size of a cluster and of its virtual host.
+/// The size of a cluster, and the number of its virtual hosts that have a publisher.
 #[derive(Clone, Copy, Debug)]
 struct Size {
     nodes: u16,
-    shards: u32,
+    vhosts: u32,
 }
 
 const SIZES: [Size; 4] = [
-    Size { nodes: 3, shards: 1 },
-    Size { nodes: 3, shards: 3 },
-    Size { nodes: 6, shards: 6 },
-    Size { nodes: 9, shards: 9 },
+    Size { nodes: 3, vhosts: 1 },
+    Size { nodes: 3, vhosts: 3 },
+    Size { nodes: 6, vhosts: 6 },
+    Size { nodes: 9, vhosts: 9 },
 ];
 
 /// CPU time for each confirmed message, in microseconds.
@@ -49,17 +49,17 @@ pub(crate) async fn table(rounds: u32, duration: Duration, paths: &Paths) -> Res
         }
     }
 
-    let mut text = "| nodes | shards | busiest node, µs per message | all nodes, µs per message |\n|---:|---:|---:|---:|\n".to_owned();
-    for (Size { nodes, shards }, costs) in SIZES.iter().zip(costs) {
+    let mut text = "| nodes | virtual hosts | busiest node, µs per message | all nodes, µs per message |\n|---:|---:|---:|---:|\n".to_owned();
+    for (Size { nodes, vhosts }, costs) in SIZES.iter().zip(costs) {
         let busiest = cell(Spread::of(costs.iter().map(|cost| cost.busiest_node).collect()), 2);
         let all = cell(Spread::of(costs.iter().map(|cost| cost.all_nodes).collect()), 2);
-        text += &format!("| {nodes} | {shards} | {busiest} | {all} |\n");
+        text += &format!("| {nodes} | {vhosts} | {busiest} | {all} |\n");
     }
 
     Ok(text)
 }
 
-/// Starts a cluster, and runs one publisher for each shard of a topic that is spread over all shards.
+/// Starts a cluster, and runs one publisher in each virtual host.
 async fn measure(size: Size, duration: Duration, paths: &Paths) -> Result<Cost> {
     let directory = paths.new_data_directory("scaling")?;
     let mut cluster = LocalCluster::new(&ClusterSpec {
@@ -71,18 +71,24 @@ async fn measure(size: Size, duration: Duration, paths: &Paths) -> Result<Cost> 
     cluster.start_all()?;
     cluster.wait_ready(READY_TIMEOUT, |_, _| {}).await?;
 
-    let client = Client::connect(&cluster.addresses(), ClientOptions::default()).await?.vhost(VHOST);
-    client.create_vhost(VHOST, size.shards).await?;
+    let client = Client::connect(&cluster.addresses(), ClientOptions::default()).await?;
+    let load = Load { producers: size.vhosts, until: StopCondition::Elapsed(duration), ..Load::default() };
 
-    let load = Load { producers: size.shards, until: StopCondition::Elapsed(duration), ..Load::default() };
-    for topic in &load.layout().topics {
-        let config = Settings::new().spread(true).retention_bytes(1 << 40);
-        client.create_topic(topic, config).await?;
+    let mut vhost_clients = Vec::new();
+    for number in 0..size.vhosts {
+        let name = format!("{VHOST_PREFIX}{number}");
+        client.create_vhost(&name).await?;
+
+        let vhost_client = client.vhost(&name);
+        for topic in &load.layout().topics {
+            vhost_client.create_topic(topic, Settings::new().retention_bytes(1 << 40)).await?;
+        }
+        vhost_clients.push(vhost_client);
     }
 
-    wait_for_spread_leaders(&client, size).await?;
+    wait_for_balanced_leaders(&client, size).await?;
 
-    let target = Quorate::new((0..size.shards).map(|shard| client.on_shard(shard)).collect());
+    let target = Quorate::new(vhost_clients);
     let before = cpu_seconds(&cluster)?;
     let report = run(&target, &load, |_| {}).await?;
     let after = cpu_seconds(&cluster)?;
@@ -92,19 +98,24 @@ async fn measure(size: Size, duration: Duration, paths: &Paths) -> Result<Cost> 
     Ok(Cost { busiest_node: costs.clone().fold(0.0, f64::max), all_nodes: costs.sum() })
 }
 
-/// Waits until each shard has its leader on another node.
-async fn wait_for_spread_leaders(client: &Client, size: Size) -> Result<()> {
-    let deadline = Instant::now() + SPREAD_TIMEOUT;
+/// Waits until each virtual host has its leader on another node.
+async fn wait_for_balanced_leaders(client: &Client, size: Size) -> Result<()> {
+    let deadline = Instant::now() + BALANCE_TIMEOUT;
 
     loop {
         let groups = client.status().await?.groups;
-        let shards = groups.iter().filter(|group| group.vhost == VHOST);
-        let leaders: BTreeSet<_> = shards.map(|group| group.leader).filter(|leader| *leader != 0).collect();
+        let vhosts = groups.iter().filter(|group| group.vhost.starts_with(VHOST_PREFIX));
+        let leaders: BTreeSet<_> = vhosts.map(|group| group.leader).filter(|leader| *leader != 0).collect();
 
-        if leaders.len() == size.shards as usize {
+        if leaders.len() == size.vhosts as usize {
             return Ok(());
         }
-        ensure!(Instant::now() < deadline, "only {} nodes lead the {} shards", leaders.len(), size.shards);
+        ensure!(
+            Instant::now() < deadline,
+            "only {} nodes lead the {} virtual hosts",
+            leaders.len(),
+            size.vhosts
+        );
         sleep(Duration::from_millis(250)).await;
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::users::{add_permissions, permissions_json, topic_permission};
-use crate::admin::topology::merge::page_size;
+use crate::admin::topology::paging::page_size;
 use crate::admin::{administrators, link_owners, read_system};
 use crate::auth::{Caller, NameMatcher, Passwords, tags};
 use crate::data::gateway::Gateway;

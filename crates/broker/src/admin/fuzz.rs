@@ -89,7 +89,7 @@ fn fuzz_copy_part() {
         assert_eq!(parse_restore_token(&token).is_ok(), token.len() == 16);
 
         let part = match source.byte() % 4 {
-            0 => Part::Header(v1::BackupHeader { shard: 1, shards: 2, ..any(source) }),
+            0 => Part::Header(any(source)),
             1 => Part::Rows(any(source)),
             2 => Part::Entries(any(source)),
             _ => Part::Trailer(any(source)),

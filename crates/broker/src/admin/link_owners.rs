@@ -4,7 +4,7 @@ use crate::admin::definitions::call_all;
 use crate::admin::read_system;
 use crate::data::gateway::Gateway;
 use futures::{FutureExt, StreamExt, stream};
-use quorate_machine::{Link, LinkChange, LinkKind, ShardOp, System};
+use quorate_machine::{Link, LinkChange, LinkKind, System, VhostOp};
 use quorate_types::{GroupId, Reason, Refusal, UserName};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,32 +14,31 @@ const DELETED: &str = " (deleted)";
 /// Leaves room for that suffix in the 254 bytes of a name.
 const NAME_BYTES_MAX: usize = 240;
 
-/// The most shards that are read at a time. Each answer can have 3 MiB.
-const SHARDS_AT_ONCE: usize = 16;
+/// The most virtual hosts that are read at a time. Each answer can have 3 MiB.
+const VHOSTS_AT_ONCE: usize = 16;
 
 /// Gives the links of these users an owner that does not exist, and deletes their moves. Can be repeated.
 ///
-/// Call this after the users are deleted, so that they store no further link, and an unavailable shard does not keep them.
+/// Call this after the users are deleted, so that they store no further link, and an unavailable virtual host does not
+/// keep them.
 ///
 /// # Errors
-/// The refusal of a shard. The links of the other shards are changed.
+/// The refusal of a virtual host. The links of the other virtual hosts are changed.
 pub(crate) async fn disown(gateway: &Gateway, users: &BTreeSet<UserName>) -> Result<(), Refusal> {
     if users.is_empty() {
         return Ok(());
     }
 
-    // A virtual host with several shards has no links.
-    let mut vhosts = read_system(gateway, System::usable_vhosts).await?;
-    vhosts.retain(|vhost| vhost.groups.len() == 1);
+    let vhosts = read_system(gateway, System::usable_vhosts).await?;
 
     let changes: Vec<_> = vhosts
         .iter()
         .map(|vhost| {
-            let change = disown_in(gateway, vhost.groups[0], users);
+            let change = disown_in(gateway, vhost.group, users);
             change.map(move |result| (vhost, result)).boxed()
         })
         .collect();
-    let mut results = stream::iter(changes).buffer_unordered(SHARDS_AT_ONCE);
+    let mut results = stream::iter(changes).buffer_unordered(VHOSTS_AT_ONCE);
 
     let mut outcome = Ok(());
     while let Some((vhost, result)) = results.next().await {
@@ -58,7 +57,7 @@ async fn disown_in(gateway: &Gateway, group: GroupId, users: &BTreeSet<UserName>
     let mut changes = Vec::new();
     for link in gateway.query_links(group).await?.rows {
         if let Some(owner) = link.owner.as_ref().filter(|owner| users.contains(*owner)) {
-            changes.push(ShardOp::ChangeLink(without_owner(&link, owner)?).into());
+            changes.push(VhostOp::ChangeLink(without_owner(&link, owner)?).into());
         }
     }
 

@@ -1,13 +1,13 @@
-//! Checks new links, changes links, and lists the links of a shard.
+//! Checks new links, changes links, and lists the links of a virtual host.
 
 use crate::admin::outdated_links;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::auth::Caller;
 use crate::auth::Requirement::{ChangePolicies, Global, MessagingIn, OnAllNames};
 use crate::data::gateway::Gateway;
-use crate::data::links::{LinkReport, LinkState, LinkStatus, ShardLinks};
+use crate::data::links::{LinkReport, LinkState, LinkStatus, VhostLinks};
 use crate::net::ConnectError;
-use quorate_machine::{Answer, Link, LinkChange, LinkKey, LinkKind, LinkPause, ShardOp};
+use quorate_machine::{Answer, Link, LinkChange, LinkKey, LinkKind, LinkPause, VhostOp};
 use quorate_topology::stream_topic;
 use quorate_types::Permission::Administer;
 use quorate_types::{GroupId, NAME_BYTES_MAX, QueueName, Reason, Refusal, UserName};
@@ -166,8 +166,7 @@ pub(crate) async fn check_not_from_stream(
     let Some((vhost, queue)) = summary.source_vhost.zip(summary.source_queue) else { return Ok(()) };
     let Some(topic) = QueueName::parse(&queue).ok().as_ref().and_then(stream_topic) else { return Ok(()) };
 
-    let catalog =
-        Box::pin(Catalog::fetch(gateway, &vhost, 0, Names::of([topic.as_str()]), Names::NONE)).await;
+    let catalog = Box::pin(Catalog::fetch(gateway, &vhost, Names::of([topic.as_str()]), Names::NONE)).await;
     if will_be_stream(&vhost, &queue) || catalog.is_ok_and(|catalog| catalog.topics.contains_key(&topic)) {
         return Err(Refusal::invalid(
             "a stream cannot be the source: it does not remember which messages were moved",
@@ -225,18 +224,18 @@ pub(crate) async fn change(
     group: GroupId,
     change: LinkChange,
 ) -> Result<Answer, Refusal> {
-    let answer = gateway.call(group, ShardOp::ChangeLink(change), gateway.deadline()).await?;
+    let answer = gateway.call(group, VhostOp::ChangeLink(change), gateway.deadline()).await?;
 
     outdated_links::wait_until_stopped(gateway, vhost, group).await;
     Ok(answer)
 }
 
-/// Reads the links of a shard. The caller must check permissions.
+/// Reads the links of a virtual host. The caller must check permissions.
 ///
 /// # Errors
 /// A retryable refusal.
 pub(crate) async fn fetch(gateway: &Gateway, group: GroupId, secrets: Secrets) -> Result<LinkList, Refusal> {
-    let ShardLinks { mut rows, reports, .. } = Box::pin(gateway.query_links(group)).await?;
+    let VhostLinks { mut rows, reports, .. } = Box::pin(gateway.query_links(group)).await?;
     let mut statuses: BTreeMap<_, _> =
         reports.into_iter().map(|report| (report.key, report.status)).collect();
     rows.sort_by(|a, b| a.key.cmp(&b.key));

@@ -15,7 +15,7 @@ use crate::observe::sessions::is_mqtt_session;
 use crate::observe::stats::{GroupStats, NodeStats};
 use parking_lot::Mutex;
 use quorate_consensus::{Group, Lag, Members, Registry};
-use quorate_machine::{Machine, NodeRecord, Shard, System};
+use quorate_machine::{Machine, NodeRecord, System, VhostState};
 use quorate_storage::Storage;
 use quorate_types::{GroupId, Millis, NodeId, Voter};
 use quorate_wire::ServerTls;
@@ -107,8 +107,8 @@ impl NodeStatus {
     }
 
     /// Why this node is not ready to serve. `None` if it is not draining, runs all its groups, votes where it should,
-    /// has nearly caught up with the leaders, and both reaches them and is reached. A node without shards needs only group
-    /// 0: it forwards calls to other nodes. A shard that has lost its majority does not count.
+    /// has nearly caught up with the leaders, and both reaches them and is reached. A node without virtual hosts needs only
+    /// group 0: it forwards calls to other nodes. A virtual host that has lost its majority does not count.
     pub(crate) fn unready_reason(&self) -> Option<String> {
         if self.gateway.is_draining() {
             let why = if self.gateway.is_shutting_down() { "stopping" } else { "being drained" };
@@ -156,10 +156,10 @@ impl NodeStatus {
             return Some(format!("this node makes no progress in group {id}"));
         }
         if !liveness.may_deliver(id) {
-            // No other node could serve such a shard either, and a load balancer must keep this node for the other virtual hosts.
-            let is_shard_down = id != GroupId::SYSTEM && !self.hears_majority_of(group);
+            // No other node could serve such a virtual host either, and a load balancer must keep this node for the others.
+            let is_vhost_down = id != GroupId::SYSTEM && !self.hears_majority_of(group);
 
-            return (!is_shard_down).then(|| format!("the leader of group {id} does not answer this node"));
+            return (!is_vhost_down).then(|| format!("the leader of group {id} does not answer this node"));
         }
         // After a restart with a new address, this node reaches the leader long before the leader reaches this node.
         if !group.is_reached_by_leader(liveness.session_timeout() / 2) {
@@ -198,11 +198,11 @@ impl NodeStatus {
 
         let mut groups = Vec::new();
         for group in self.registry.groups() {
-            let stats = group.read(|m| m.shard().map(|s| (s.stats(topics_max), s.mqtt_stats())));
-            let (mut shard, mqtt) = stats.unwrap_or_default();
-            shard.queues_total =
-                shard.queues_total.saturating_sub(usize::try_from(mqtt.sessions).unwrap_or(usize::MAX));
-            topics_max -= shard.topics.len();
+            let both = group.read(|m| m.vhost().map(|s| (s.stats(topics_max), s.mqtt_stats())));
+            let (mut stats, mqtt) = both.unwrap_or_default();
+            stats.queues_total =
+                stats.queues_total.saturating_sub(usize::try_from(mqtt.sessions).unwrap_or(usize::MAX));
+            topics_max -= stats.topics.len();
 
             let pending = gateway.local_group(group.id()).map(|local| local.forwarder.pending_operations());
             groups.push(GroupStats {
@@ -211,10 +211,10 @@ impl NodeStatus {
                 time_ahead: self.time_ahead(&group),
                 pending_operations: pending.unwrap_or(0),
                 memory_bytes: pressure.footprint_of(group.id()).bytes(),
-                shard,
+                stats,
                 mqtt,
                 largest_backlog: group
-                    .read(|machine| machine.shard().filter(|_| shown_max > 0)?.largest_backlog()),
+                    .read(|machine| machine.vhost().filter(|_| shown_max > 0)?.largest_backlog()),
                 queues: reports.remove(&group.id()).unwrap_or_default(),
             });
         }
@@ -285,7 +285,7 @@ impl NodeStatus {
 
         for group in self.registry.groups() {
             group.read(|machine| {
-                let queues = machine.shard().into_iter().flat_map(Shard::all_queue_stats);
+                let queues = machine.vhost().into_iter().flat_map(VhostState::all_queue_stats);
                 let queues = queues.filter(|queue| !is_mqtt_session(queue.name.as_str()));
                 queues.for_each(|queue| selection.add(group.id(), queue));
             });
@@ -304,7 +304,7 @@ impl NodeStatus {
     fn vhosts(&self) -> BTreeMap<GroupId, String> {
         let names = self.state.read(|system| {
             let all = system.vhosts().into_iter();
-            all.flat_map(|n| n.groups.into_iter().map(move |group| (group, n.name.to_string()))).collect()
+            all.map(|vhost| (vhost.group, vhost.name.to_string())).collect()
         });
         names.unwrap_or_default()
     }

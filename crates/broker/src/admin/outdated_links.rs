@@ -2,7 +2,7 @@
 
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::data::gateway::Gateway;
-use crate::data::links::{LinkStatus, LinkVersion, ShardLinks};
+use crate::data::links::{LinkStatus, LinkVersion, VhostLinks};
 use quorate_machine::{Link, LinkKind};
 use quorate_topology::Upstreams;
 use quorate_types::{GroupId, Refusal};
@@ -29,8 +29,8 @@ struct Federation<'a> {
     sets: BTreeMap<&'a str, Vec<String>>,
 }
 
-/// Waits until no link of a shard runs with a former definition, or for a policy that no longer applies. Also waits until
-/// each link collects the messages of its exchange.
+/// Waits until no link of a virtual host runs with a former definition, or for a policy that no longer applies. Also waits
+/// until each link collects the messages of its exchange.
 ///
 /// The change is already durable, so a failure to see its effect is no error.
 pub(crate) async fn wait_until_stopped(gateway: &Gateway, vhost: &str, group: GroupId) {
@@ -58,7 +58,7 @@ async fn any_runs(gateway: &Gateway, vhost: &str, group: GroupId) -> Result<bool
         return Ok(false);
     }
 
-    let catalog = Catalog::fetch(gateway, vhost, 0, Names::All, names(&derived, QUEUE)).await?;
+    let catalog = Catalog::fetch(gateway, vhost, Names::All, names(&derived, QUEUE)).await?;
     let federation = Federation::new(gateway, &links, &catalog);
     Ok(!derived.iter().all(|status| federation.selects(status))
         || upstreams.iter().any(|row| federation.has_unprepared(row, &links)))
@@ -69,7 +69,7 @@ fn names(links: &[&LinkStatus], label: &str) -> Names {
 }
 
 impl<'a> Federation<'a> {
-    fn new(gateway: &Gateway, links: &'a ShardLinks, catalog: &'a Catalog) -> Self {
+    fn new(gateway: &Gateway, links: &'a VhostLinks, catalog: &'a Catalog) -> Self {
         let exchanges =
             catalog.topics.iter().map(|(name, topic)| ((EXCHANGE, name.as_str()), &topic.declaration));
         let queues = catalog.queues.iter().map(|(name, queue)| ((QUEUE, name.as_str()), &queue.declaration));
@@ -97,7 +97,7 @@ impl<'a> Federation<'a> {
     }
 
     /// Whether an exchange has not yet tried to copy its bindings to this upstream.
-    fn has_unprepared(&self, upstream: &Link, links: &ShardLinks) -> bool {
+    fn has_unprepared(&self, upstream: &Link, links: &VhostLinks) -> bool {
         let version = Some(LinkVersion::of(upstream));
         let prepared = links.reports.iter().filter(|report| report.status.prepared_for == version);
         let prepared = BTreeSet::from_iter(

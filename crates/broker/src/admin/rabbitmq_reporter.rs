@@ -8,7 +8,7 @@ use crate::observe::metrics::rabbitmq::{
 };
 use parking_lot::Mutex;
 use quorate_consensus::Group;
-use quorate_machine::Shard;
+use quorate_machine::VhostState;
 use quorate_topology::stream_name;
 use quorate_types::GroupId;
 use std::collections::BTreeMap;
@@ -50,8 +50,8 @@ impl RabbitMqReporter {
         let needs_ages = endpoint != Endpoint::Aggregated;
         for host in hosts.iter().filter(|host| endpoint.includes(&host.name)) {
             host.group.read(|machine| {
-                if let Some(shard) = machine.shard() {
-                    add_queues(&mut queues, &host.name, shard, needs_ages);
+                if let Some(state) = machine.vhost() {
+                    add_queues(&mut queues, &host.name, state, needs_ages);
                 }
             });
         }
@@ -77,10 +77,8 @@ impl RabbitMqReporter {
         groups.retain(|group| quorum_age(group).is_some_and(|age| age < self.leader_lease));
 
         let hosts = groups.into_iter().filter_map(|group| {
-            let name = status.state.read(|system| {
-                let vhost = system.vhost_of(group.id())?;
-                (vhost.groups.len() == 1).then(|| vhost.name.as_str().into())
-            })??;
+            let name =
+                status.state.read(|system| Some(system.vhost_of(group.id())?.name.as_str().into()))??;
 
             Some(LedHost { name, term: group.leading_term()?, group })
         });
@@ -113,8 +111,8 @@ impl QueueChurn {
             let key = (host.group.id(), host.term);
             let totals = host.group.read(|machine| {
                 machine
-                    .shard()
-                    .map(|shard| Churn { opened: shard.queues_created(), closed: shard.queues_deleted() })
+                    .vhost()
+                    .map(|state| Churn { opened: state.queues_created(), closed: state.queues_deleted() })
             });
             let totals = totals.unwrap_or_default();
 
@@ -129,8 +127,8 @@ impl QueueChurn {
 }
 
 /// Adds the queues and streams that the management API lists.
-fn add_queues(table: &mut QueueTable, virtual_host: &Arc<str>, shard: &Shard, needs_ages: bool) {
-    for queue in shard.queue_lengths() {
+fn add_queues(table: &mut QueueTable, virtual_host: &Arc<str>, state: &VhostState, needs_ages: bool) {
+    for queue in state.queue_lengths() {
         let messages = queue.counters.messages(queue.unmoved);
         let has_age = needs_ages && messages > 0;
         let figures = QueueFigures {
@@ -138,14 +136,14 @@ fn add_queues(table: &mut QueueTable, virtual_host: &Arc<str>, shard: &Shard, ne
             ready: queue.counters.ready,
             unacked: queue.counters.leased,
             consumers: queue.consumers as u64,
-            oldest_stored: if has_age { shard.oldest_stored(queue.name.as_str()) } else { None },
+            oldest_stored: if has_age { state.oldest_stored(queue.name.as_str()) } else { None },
         };
         table.add(virtual_host, queue.name.as_str(), figures);
     }
 
-    for topic in shard.topic_names() {
+    for topic in state.topic_names() {
         let Some(name) = stream_name(topic.as_str()) else { continue };
-        let Some(view) = shard.topic(topic) else { continue };
+        let Some(view) = state.topic(topic) else { continue };
 
         let figures = QueueFigures {
             messages: view.messages,

@@ -5,7 +5,7 @@ use crate::data::links::{LinkReport, LinkState};
 use quorate_wire::v1;
 use std::collections::BTreeSet;
 
-/// The names of the queues of one shard whose links do not run.
+/// The names of the queues of one virtual host whose links do not run.
 #[derive(Default)]
 pub(crate) struct StoppedLinks {
     blocked: BTreeSet<String>,
@@ -40,10 +40,8 @@ pub(crate) async fn mark_queues(gateway: &Gateway, vhost: &str, queues: &mut [v1
         return;
     }
 
-    // A virtual host with several shards has no links.
-    let location = gateway.shards(vhost).await.and_then(|shards| shards.given_or_only(None));
-    let Ok(location) = location else { return };
-    let stopped = StoppedLinks::new(Box::pin(gateway.query_link_reports(location.group)).await);
+    let Ok(group) = gateway.group_of(vhost).await else { return };
+    let stopped = StoppedLinks::new(Box::pin(gateway.query_link_reports(group)).await);
 
     for queue in queues {
         stopped.mark(&queue.name, queue.consumers, queue.health.as_mut());

@@ -11,5 +11,5 @@ pub use as_node::{PeerPortError, connect_as_node};
 pub use broker::Broker;
 pub(crate) use broker::Services;
 pub use calls::{Admin, HostReplicas, VirtualHost, definitions_requirements};
-pub use proxy::{CallTarget, Proxy};
+pub use proxy::Proxy;
 pub use relay::{Handover, Opened, Relay};

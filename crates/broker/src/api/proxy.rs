@@ -1,12 +1,11 @@
-//! Finds the node that can serve a call for a shard without a replica on this node.
+//! Finds the node that can serve a call for a virtual host without a replica on this node.
 
 use crate::cluster::peer_pool::PeerPool;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
-use crate::data::session::group_of;
 use parking_lot::Mutex;
 use quorate_machine::{NodeRecord, System};
-use quorate_types::{GroupId, Refusal};
+use quorate_types::Refusal;
 use quorate_wire::{self as wire, ChannelOptions, Connect, Traffic};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,17 +46,13 @@ impl Proxy {
         pools.entry(user.to_owned()).or_insert_with(new_pool).channel(address, Traffic::Bulk)
     }
 
-    /// The node to which a call is forwarded. `None` if this node handles it.
-    pub async fn remote_node(&self, target: Option<CallTarget>) -> Option<NodeRecord> {
-        let target = target?;
+    /// The node to which a call for `vhost` is forwarded. `None` if this node handles it, which includes reporting an
+    /// unknown virtual host.
+    pub fn remote_node(&self, vhost: &str) -> Option<NodeRecord> {
+        let name = wire::vhost(vhost).ok()?;
+        let group = self.state.read(|system| system.vhost(&name))??.group;
 
-        // A node with all shards is best, because later requests of a stream may name other topics.
-        if let Some(node) = self.gateway.node_with_replicas(&target.groups(&self.state)?) {
-            return Some(node);
-        }
-
-        let group = Box::pin(target.group_of_topic(&self.gateway)).await?;
-        self.gateway.node_with_replicas(&[group])
+        self.gateway.node_with_replica(group)
     }
 
     pub(super) fn is_needed(&self) -> bool {
@@ -73,55 +68,5 @@ impl Proxy {
         };
         let state = self.state.clone();
         state.follow(has_all, |has_all| self.has_all_groups.store(has_all, Ordering::Relaxed)).await;
-    }
-}
-
-/// The virtual host that a call targets, and the shard or session if the call names one.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct CallTarget {
-    /// Empty for `/`.
-    pub vhost: String,
-    /// The shard's number.
-    pub shard: Option<u32>,
-    /// The client's session, which belongs to one group. 0 means no session.
-    pub session: u64,
-    /// The topic, if it can determine the shard. Otherwise empty.
-    pub topic: String,
-    /// The key of one message of a publish. All keys of a valid publish belong to the same shard.
-    pub key: Vec<u8>,
-}
-
-impl CallTarget {
-    /// The groups that the call may need. `None` if the target is unknown, in which case this node serves the call and
-    /// reports the error.
-    fn groups(&self, state: &ClusterState) -> Option<Vec<GroupId>> {
-        let name = wire::vhost(&self.vhost).ok()?;
-        let groups = state.read(|system| system.vhost(&name))??.groups;
-        if self.session != 0 {
-            return Some(vec![group_of(self.session)]).filter(|of| groups.contains(&of[0]));
-        }
-        match self.shard {
-            Some(shard) => groups.get(shard as usize).map(|group| vec![*group]),
-            None => Some(groups),
-        }
-    }
-
-    /// The group to which the topic or key belongs. `None` if the call names a shard or a session, or no topic.
-    async fn group_of_topic(&self, gateway: &Gateway) -> Option<GroupId> {
-        if self.session != 0 || self.shard.is_some() {
-            return None;
-        }
-
-        let topic = wire::topic(&self.topic).ok()?;
-        let vhost = gateway.shards(&self.vhost).await.ok()?;
-
-        let mut shard = vhost.shards().home_shard(topic.as_str());
-        if let Some(of_key) = vhost.shards().shard_for_key(&self.key).filter(|of_key| *of_key != shard)
-            && gateway.is_spread(&vhost, &topic).await.ok()?
-        {
-            shard = of_key;
-        }
-
-        Some(vhost.by_number(shard).ok()?.group)
     }
 }

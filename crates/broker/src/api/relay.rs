@@ -1,4 +1,4 @@
-//! Passes a connection on to a node that has a replica of its shard.
+//! Passes a connection on to a node that has a replica of its virtual host.
 //!
 //! The first node checks the login, hands the result of the handshake over, and then only copies bytes. The second node
 //! serves the connection like any other, and never passes it on again.
@@ -8,7 +8,7 @@ use crate::auth::Caller;
 use crate::cluster::relays::RelayEnd;
 use crate::config::ports::Protocol;
 use crate::data::gateway::Gateway;
-use crate::messaging::{OpenOptions, ShardClient};
+use crate::messaging::{OpenOptions, VhostClient};
 use crate::net::{Admission, Client, Server};
 use bytes::Bytes;
 use futures::future::{Either, select};
@@ -47,7 +47,7 @@ pub struct Handover {
 /// The result of [`Broker::open`].
 pub enum Opened {
     /// This node serves the connection.
-    Local(Arc<ShardClient>),
+    Local(Arc<VhostClient>),
     /// Another node has taken over, and waits for the client's bytes.
     Relayed(Relay),
 }
@@ -60,11 +60,11 @@ pub struct Relay {
 }
 
 impl Broker {
-    /// Opens the only shard of a virtual host for a connection, or hands the connection over to a node that has a replica. Pass no
-    /// `handover` for a connection that is already relayed.
+    /// Opens a virtual host for a connection, or hands the connection over to a node that has a replica. Pass no `handover` for a
+    /// connection that is already relayed.
     ///
     /// # Errors
-    /// As [`Self::vhost`] and [`crate::Vhost::open`]. `WRONG_SHARD` if the virtual host has several shards.
+    /// As [`Self::vhost`] and [`crate::Vhost::open`].
     pub async fn open(
         &self,
         client: &Client,
@@ -73,14 +73,13 @@ impl Broker {
         handover: Option<Handover>,
     ) -> Result<Opened, Refusal> {
         let vhost = self.vhost(client, vhost).await?;
-        let location = vhost.shards().given_or_only(None)?;
         let gateway = &vhost.gateway;
         gateway.check_serving()?;
 
-        let targets = gateway.nodes_with_replicas(&[location.group]);
+        let targets = gateway.nodes_with_replica(vhost.group());
         let Some((Handover { protocol, state }, (last, preferred))) = handover.zip(targets.split_last())
         else {
-            return vhost.open(location, options).await.map(Opened::Local);
+            return vhost.open(options).await.map(Opened::Local);
         };
 
         let caller = client.caller.to_header().map(|header| header.as_bytes().to_vec());
@@ -182,7 +181,7 @@ async fn hand_over(
     };
 
     timeout(CONNECT_TIMEOUT, send).await.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
-        let text = format!("cannot reach node {}, which has the shard: {error}", target.node);
+        let text = format!("cannot reach node {}, which has the virtual host: {error}", target.node);
         Refusal::new(Reason::Unavailable, text)
     })
 }

@@ -1,7 +1,7 @@
 //! Authentication and authorization.
 //!
-//! [`AuthLayer`] identifies the caller before any service sees a call. [`Rules`] says what each operation of a shard
-//! requires, and `api::calls` does so for queries and for the administration of the cluster.
+//! [`AuthLayer`] identifies the caller before any service sees a call. [`Rules`] says what each operation of a
+//! virtual host requires, and `api::calls` does so for queries and for the administration of the cluster.
 //! Users and roles are stored in the system group (group 0), and each node keeps a copy in memory (`view`).
 
 mod access;

@@ -1,4 +1,4 @@
-//! The permissions that each operation of a shard, and each setting, requires in every protocol.
+//! The permissions that each operation of a virtual host, and each setting, requires in every protocol.
 //!
 //! Grants govern names: a user who may consume from a queue receives whatever is in it. Topic permissions govern routing keys. An
 //! operation whose effect is not confined to some keys therefore needs all keys of its topic.
@@ -8,7 +8,7 @@ use super::Requirement::{
     OneOfOnName,
 };
 use quorate_machine::{
-    DeadLetterAction, DeadLetterSource, Entity, MqttOp, Publishes, ShardOp, delayed_topic,
+    DeadLetterAction, DeadLetterSource, Entity, MqttOp, Publishes, VhostOp, delayed_topic,
 };
 use quorate_topology::{Reach, Settings, stream_name};
 use quorate_types::Permission::{self, Administer, Configure, Consume, Publish};
@@ -39,40 +39,40 @@ pub struct Rules<'a, E> {
 impl<E> Rules<'_, E> {
     /// Checks an operation. The match has no wildcard, so that each new operation needs a decision.
     #[expect(clippy::too_many_lines, reason = "one arm for each operation")]
-    pub fn operation(&self, op: &ShardOp) -> Result<(), E> {
+    pub fn operation(&self, op: &VhostOp) -> Result<(), E> {
         let vhost = self.vhost;
 
         match op {
-            ShardOp::Declare(declare) => {
+            VhostOp::Declare(declare) => {
                 self.settings(&declare.object, &declare.declaration.current)?;
                 declare
                     .bindings
                     .iter()
                     .try_for_each(|(topic, selectors)| self.select(topic.as_str(), selectors))
             }
-            ShardOp::Configure { object, changes, .. } => {
+            VhostOp::Configure { object, changes, .. } => {
                 self.settings(object, changes)?;
                 self.all_keys_of(object)
             }
-            ShardOp::DeleteTopic { topic, .. } | ShardOp::Cancel { topic, .. } => {
+            VhostOp::DeleteTopic { topic, .. } | VhostOp::Cancel { topic, .. } => {
                 self.control(topic.as_str())
             }
-            ShardOp::Bind { topic, queue, selectors, .. } => {
+            VhostOp::Bind { topic, queue, selectors, .. } => {
                 self.binding(topic.as_str(), queue.as_str(), selectors)
             }
-            ShardOp::BindTopic { from, to, selectors } => {
+            VhostOp::BindTopic { from, to, selectors } => {
                 self.topic_binding(from.as_str(), to.as_str(), selectors)?;
                 self.need(AllRoutingKeys(Publish, vhost, to.as_str()))
             }
 
             // A user who may configure a queue could also delete it.
-            ShardOp::Unbind { topic, queue, selector } => match self.dialect {
+            VhostOp::Unbind { topic, queue, selector } => match self.dialect {
                 Dialect::Native => self.on(Configure, queue.as_str()),
                 Dialect::RabbitMq => {
                     self.binding(topic.as_str(), queue.as_str(), std::slice::from_ref(selector))
                 }
             },
-            ShardOp::UnbindTopic { from, to, selector } => {
+            VhostOp::UnbindTopic { from, to, selector } => {
                 match self.dialect {
                     Dialect::Native => self.on(Configure, from.as_str())?,
                     Dialect::RabbitMq => self.topic_binding(from.as_str(), to.as_str(), &[])?,
@@ -81,12 +81,12 @@ impl<E> Rules<'_, E> {
                 self.need(AllRoutingKeys(Publish, vhost, to.as_str()))
             }
 
-            ShardOp::Publish(publishes) => self.publishes(publishes),
-            ShardOp::Commit(commit) => {
+            VhostOp::Publish(publishes) => self.publishes(publishes),
+            VhostOp::Commit(commit) => {
                 commit.settles.iter().try_for_each(|settle| self.on(Consume, settle.queue.as_str()))?;
                 self.publishes(&commit.publishes)
             }
-            ShardOp::Attach { queue, mode, .. } => {
+            VhostOp::Attach { queue, mode, .. } => {
                 self.on(Consume, queue.as_str())?;
 
                 // The consumer of a link has no timeout and no delivery limit. So its user must be able to change these settings.
@@ -94,23 +94,23 @@ impl<E> Rules<'_, E> {
                 if lifts_limits { self.on(Configure, queue.as_str()) } else { Ok(()) }
             }
             // These name a consumer of the same client, which is closed when it loses its permission.
-            ShardOp::Detach { .. }
-            | ShardOp::SetCredit { .. }
-            | ShardOp::ReportSent { .. }
-            | ShardOp::MakePassive { .. }
-            | ShardOp::Pull { .. }
-            | ShardOp::Settle { .. } => Ok(()),
+            VhostOp::Detach { .. }
+            | VhostOp::SetCredit { .. }
+            | VhostOp::ReportSent { .. }
+            | VhostOp::MakePassive { .. }
+            | VhostOp::Pull { .. }
+            | VhostOp::Settle { .. } => Ok(()),
 
-            ShardOp::RenewQueue { queue, .. } => self.inspect(queue.as_str()),
+            VhostOp::RenewQueue { queue, .. } => self.inspect(queue.as_str()),
             // A reader cannot consume these queues, so it may not empty them.
-            ShardOp::Purge { queue, .. }
+            VhostOp::Purge { queue, .. }
                 if delayed_topic(queue.as_str()).is_some() || is_reserved_queue(queue.as_str()) =>
             {
                 self.on(Configure, queue.as_str())
             }
-            ShardOp::Purge { queue, .. } => self.on(self.configure_or(Consume), queue.as_str()),
-            // The messages return to the queues in which they have failed, and only the shard knows those.
-            ShardOp::ResolveDeadLetters {
+            VhostOp::Purge { queue, .. } => self.on(self.configure_or(Consume), queue.as_str()),
+            // The messages return to the queues in which they have failed, and only the virtual host knows those.
+            VhostOp::ResolveDeadLetters {
                 queue,
                 source: DeadLetterSource::Queued,
                 action: DeadLetterAction::Redrive,
@@ -119,28 +119,28 @@ impl<E> Rules<'_, E> {
                 self.need(OnAllNames(Configure, vhost))?;
                 self.on(Configure, queue.as_str())
             }
-            ShardOp::DeleteQueue { queue, .. }
-            | ShardOp::SetPaused { queue, .. }
-            | ShardOp::Seek { queue, .. }
-            | ShardOp::PreviewSeek { queue, .. }
-            | ShardOp::Mark { queue, .. }
-            | ShardOp::DeleteMark { queue, .. }
-            | ShardOp::ResolveDeadLetters { queue, .. } => self.on(Configure, queue.as_str()),
+            VhostOp::DeleteQueue { queue, .. }
+            | VhostOp::SetPaused { queue, .. }
+            | VhostOp::Seek { queue, .. }
+            | VhostOp::PreviewSeek { queue, .. }
+            | VhostOp::Mark { queue, .. }
+            | VhostOp::DeleteMark { queue, .. }
+            | VhostOp::ResolveDeadLetters { queue, .. } => self.on(Configure, queue.as_str()),
 
-            ShardOp::Mqtt(op) => self.mqtt(op),
-            ShardOp::ChangeLink(_) => self.need(ChangePolicies(vhost)),
+            VhostOp::Mqtt(op) => self.mqtt(op),
+            VhostOp::ChangeLink(_) => self.need(ChangePolicies(vhost)),
 
             // A node submits these itself: as the leader, or for a call of `api::calls`.
-            ShardOp::Backfill { .. }
-            | ShardOp::Rewrite(_)
-            | ShardOp::MoveDeadLetters { .. }
-            | ShardOp::Measure { .. }
-            | ShardOp::CloseShard { .. }
-            | ShardOp::CloseForRestore { .. }
-            | ShardOp::OpenShard { .. }
-            | ShardOp::BeginTimeline { .. }
-            | ShardOp::Restore(_)
-            | ShardOp::ConfigureVhost(_) => self.need(Global(Administer)),
+            VhostOp::Backfill { .. }
+            | VhostOp::Rewrite(_)
+            | VhostOp::MoveDeadLetters { .. }
+            | VhostOp::Measure { .. }
+            | VhostOp::Close { .. }
+            | VhostOp::CloseForRestore { .. }
+            | VhostOp::Open { .. }
+            | VhostOp::BeginTimeline { .. }
+            | VhostOp::Restore(_)
+            | VhostOp::ConfigureVhost(_) => self.need(Global(Administer)),
         }
     }
 

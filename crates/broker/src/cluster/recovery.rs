@@ -9,9 +9,9 @@ use bytes::Bytes;
 use futures::future::join_all;
 use quorate_consensus::StartError;
 use quorate_consensus::recovery::{GroupRecovery, start_empty};
-use quorate_machine::{Envelope, Link, NodeRecord, Op, Origin, Shard, ShardOp, System, SystemOp, entry};
+use quorate_machine::{Envelope, Link, NodeRecord, Op, Origin, System, SystemOp, VhostOp, VhostState, entry};
 use quorate_storage::{OpenError, Storage, StorageError, file};
-use quorate_types::{ClusterId, GroupId, Millis, NodeId, ShardPlace, Shards};
+use quorate_types::{ClusterId, GroupId, Millis, NodeId};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -186,10 +186,10 @@ impl Recovery {
             self.system = system.clone();
         }
 
-        // The end of a restore has reached the system group but not the shard, which could never be opened.
+        // The end of a restore has reached the system group but not the restored group, which could never be opened.
         let vhost = self.system.vhost_of(id);
         let is_open = vhost.is_some_and(|vhost| !self.system.is_restoring(vhost.id));
-        if is_open && state.shard().is_some_and(Shard::is_restoring) {
+        if is_open && state.vhost().is_some_and(VhostState::is_restoring) {
             return Ok(());
         }
 
@@ -204,7 +204,7 @@ impl Recovery {
                 .filter(|index| plan.lost_blocks.contains(index))
                 .count(),
             cut_entries: plan.cut_entries,
-            links: state.shard().into_iter().flat_map(|shard| shard.links().iter()).cloned().collect(),
+            links: state.vhost().into_iter().flat_map(|vhost| vhost.links().iter()).cloned().collect(),
         });
         self.plans.insert(id, plan);
         Ok(())
@@ -215,8 +215,8 @@ impl Recovery {
         self.storage.log().has_lost_writes()
     }
 
-    /// Describes the links with an end in another virtual host of the cluster. The two shards can go back to different moments.
-    pub fn links_between_shards(&self, vhosts_of: fn(&Link) -> Vec<String>) -> Vec<String> {
+    /// Describes the links with an end in another virtual host of the cluster. The two groups can go back to different moments.
+    pub fn links_between_vhosts(&self, vhosts_of: fn(&Link) -> Vec<String>) -> Vec<String> {
         let links = self.groups.iter().flat_map(|group| group.links.iter().map(|link| (&group.vhost, link)));
         let crossing = links.filter(|(own, link)| vhosts_of(link).iter().any(|vhost| vhost != *own));
 
@@ -370,14 +370,12 @@ impl Recovery {
             vec![forgets_others.then(|| SystemOp::KeepOnlyNode { survivor: self.identity.voter() })?.into()]
         } else {
             let vhost = self.system.vhost_of(id).filter(|vhost| !self.system.is_restoring(vhost.id))?;
-            let shards = Shards::new(u32::try_from(vhost.groups.len()).ok()?).ok()?;
-            let (shard, _) = shards.numbers().zip(&vhost.groups).find(|(_, group)| **group == id)?;
 
-            // The log may end before the shard was opened.
-            let open = ShardOp::OpenShard { revision: vhost.revision, place: ShardPlace { shard, shards } };
+            // The log may end before the virtual host was opened.
+            let open = VhostOp::Open { revision: vhost.revision };
             vec![
                 open.into(),
-                ShardOp::BeginTimeline { at: self.environment.clock.now(), is_copy: forgets_others }.into(),
+                VhostOp::BeginTimeline { at: self.environment.clock.now(), is_copy: forgets_others }.into(),
             ]
         };
 

@@ -69,7 +69,7 @@ pub struct Config {
     pub auto_create_topics: bool,
     /// A leader detaches a node's consumers after this long without a heartbeat from the node. Default 10 s.
     pub session_timeout: Duration,
-    /// How long a client's operation waits for a shard that answers nothing, before it fails with `NO_QUORUM`. Default 10 s.
+    /// How long a client's operation waits for a group that answers nothing, before it fails with `NO_QUORUM`. Default 10 s.
     pub operation_timeout: Duration,
     /// Maximum bytes of in-flight publishes per publish stream. Default 8 MiB, which is less than the send window of a consumer.
     pub connection_bytes_max: usize,

@@ -27,7 +27,7 @@ pub(crate) struct ActiveConsumer {
     pub(crate) traced: Mutex<TracedMessages>,
 }
 
-/// The consumers of one shard on this node.
+/// The consumers of one virtual host on this node.
 #[derive(Default)]
 pub(crate) struct ActiveConsumers(Mutex<BTreeMap<ConsumerKey, Arc<ActiveConsumer>>>);
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_machine::{
-    ConfigureMode, Declare, Entity, Shard, ShardOp, VhostConfig, VhostProperties, VhostSetting,
+    ConfigureMode, Declare, Entity, VhostConfig, VhostOp, VhostProperties, VhostSetting, VhostState,
 };
 use quorate_topology::{
     AppliedPolicies, Declaration, Family, ObjectType, Policy, PolicyKind, QueueType, Settings,
@@ -35,9 +35,9 @@ impl HostSettings {
         }
     }
 
-    /// The current settings of a shard, unless they are these.
-    pub(crate) fn updated(&self, shard: &Shard) -> Option<Self> {
-        let current = shard.vhost_config();
+    /// The current settings of a virtual host, unless they are these.
+    pub(crate) fn updated(&self, vhost: &VhostState) -> Option<Self> {
+        let current = vhost.vhost_config();
 
         (!Arc::ptr_eq(current, &self.config)).then(|| Self::new(Arc::clone(current)))
     }
@@ -94,10 +94,10 @@ impl HostSettings {
     }
 
     /// The operation that assigns the policies to an existing object. `None` if it is up to date.
-    pub(crate) fn assign_policies(&self, object: Entity, declaration: &Declaration) -> Option<ShardOp> {
+    pub(crate) fn assign_policies(&self, object: Entity, declaration: &Declaration) -> Option<VhostOp> {
         let policies = self.policies_of(&object, declaration);
 
-        (policies != declaration.policies).then(|| ShardOp::Configure {
+        (policies != declaration.policies).then(|| VhostOp::Configure {
             object,
             changes: Settings::new(),
             policies: Some(Box::new(policies)),

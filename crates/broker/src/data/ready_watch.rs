@@ -1,6 +1,6 @@
 //! Wakes the clients that wait for ready messages without being attached to a queue.
 //!
-//! One task looks at all awaited queues after an entry, so a waiting client costs nothing on an idle shard, and little on a busy one.
+//! One task looks at all awaited queues after an entry, so a waiting client costs nothing on an idle group, and little on a busy one.
 
 use parking_lot::Mutex;
 use quorate_consensus::Group;
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 /// The pause after a look is this many times as long as the look, so that looking takes at most 2 % of the time.
 const PAUSE_FACTOR: u32 = 50;
 
-/// The awaited queues of one shard.
+/// The awaited queues of one virtual host.
 #[derive(Default)]
 pub(crate) struct ReadyWatch {
     /// Each waiter holds one further reference.
@@ -77,7 +77,7 @@ impl ReadyWatch {
 /// Wakes one waiter for each ready message, because each woken waiter writes to the log.
 fn wake(awaited: Vec<Awaited>, replica: &Group) {
     let ready: Vec<Option<u64>> = replica.read(|machine| {
-        awaited.iter().map(|queue| Some(machine.shard()?.queue_state(queue.name.as_str())?.ready)).collect()
+        awaited.iter().map(|queue| Some(machine.vhost()?.queue_state(queue.name.as_str())?.ready)).collect()
     });
 
     for (queue, ready) in awaited.into_iter().zip(ready) {

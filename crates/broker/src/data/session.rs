@@ -1,6 +1,6 @@
 //! Converts session IDs to and from the form that clients see, which includes the ID of the session's group.
 //!
-//! Every group numbers its sessions from 1. A virtual host that is deleted and recreated has new groups, which reuse the
+//! Every group numbers its sessions from 1. A virtual host that is deleted and recreated has a new group, which reuses the
 //! same numbers. Without the group ID, a publisher from before the deletion would use up the sequence numbers of
 //! another client's session.
 //!
@@ -23,7 +23,7 @@ pub(crate) fn for_client(cluster: ClusterId, group: GroupId, session: SessionId)
 }
 
 /// The group ID in a client's session ID. The group may not exist.
-pub(crate) fn group_of(given: u64) -> GroupId {
+fn group_of(given: u64) -> GroupId {
     GroupId::new(given >> SESSION_BITS)
 }
 

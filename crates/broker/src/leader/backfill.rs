@@ -13,7 +13,7 @@ use super::block_work::{LeaderTerm, Proposal, StepResult};
 use crate::data::amqp_properties::routing_key_list;
 use crate::data::delivery::{MessageReader, MessageSource, dead_letter_content};
 use crate::data::message_options::routing_options;
-use quorate_machine::{Match, Op, Provenance, Scan, ShardOp};
+use quorate_machine::{Match, Op, Provenance, Scan, VhostOp};
 use quorate_types::message::Headers;
 use quorate_types::{QueueId, Reason, Refusal, Rope, TopicId, simulation};
 use quorate_wire as wire;
@@ -48,14 +48,14 @@ pub(super) async fn run(term: &LeaderTerm) {
 }
 
 async fn step(term: &LeaderTerm, reader: &mut MessageReader, last_scan: &mut LastScan) -> StepResult {
-    let scans = term.group.read(|m| m.shard().map(|shard| shard.scans(*last_scan, STEP_SCANS_MAX)));
+    let scans = term.group.read(|m| m.vhost().map(|vhost| vhost.scans(*last_scan, STEP_SCANS_MAX)));
     let (mut proposals, mut bytes_read) = (Vec::new(), 0);
     let mut failure = None;
 
     for scan in scans.unwrap_or_default() {
         *last_scan = Some((scan.topic, scan.queue));
         if term.is_short_of_memory()
-            && term.group.read(|m| m.shard().is_some_and(|shard| shard.can_postpone(&scan)))
+            && term.group.read(|m| m.vhost().is_some_and(|vhost| vhost.can_postpone(&scan)))
         {
             continue;
         }
@@ -144,7 +144,7 @@ async fn run_scan(
         matches.pop();
     }
     let bytes = range.runs.iter().map(|run| run.bytes).sum();
-    Ok((Op::Shard(ShardOp::Backfill { topic, queue, version, from, to: range.end, matches }), bytes))
+    Ok((Op::Vhost(VhostOp::Backfill { topic, queue, version, from, to: range.end, matches }), bytes))
 }
 
 #[cfg(test)]
@@ -219,7 +219,7 @@ mod tests {
         let found = |(offset, count): &(u64, u64)| Match { offset: *offset, count: *count, options };
         let matches = matches.iter().map(found).collect();
         let (topic, queue) = (TopicId::new(1), QueueId::new(2));
-        Op::Shard(ShardOp::Backfill { topic, queue, version: 3, from, to, matches })
+        Op::Vhost(VhostOp::Backfill { topic, queue, version: 3, from, to, matches })
     }
 
     #[tokio::test]

@@ -1,23 +1,22 @@
-//! Balances the leadership of shards across the nodes.
+//! Balances the leadership of virtual hosts across the nodes.
 //!
-//! Every shard has a preferred leader among its nodes. The preference depends only on the placement of its virtual host
-//! and the size of the cluster, not on the current leaders, so that handovers do not trigger each other. A leader hands over when the
+//! Every virtual host has a preferred leader among its nodes. The preference depends only on its ID, its placement and the
+//! size of the cluster, not on the current leaders, so that handovers do not trigger each other. A leader hands over when the
 //! preferred node is up, has caught up and is healthy. Balancing affects only load, so it is not urgent: a new leader
-//! waits first, and a node hands over one busy shard at a time.
+//! waits first, and a node hands over one busy group at a time.
 
 use super::LeaderTasks;
 use super::handover::{Handover, is_caught_up};
 use quorate_consensus::Group;
 use quorate_machine::{Machine, System};
 use quorate_types::{GroupId, NodeId, simulation};
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Minimum time between two balancing handovers by one node. Each costs the shard's publishers one or two round trips.
+/// Minimum time between two balancing handovers by one node. Each costs the group's publishers one or two round trips.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(1);
 
-/// This many idle shards count as one, because no publisher waits for them.
+/// This many idle groups count as one, because no publisher waits for them.
 const IDLE_HANDOVERS: u32 = 25;
 
 impl LeaderTasks {
@@ -66,76 +65,54 @@ impl LeaderTasks {
 }
 
 /// Returns a group's preferred leader. Returns `None` for the system group, and if the group's virtual host is the only
-/// one that has a single shard, because moving that leader balances nothing.
+/// one, because moving that leader balances nothing.
 pub(crate) fn preferred_leader(system: &System, group: GroupId) -> Option<NodeId> {
     let vhost = system.vhost_of(group)?;
-    if vhost.groups.len() == 1 && !system.has_several_unsharded_vhosts() {
+    if !system.has_several_vhosts() {
         return None;
     }
 
-    let shard = vhost.groups.iter().position(|other| *other == group)?;
-    let voters: Option<Vec<_>> = vhost.groups.iter().map(|group| system.voters_of(*group)).collect();
     let vhost_id = usize::try_from(vhost.id.get()).ok()?;
-
-    spread_leaders(vhost_id, &voters?, system.serving_nodes().len())?.get(shard).copied()
+    choose_leader(vhost_id, system.voters_of(group)?, system.serving_nodes().len())
 }
 
-/// Chooses for each shard of a virtual host the voter that leads the fewest of the shards before it. Other virtual hosts do not
-/// count, so that creating or deleting one moves no leaders. Returns `None` if a shard has no voters.
-fn spread_leaders(
-    vhost_id: usize,
-    voters_by_shard: &[&[NodeId]],
-    cluster_size: usize,
-) -> Option<Vec<NodeId>> {
-    let mut led_counts: BTreeMap<NodeId, usize> = BTreeMap::new();
-    let mut leaders = Vec::new();
+/// Chooses one of the voters of a virtual host by its ID. Other virtual hosts do not count, so that creating or deleting one
+/// moves no leaders. Returns `None` if there are no voters.
+fn choose_leader(vhost_id: usize, voters: &[NodeId], cluster_size: usize) -> Option<NodeId> {
+    // The choice rotates among the voters. If the cluster divides into disjoint sets of voters, new groups rotate among those
+    // sets too. The choice must then rotate more slowly, or the same voter of each set could always win.
+    let disjoint_sets = cluster_size.checked_div(voters.len())?.max(1);
+    let groups_per_round = if cluster_size.is_multiple_of(voters.len()) { disjoint_sets } else { 1 };
+    let round = vhost_id / groups_per_round;
 
-    for (shard, voters) in voters_by_shard.iter().enumerate() {
-        // Ties rotate among the voters. If the cluster divides into disjoint sets of voters, new groups rotate among those
-        // sets too. Ties must then rotate more slowly, or the same voter of each set could always win.
-        let disjoint_sets = cluster_size.checked_div(voters.len())?.max(1);
-        let groups_per_round = if cluster_size.is_multiple_of(voters.len()) { disjoint_sets } else { 1 };
-        let round = vhost_id.wrapping_add(shard) / groups_per_round;
-
-        let rotated = voters.iter().cycle().skip(round % voters.len()).take(voters.len());
-        let leader = *rotated.min_by_key(|node| led_counts.get(node).copied().unwrap_or_default())?;
-
-        *led_counts.entry(leader).or_default() += 1;
-        leaders.push(leader);
-    }
-
-    Some(leaders)
+    Some(voters[round % voters.len()])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeMap;
 
     /// Places groups as a cluster without zones does, and returns how many of them its busiest node leads.
-    fn most_led(cluster_size: usize, vhosts: usize, shards: usize) -> usize {
+    fn most_led(cluster_size: usize, vhosts: usize) -> usize {
         let mut nodes = (1..=cluster_size as u64).map(NodeId::new).cycle();
         let mut led_counts: BTreeMap<NodeId, usize> = BTreeMap::new();
 
         for id in 1..=vhosts {
-            let mut replicas: Vec<NodeId> = nodes.by_ref().take(3 * shards).collect();
-            replicas.chunks_mut(3).for_each(<[NodeId]>::sort_unstable);
-            let voters: Vec<&[NodeId]> = replicas.chunks(3).collect();
+            let mut voters: Vec<NodeId> = nodes.by_ref().take(3).collect();
+            voters.sort_unstable();
 
-            for leader in spread_leaders(id, &voters, cluster_size).unwrap() {
-                *led_counts.entry(leader).or_default() += 1;
-            }
+            let leader = choose_leader(id, &voters, cluster_size).unwrap();
+            *led_counts.entry(leader).or_default() += 1;
         }
 
         led_counts.into_values().max().unwrap()
     }
 
     #[test]
-    fn preferred_leaders_are_spread_in_clusters_of_any_size() {
-        for size in 3..=18_usize {
-            let tolerance = usize::from(!size.is_multiple_of(3));
-
-            assert!(most_led(size, 1, size) <= 1 + tolerance, "one virtual host on {size} nodes");
-            assert_eq!(most_led(size, 3 * size, 1), 3, "many virtual hosts on {size} nodes");
+    fn preferred_leaders_are_balanced_in_clusters_of_any_size() {
+        for size in 3..=18 {
+            assert_eq!(most_led(size, 3 * size), 3, "on {size} nodes");
         }
     }
 }

@@ -31,7 +31,7 @@ pub(super) struct LeaderTerm {
 }
 
 impl LeaderTerm {
-    /// The virtual host of the shard.
+    /// The virtual host of the group.
     pub(super) fn vhost(&self) -> Result<VhostName, Refusal> {
         self.gateway
             .vhost_of(self.group.id())

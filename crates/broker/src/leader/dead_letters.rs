@@ -10,7 +10,7 @@ use crate::data::delivery::{MessageReader, MessageRun, dead_letter_content};
 use crate::data::message_options::options_after_delay;
 use crate::data::message_options::routing_options;
 use quorate_machine::Machine;
-use quorate_machine::{DeadLetterRun, Death, Op, PendingRun, Provenance, ShardOp};
+use quorate_machine::{DeadLetterRun, Death, Op, PendingRun, Provenance, VhostOp};
 use quorate_machine::{MeasuredRun, PendingDeadLetters, Unmeasured};
 use quorate_types::message::payload_bytes;
 use quorate_types::{Millis, QueueId, Reason, Refusal, Rope};
@@ -89,7 +89,7 @@ impl Mover {
             }
 
             let pending =
-                term.group.read(|m| m.shard()?.pending_dead_letters(self.last_queue, self.messages_left));
+                term.group.read(|m| m.vhost()?.pending_dead_letters(self.last_queue, self.messages_left));
             let Some(pending) = pending.filter(|pending| Some(pending.queue) != first_queue) else {
                 // Queues can compete for the room in one destination, so each step begins with another.
                 self.last_queue = first_queue.or(self.last_queue);
@@ -110,7 +110,7 @@ impl Mover {
         }
 
         if let Some(unmeasured) =
-            term.group.read(|m| m.shard()?.unmeasured(self.last_measured, STEP_MESSAGES_MAX))
+            term.group.read(|m| m.vhost()?.unmeasured(self.last_measured, STEP_MESSAGES_MAX))
         {
             match self.measure(unmeasured).await {
                 Ok(op) => proposals.push(op),
@@ -122,7 +122,7 @@ impl Mover {
             Some(refusal) if proposals.is_empty() => Err(refusal),
             _ => Ok(proposals
                 .into_iter()
-                .map(|op| Proposal { op: Op::Shard(op), fragment: Rope::new() })
+                .map(|op| Proposal { op: Op::Vhost(op), fragment: Rope::new() })
                 .collect()),
         }
     }
@@ -135,7 +135,7 @@ impl Mover {
         pending.may_multiply && pending.blocks_consumers_since.is_none_or(|stored_at| stored_at > since)
     }
 
-    async fn read_moves(&mut self, pending: &PendingDeadLetters) -> Result<ShardOp, Refusal> {
+    async fn read_moves(&mut self, pending: &PendingDeadLetters) -> Result<VhostOp, Refusal> {
         let mut runs = Vec::new();
 
         for wanted in &pending.runs {
@@ -172,10 +172,10 @@ impl Mover {
                 }
             }
         }
-        Ok(ShardOp::MoveDeadLetters { queue: pending.queue, runs })
+        Ok(VhostOp::MoveDeadLetters { queue: pending.queue, runs })
     }
 
-    async fn measure(&mut self, unmeasured: Unmeasured) -> Result<ShardOp, Refusal> {
+    async fn measure(&mut self, unmeasured: Unmeasured) -> Result<VhostOp, Refusal> {
         self.last_measured = Some(unmeasured.queue);
         self.bytes_left = STEP_BYTES_MAX;
         let mut runs = Vec::new();
@@ -192,7 +192,7 @@ impl Mover {
                 }
             }
         }
-        Ok(ShardOp::Measure { queue: unmeasured.queue, runs })
+        Ok(VhostOp::Measure { queue: unmeasured.queue, runs })
     }
 
     /// Reads as many of the first messages as the step has room for.

@@ -1,4 +1,4 @@
-//! Hands a shard that has links to the crate `links`, for one term of its leader.
+//! Hands a virtual host that has links to the crate `links`, for one term of its leader.
 
 use super::block_work::LeaderTerm;
 use crate::auth::Caller;
@@ -10,7 +10,7 @@ use crate::net::{Client, ConnectError, LinkTls};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use quorate_consensus::spawn_supervised;
-use quorate_machine::{LinkChange, LinkKey, Shard, ShardOp};
+use quorate_machine::{LinkChange, LinkKey, VhostOp, VhostState};
 use quorate_types::{Millis, Refusal, UserName, VhostName};
 use quorate_wire::Socket;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// The shortest time between two looks for the first link, so that a busy shard does not wake this task for each entry.
+/// The shortest time between two looks for the first link, so that a busy group does not wake this task for each entry.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Runs the links of a shard. The future is dropped at the end of the term, and when the leader loses its majority.
+/// Runs the links of a virtual host. The future is dropped at the end of the term, and when the leader loses its majority.
 pub type RunLinks = Arc<dyn Fn(LinkTerm) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// A shard during one term in which this node leads it. Cheap to clone.
+/// A virtual host during one term in which this node leads it. Cheap to clone.
 ///
 /// A former leader can believe for some time that it still leads. So a link must stay correct while it runs twice.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ struct Term {
     ended: CancellationToken,
 }
 
-/// Calls `run_links` once the shard has a link.
+/// Calls `run_links` once the virtual host has a link.
 pub(super) async fn run(term: &LeaderTerm, run_links: &RunLinks) {
     let Some(vhost) = wait_for_first_link(term).await else { return };
     let Ok(local_group) = term.gateway.local_group(term.group.id()) else { return };
@@ -82,7 +82,7 @@ pub(super) async fn run(term: &LeaderTerm, run_links: &RunLinks) {
 
 async fn wait_for_first_link(term: &LeaderTerm) -> Option<VhostName> {
     let mut applied = term.group.applied();
-    while term.group.read(|machine| machine.shard().map(|shard| shard.links().is_empty()))? {
+    while term.group.read(|machine| machine.vhost().map(|vhost| vhost.links().is_empty()))? {
         applied.changed().await.ok()?;
         sleep(CHECK_INTERVAL).await;
     }
@@ -98,19 +98,19 @@ async fn wait_for_first_link(term: &LeaderTerm) -> Option<VhostName> {
 }
 
 impl LinkTerm {
-    /// The virtual host of the shard.
+    /// The name of the virtual host.
     pub fn vhost(&self) -> &VhostName {
         &self.0.vhost
     }
 
-    /// Reads the shard, which is locked during the query. `None` while it is being restored or deleted.
-    pub fn read<T>(&self, query: impl FnOnce(&Shard) -> T) -> Option<T> {
+    /// Reads the virtual host, which is locked during the query. `None` while it is being restored or deleted.
+    pub fn read<T>(&self, query: impl FnOnce(&VhostState) -> T) -> Option<T> {
         self.0.local_group.group.read(|machine| {
-            machine.shard().filter(|shard| !shard.is_restoring() && !shard.is_closed()).map(query)
+            machine.vhost().filter(|vhost| !vhost.is_restoring() && !vhost.is_closed()).map(query)
         })
     }
 
-    /// The [origin](crate::ShardClient::queue_origin) of a queue of the shard.
+    /// The [origin](crate::VhostClient::queue_origin) of a queue of the virtual host.
     pub fn queue_origin(&self, queue: &str) -> Option<[u8; 16]> {
         self.0.local_group.queue_origin(self.0.gateway.cluster(), queue)
     }
@@ -120,7 +120,7 @@ impl LinkTerm {
         self.0.local_group.settings()
     }
 
-    /// A watch that changes with each entry that the shard applies.
+    /// A watch that changes with each entry that the group applies.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.0.local_group.group.applied()
     }
@@ -161,7 +161,7 @@ impl LinkTerm {
     /// # Errors
     /// `LINK_NOT_FOUND`, or a retryable refusal.
     pub async fn change(&self, change: LinkChange) -> Result<(), Refusal> {
-        let op = ShardOp::ChangeLink(change).into();
+        let op = VhostOp::ChangeLink(change).into();
         Box::pin(self.0.gateway.propose_as_leader(self.0.local_group.group.id(), op)).await.map(drop)
     }
 

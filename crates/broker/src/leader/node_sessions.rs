@@ -22,7 +22,7 @@ struct SessionWatch<'a> {
     first_seen: BTreeMap<SessionId, Instant>,
     /// The end of the log at the start of the term.
     inherited_index: u64,
-    /// Whether the shard has a consumer or an exclusive queue. Otherwise no client waits for a node to be suspended.
+    /// Whether the virtual host has a consumer or an exclusive queue. Otherwise no client waits for a node to be suspended.
     has_clients: bool,
 }
 
@@ -41,7 +41,7 @@ pub(super) async fn run(term: &LeaderTerm, schedule: TickSchedule) {
     loop {
         let sessions = group.read(Machine::node_sessions);
         watch.has_clients = group.read(|machine| {
-            machine.shard().is_some_and(|shard| shard.has_consumers() || shard.has_owned_queues())
+            machine.vhost().is_some_and(|vhost| vhost.has_consumers() || vhost.has_owned_queues())
         });
         watch.first_seen.retain(|id, _| sessions.iter().any(|open| open.session == *id));
         let mut check_at = next_maintenance(group, schedule);
@@ -55,7 +55,7 @@ pub(super) async fn run(term: &LeaderTerm, schedule: TickSchedule) {
             check_at = watch.next_check(session, first_seen).map_or(check_at, |at| at.min(check_at));
         }
 
-        // The first client of an idle shard ends the long pause.
+        // The first client of an idle group ends the long pause.
         tokio::select! {
             biased;
             _ = timeout_at(check_at, news.changed()) => {}

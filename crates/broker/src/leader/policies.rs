@@ -6,7 +6,7 @@
 use super::block_work::LeaderTerm;
 use crate::data::host_settings::HostSettings;
 use futures::future::join_all;
-use quorate_machine::{Entity, Shard};
+use quorate_machine::{Entity, VhostState};
 use quorate_topology::Declaration;
 use quorate_types::{QueueId, Reason, TopicId};
 use std::time::Duration;
@@ -16,13 +16,13 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// The most topics, and the most queues, that are read at a time. Their changes share few log entries.
 const STEP_OBJECTS_MAX: usize = 256;
 
-/// The shortest time between two looks for work, so that a busy shard does not wake this task for each entry.
+/// The shortest time between two looks for work, so that a busy group does not wake this task for each entry.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The time until a refused change is tried again. Its cause, such as a binding, may have been removed by then.
 const REFUSED_RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// Keeps the objects of a shard in line with its policies until the term ends.
+/// Keeps the objects of a virtual host in line with its policies until the term ends.
 pub(super) async fn run(term: &LeaderTerm) {
     let mut applied = term.group.applied();
     let mut visit = Visit::default();
@@ -58,7 +58,7 @@ impl Visit {
     /// Visits the next objects. Returns whether there were any.
     async fn step(&mut self, term: &LeaderTerm) -> bool {
         let objects = term.group.read(|machine| {
-            machine.shard().filter(|shard| !shard.is_restoring()).map(|shard| self.next_objects(shard))
+            machine.vhost().filter(|vhost| !vhost.is_restoring()).map(|vhost| self.next_objects(vhost))
         });
         let Some(objects) = objects.filter(|objects| !objects.is_empty()) else { return false };
 
@@ -88,28 +88,28 @@ impl Visit {
     }
 
     /// Returns copies, so that no pattern is matched while the state machine is locked.
-    fn next_objects(&mut self, shard: &Shard) -> Vec<(Entity, Declaration)> {
-        if let Some(settings) = self.settings.updated(shard) {
+    fn next_objects(&mut self, vhost: &VhostState) -> Vec<(Entity, Declaration)> {
+        if let Some(settings) = self.settings.updated(vhost) {
             *self = Self { settings, ..Self::default() };
         } else if self.restart_at.is_some_and(|at| at <= Instant::now()) {
             *self = Self { settings: std::mem::take(&mut self.settings), ..Self::default() };
         }
 
         let mut objects = Vec::new();
-        for (id, name) in shard.topics_after(self.last_topic).take(STEP_OBJECTS_MAX) {
+        for (id, name) in vhost.topics_after(self.last_topic).take(STEP_OBJECTS_MAX) {
             self.last_topic = id;
 
             objects.extend(
-                shard
+                vhost
                     .topic_declaration(name.as_str())
                     .map(|found| (Entity::Topic(name.clone()), found.clone())),
             );
         }
-        for (id, name) in shard.queues_after(self.last_queue).take(STEP_OBJECTS_MAX) {
+        for (id, name) in vhost.queues_after(self.last_queue).take(STEP_OBJECTS_MAX) {
             self.last_queue = id;
 
             objects.extend(
-                shard
+                vhost
                     .queue_declaration(name.as_str())
                     .map(|found| (Entity::Queue(name.clone()), found.clone())),
             );

@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 const TIMER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Time between two checks of nodes, membership and leadership. These change only through operators and failures.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
-/// The same for an idle shard, of which a node may lead a thousand.
+/// The same for an idle group, of which a node may lead a thousand.
 const IDLE_MAINTENANCE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// When the leader of a group next checks its nodes, membership and leadership.

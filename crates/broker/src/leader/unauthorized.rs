@@ -6,7 +6,7 @@
 use super::block_work::{LeaderTerm, Proposal, StepResult};
 use crate::auth::{AccessControl, Caller};
 use crate::data::delivery::MessageReader;
-use quorate_machine::{MqttOp, NewArrivals, Shard, Unscreened};
+use quorate_machine::{MqttOp, NewArrivals, Unscreened, VhostState};
 use quorate_types::mqtt::TopicPath;
 use quorate_types::{Millis, QueueId, Refusal, Rope};
 use std::collections::{BTreeMap, VecDeque};
@@ -76,7 +76,7 @@ pub(super) async fn run(term: &LeaderTerm) {
 async fn end_all_screening(term: &LeaderTerm) {
     loop {
         let sessions =
-            term.group.read(|machine| Some(machine.shard()?.mqtt_arrivals(|_| u64::MAX, |_| false)));
+            term.group.read(|machine| Some(machine.vhost()?.mqtt_arrivals(|_| u64::MAX, |_| false)));
         for part in sessions.unwrap_or_default().chunks(STEP_MESSAGES_MAX) {
             term.run_step(async {
                 Ok(part.iter().map(|session| report(session.queue, Vec::new(), None)).collect())
@@ -93,16 +93,16 @@ fn report(queue: QueueId, unauthorized: Vec<u64>, screened: Option<Unscreened>) 
 
 impl Screening<'_> {
     fn unchecked(&mut self, last_round: Option<Instant>) -> VecDeque<NewArrivals> {
-        let list = |shard: &Shard| {
-            self.checked.retain(|id, _| shard.queue_config(*id).is_some());
-            shard.mqtt_arrivals(
+        let list = |vhost: &VhostState| {
+            self.checked.retain(|id, _| vhost.queue_config(*id).is_some());
+            vhost.mqtt_arrivals(
                 |id| self.checked.get(&id).copied().unwrap_or(0),
                 |user| Some(self.access.last_change(Some(&user.name))) >= last_round,
             )
         };
         self.term
             .group
-            .read(|machine| machine.shard().filter(|shard| !shard.is_restoring()).map(list))
+            .read(|machine| machine.vhost().filter(|vhost| !vhost.is_restoring()).map(list))
             .unwrap_or_default()
             .into()
     }
@@ -158,7 +158,7 @@ impl Screening<'_> {
     }
 
     fn is_forbidden(&self, caller: &Caller, vhost: &str, session: QueueId, arrival: &Arrival) -> bool {
-        let filters = self.term.group.read(|machine| machine.shard()?.mqtt_filters_of(session));
+        let filters = self.term.group.read(|machine| machine.vhost()?.mqtt_filters_of(session));
         let matching =
             || filters.iter().flat_map(|filters| filters.matching(arrival.position, &arrival.name));
 
@@ -172,7 +172,7 @@ impl Screening<'_> {
         let caller = self.access.device(&session.user, &session.client_id);
 
         if caller.is_deleted()
-            && self.term.group.read(|machine| machine.shard().is_some_and(|shard| shard.awaits_users(now)))
+            && self.term.group.read(|machine| machine.vhost().is_some_and(|vhost| vhost.awaits_users(now)))
         {
             return Vec::new();
         }
@@ -195,8 +195,8 @@ impl Screening<'_> {
 
         while *messages_left > 0 && !session.positions.is_empty() {
             let next = self.term.group.read(|machine| {
-                let run = machine.shard()?.first_unsettled(session.queue, &session.positions)?;
-                Some((machine.shard()?.is_retained_topic(run.topic), run))
+                let run = machine.vhost()?.first_unsettled(session.queue, &session.positions)?;
+                Some((machine.vhost()?.is_retained_topic(run.topic), run))
             });
             let Some((is_retained, wanted)) = next else {
                 session.positions.start = session.positions.end;

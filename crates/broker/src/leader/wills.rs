@@ -15,7 +15,7 @@ const STEP_WILLS_MAX: usize = 1_000;
 /// A step ends when its wills have this many bytes.
 const STEP_BYTES_MAX: usize = 4 << 20;
 
-/// The shortest time between two looks for work, so that a busy shard does not wake this task for each entry.
+/// The shortest time between two looks for work, so that a busy group does not wake this task for each entry.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The end of a shortage is no log entry, so the task looks for it this often.
@@ -24,7 +24,7 @@ const SHORTAGE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// While the system group has no leader, permitted wills are published after this time.
 const USERS_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Publishes the wills of a shard until the term ends.
+/// Publishes the wills of a virtual host until the term ends.
 pub(super) async fn run(term: &LeaderTerm) {
     let mut applied = term.group.applied();
 
@@ -49,7 +49,7 @@ pub(super) async fn run(term: &LeaderTerm) {
 }
 
 fn due_wills(machine: &Machine) -> Vec<DueWill> {
-    let due = machine.shard().into_iter().flat_map(|shard| shard.due_wills(machine.now()));
+    let due = machine.vhost().into_iter().flat_map(|vhost| vhost.due_wills(machine.now()));
     let mut bytes = 0;
 
     let step = due.take(STEP_WILLS_MAX).take_while(|due| {
@@ -101,7 +101,7 @@ fn limit_retention(term: &LeaderTerm, due: &mut DueWill) {
     };
 
     let demand =
-        term.group.read(|machine| Some(machine.shard()?.demand_of_retained(topic, message.len() as u64)));
+        term.group.read(|machine| Some(machine.vhost()?.demand_of_retained(topic, message.len() as u64)));
     let user = due.user.as_ref().map(|user| user.name.as_str());
     if term.gateway.pressure().admit_for_devices(term.group.id(), user, demand.unwrap_or_default()).is_err() {
         options.retained = RetainedChange::Remove;

@@ -98,7 +98,7 @@ async fn prepare_default_user(service: &AccessService, user: &DefaultUser) -> Re
 
     match service.gateway.vhost(vhost.as_str()).await {
         Err(refusal) if refusal.reason == Reason::VhostNotFound => {
-            create_and_open_vhost(&service.gateway, &vhost, 1).await?;
+            create_and_open_vhost(&service.gateway, &vhost).await?;
         }
         existing => drop(existing?),
     }

@@ -27,7 +27,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The pause grows with the time already spent, so it adds at most a tenth to that time.
 const PAUSE_DIVISOR: u32 = 10;
 
-/// A shard without a majority must not keep the file from being imported.
+/// A virtual host without a majority must not keep the file from being imported.
 const SESSION_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// After this time, an unavailable virtual host no longer keeps a restarted node from serving the others.

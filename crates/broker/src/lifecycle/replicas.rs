@@ -174,7 +174,7 @@ impl Replicas {
             return Ok(());
         }
 
-        tracing::warn!(from = %source.group, to = %placement.group, "recovering a shard from this node's replica");
+        tracing::warn!(from = %source.group, to = %placement.group, "recovering a virtual host from this node's replica");
         self.stop(source.group, Instant::now()).await;
         copy_to_new_group(
             &self.storage,

@@ -3,10 +3,10 @@
 //! A silent node keeps its exclusive queues and its consumers until its session ends. Its clients reconnect sooner than that, and
 //! most do not retry after a refusal.
 
-use super::ShardClient;
+use super::VhostClient;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
-use quorate_machine::{NodeSession, Shard};
+use quorate_machine::{NodeSession, VhostState};
 use quorate_types::{QueueName, SessionId, TopicName};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,7 +42,7 @@ struct Holder {
     connection: Option<u64>,
 }
 
-impl ShardClient {
+impl VhostClient {
     /// Waits while such holders exist, and all of them are on nodes that seem to have failed. A healthy node costs one round
     /// trip. Returns whether the local replica shows no holder now.
     pub fn wait_for_failed_holders<'a>(&'a self, holders: Holders<'a>) -> BoxFuture<'a, bool> {
@@ -64,7 +64,7 @@ impl ShardClient {
 
     /// A holder also counts as healthy if only this node cannot reach it.
     async fn find_healthy_holder(&self, holders: Holders<'_>) {
-        let group = self.location.group;
+        let group = self.group;
         let mut doubted_at = Instant::now();
 
         while doubted_at.elapsed() < UNDOUBTED_TIME_MAX {
@@ -90,7 +90,7 @@ impl ShardClient {
 
     fn find_holders(&self, holders: Holders<'_>) -> Vec<Holder> {
         let found = self.local_group.group.read(|machine| {
-            let sessions = self.sessions_of(machine.shard()?, holders)?;
+            let sessions = self.sessions_of(machine.vhost()?, holders)?;
             let open = machine.node_sessions().into_iter();
 
             Some(
@@ -105,29 +105,29 @@ impl ShardClient {
     }
 
     /// `None` if no other client is in the way.
-    fn sessions_of(&self, shard: &Shard, holders: Holders<'_>) -> Option<HolderSessions> {
+    fn sessions_of(&self, vhost: &VhostState, holders: Holders<'_>) -> Option<HolderSessions> {
         let mut sessions = HolderSessions::new();
 
         match holders {
             Holders::Owner(queue) => {
-                let owner = shard.queue_state(queue.as_str())?.config.lifetime.owner?;
+                let owner = vhost.queue_state(queue.as_str())?.config.lifetime.owner?;
                 if Some(owner) != self.owner() {
                     sessions.insert(owner.session, Some(owner.connection));
                 }
             }
             Holders::Consumers(queue) => {
-                sessions.extend(shard.sessions_of_consumers(queue.as_str()).into_iter().map(|id| (id, None)));
+                sessions.extend(vhost.sessions_of_consumers(queue.as_str()).into_iter().map(|id| (id, None)));
             }
             Holders::OfQueue(queue) => {
-                let lifetime = shard.queue_state(queue.as_str())?.config.lifetime;
+                let lifetime = vhost.queue_state(queue.as_str())?.config.lifetime;
                 let ends_with_consumers = lifetime.delete_when_unused && lifetime.owner.is_none();
                 let holders =
                     if ends_with_consumers { Holders::Consumers(queue) } else { Holders::Owner(queue) };
-                sessions = self.sessions_of(shard, holders)?;
+                sessions = self.sessions_of(vhost, holders)?;
             }
             Holders::OfTopic(topic) => {
-                for queue in shard.queues_that_keep(topic.as_str(), BINDINGS_MAX) {
-                    sessions.extend(self.sessions_of(shard, Holders::OfQueue(queue))?);
+                for queue in vhost.queues_that_keep(topic.as_str(), BINDINGS_MAX) {
+                    sessions.extend(self.sessions_of(vhost, Holders::OfQueue(queue))?);
                 }
             }
         }

@@ -1,8 +1,7 @@
 //! The one path on which every protocol publishes, consumes and settles.
 //!
-//! A protocol finds a [`Vhost`], and opens a [`ShardClient`] for one of its shards. The methods of that client apply
-//! permissions, quotas and shortages, and record metrics, spans and the audit log. [`OpenOptions`] names each way in which
-//! protocols differ.
+//! A protocol finds a [`Vhost`], and opens a [`VhostClient`] for it. The methods of that client apply permissions, quotas
+//! and shortages, and record metrics, spans and the audit log. [`OpenOptions`] names each way in which protocols differ.
 
 mod changes;
 mod consumer;
@@ -14,9 +13,9 @@ mod permissions;
 mod publish;
 pub(crate) mod sessions;
 mod settle;
-mod shard_client;
 mod standard_topics;
 mod vhost;
+mod vhost_client;
 
 pub use consumer::{AttachRequest, Consumer, DeliveryRun, PullRequest, Pulled, ReadLimits};
 pub use holders::Holders;
@@ -26,5 +25,5 @@ pub use outcome::{PendingPublish, Published};
 pub use permissions::Denial;
 pub use publish::{EncodedPublish, Sequence, Shortage};
 pub use settle::PendingSettle;
-pub use shard_client::ShardClient;
 pub use vhost::Vhost;
+pub use vhost_client::VhostClient;

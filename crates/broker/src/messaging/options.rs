@@ -2,14 +2,14 @@
 
 use crate::data::delivery::MessageForm;
 
-/// How a protocol uses a [`crate::ShardClient`]. All other rules are the same for every protocol.
+/// How a protocol uses a [`crate::VhostClient`]. All other rules are the same for every protocol.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenOptions {
     /// Whether the protocol can ask its client to send a request again. The broker then answers an overload or a shortage
     /// with a retryable refusal.
     ///
     /// Otherwise an operation waits for room, and is applied in the node's current session or not at all. The protocol must
-    /// then hold publishes during a [shortage](crate::ShardClient::shortage), because waiting in the broker would delay the
+    /// then hold publishes during a [shortage](crate::VhostClient::shortage), because waiting in the broker would delay the
     /// acks behind them. It must close its connection after a refusal that is not [final](quorate_types::Refusal::is_final).
     pub client_retries: bool,
     /// Whether this is a connection or a stream, and not a single request. Only these count against the limits on

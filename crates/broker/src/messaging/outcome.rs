@@ -1,6 +1,6 @@
 //! Waits for the outcome of a publish or commit, and records it.
 
-use super::ShardClient;
+use super::VhostClient;
 use crate::auth::hide_in_refusal;
 use crate::data::forwarder::Completion;
 use crate::data::gateway::unexpected_answer;
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 /// A publish or commit whose outcome is not known yet.
 #[must_use = "the publish is counted when its outcome is awaited"]
 pub struct PendingPublish {
-    pub(super) shard: Arc<ShardClient>,
+    pub(super) vhost: Arc<VhostClient>,
     pub(super) submission: Result<Submission, Refusal>,
     pub(super) retry_after: Option<Duration>,
     pub(super) spans: Spans,
@@ -40,7 +40,7 @@ pub(super) struct Submission {
 /// The publishes that this node has refused, by their index, or its refusal of the whole request.
 type LocalRefusals = Result<BTreeMap<usize, Refusal>, Refusal>;
 
-/// A publish or commit that the shard has applied. Its stored messages are on the disks of a majority.
+/// A publish or commit that the group has applied. Its stored messages are on the disks of a majority.
 #[derive(Debug)]
 pub struct Published {
     /// The outcome of each publish, in order. All of a commit's outcomes are successes, and it has none if it only settles.
@@ -60,14 +60,14 @@ impl PendingPublish {
         self.retry_after
     }
 
-    /// Waits for the shard's answer, until the shard has been silent for the operation timeout.
+    /// Waits for the group's answer, until the group has been silent for the operation timeout.
     ///
     /// # Errors
     /// Nothing was stored if the refusal is [final](Refusal::is_final). Otherwise the outcome is unknown.
     pub async fn outcome(self) -> Result<Published, Refusal> {
-        let Self { shard, submission, spans, .. } = self;
+        let Self { vhost, submission, spans, .. } = self;
         let mut result = match submission {
-            Ok(submission) => submission.finish(&shard).await,
+            Ok(submission) => submission.finish(&vhost).await,
             Err(refusal) => Err(refusal),
         };
 
@@ -80,27 +80,27 @@ impl PendingPublish {
         spans.end(refusals.first().map(|refusal| &**refusal));
 
         for refusal in refusals {
-            shard.client.report_refused_publish(refusal);
-            hide_in_refusal(refusal, &shard.client.caller, shard.vhost.as_str());
+            vhost.client.report_refused_publish(refusal);
+            hide_in_refusal(refusal, &vhost.client.caller, vhost.name.as_str());
         }
         result
     }
 }
 
 impl Submission {
-    async fn finish(self, shard: &ShardClient) -> Result<Published, Refusal> {
-        let reply = shard.wait_for_answer(self.answer, self.deadline).await.reply;
+    async fn finish(self, vhost: &VhostClient) -> Result<Published, Refusal> {
+        let reply = vhost.wait_for_answer(self.answer, self.deadline).await.reply;
 
-        let metrics = shard.gateway.metrics();
+        let metrics = vhost.gateway.metrics();
         let result = Published::from_reply(reply, self.refused);
         match &result {
             Ok(published) => {
                 published.record(&self.sizes, self.started_at.elapsed(), metrics);
                 metrics.settled_messages.inc_by(self.settled_messages);
-                published.record_unrouted(&self.publishes, shard);
+                published.record_unrouted(&self.publishes, vhost);
 
                 for _ in published.outcomes.iter().flatten().filter(|appended| !appended.refused.is_empty()) {
-                    shard.client.report_refused_publish(&Refusal::new(
+                    vhost.client.report_refused_publish(&Refusal::new(
                         Reason::BacklogFull,
                         "a full queue has refused a message",
                     ));
@@ -137,7 +137,7 @@ impl Published {
         }
     }
 
-    fn record_unrouted(&self, publishes: &Publishes, shard: &ShardClient) {
+    fn record_unrouted(&self, publishes: &Publishes, vhost: &VhostClient) {
         let mut outcomes = self.outcomes.iter().enumerate();
         let unrouted =
             outcomes.find_map(|(index, outcome)| Some((index, outcome.as_ref().ok()?.discarded.first()?)));
@@ -145,7 +145,7 @@ impl Published {
         if let Some((index, discarded)) = unrouted
             && let Some(publish) = publishes.iter().nth(index)
         {
-            shard.client.admission.details().record_unrouted(&shard.vhost, &publish, discarded.first);
+            vhost.client.admission.details().record_unrouted(&vhost.name, &publish, discarded.first);
         }
     }
 

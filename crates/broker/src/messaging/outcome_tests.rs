@@ -1,4 +1,4 @@
-//! Tests of how a shard's answer becomes the outcome of a publish.
+//! Tests of how a group's answer becomes the outcome of a publish.
 
 use super::*;
 use quorate_machine::{Invalid, OpError};
@@ -22,7 +22,7 @@ fn offsets(reply: RenderedReply, refused: LocalRefusals) -> Result<Vec<Result<u6
 }
 
 #[test]
-fn refusal_of_this_node_replaces_that_of_the_shard_unless_the_topic_was_stored() {
+fn refusal_of_this_node_replaces_that_of_the_group_unless_the_topic_was_stored() {
     let empty = Err(Invalid::NoMessages("void".to_owned()).into());
     let reply = answer(vec![stored(5), empty, Err(OpError::TopicNotFound("gone".to_owned())), stored(7)]);
     let large = Refusal::new(Reason::MessageTooLarge, "large");

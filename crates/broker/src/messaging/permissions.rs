@@ -1,12 +1,12 @@
 //! The permissions of publishers and consumers. A missing permission for a name is written to the audit log.
 
-use super::ShardClient;
+use super::VhostClient;
 use crate::auth::{Caller, Dialect, Requirement, Rules};
 use crate::data::amqp_properties;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_machine::ConsumerToken;
-use quorate_machine::{Commit, CommitSettle, DEFAULT_EXCHANGE, ShardOp};
+use quorate_machine::{Commit, CommitSettle, DEFAULT_EXCHANGE, VhostOp};
 use quorate_types::{Permission, QueueName, Reason, Refusal};
 use quorate_wire::MessageView;
 use ring::digest::{SHA256, digest};
@@ -49,7 +49,7 @@ impl From<Denial> for Refusal {
     }
 }
 
-impl ShardClient {
+impl VhostClient {
     /// Checks an action. A denial is written to the audit log as `act`.
     ///
     /// # Errors
@@ -75,7 +75,7 @@ impl ShardClient {
             self.permissions.lock().require(need).map_err(|refusal| Denial::new(need, refusal))
         };
         action(&Rules {
-            vhost: self.vhost.as_str(),
+            vhost: self.name.as_str(),
             dialect: Dialect::RabbitMq,
             client_id: self.client_id.as_ref(),
             check: &check,
@@ -84,7 +84,7 @@ impl ShardClient {
 
     /// Checks that the login is still valid, and that the user still has a permission in the virtual host.
     pub fn check_access(&self) -> Result<(), Refusal> {
-        self.client.caller.check(Requirement::MessagingIn(self.vhost.as_str()))
+        self.client.caller.check(Requirement::MessagingIn(self.name.as_str()))
     }
 
     /// Completes when earlier checks may have become wrong. Create the future before the checks, so that it misses no change.
@@ -109,7 +109,7 @@ impl ShardClient {
         Ok(self
             .permissions
             .lock()
-            .require(Requirement::AllRoutingKeys(Permission::Publish, self.vhost.as_str(), topic))
+            .require(Requirement::AllRoutingKeys(Permission::Publish, self.name.as_str(), topic))
             .is_err())
     }
 
@@ -148,13 +148,13 @@ impl ShardClient {
 
     /// Whether the client may administer the virtual host.
     pub fn is_administrator(&self) -> bool {
-        self.client.caller.may(Requirement::OnAllNames(Permission::Administer, self.vhost.as_str()))
+        self.client.caller.may(Requirement::OnAllNames(Permission::Administer, self.name.as_str()))
     }
 
     /// Whether the client's messages may claim to come from another topic, with another routing key.
     pub fn may_set_address(&self) -> bool {
         let caller = &self.client.caller;
-        let vhost = self.vhost.as_str();
+        let vhost = self.name.as_str();
 
         self.is_administrator()
             || (caller.may(Requirement::OnAllNames(Permission::Publish, vhost))
@@ -186,7 +186,7 @@ impl ShardClient {
         refusal
     }
 
-    /// The token by which the shard knows a consumer of this client. It depends on the user, so that another user who learns the
+    /// The token by which the group knows a consumer of this client. It depends on the user, so that another user who learns the
     /// client's token can neither take the consumer over nor settle its messages.
     pub(super) fn token_of_user(&self, token: ConsumerToken) -> ConsumerToken {
         let Some(user) = self.client.caller.user() else { return token };
@@ -196,10 +196,10 @@ impl ShardClient {
     }
 
     /// Checks the topics, routing keys and queues of a publish or commit.
-    pub(super) fn check_operation(&self, op: &ShardOp) -> Result<(), Refusal> {
+    pub(super) fn check_operation(&self, op: &VhostOp) -> Result<(), Refusal> {
         let checked = self.evaluate(|rules| match op {
-            ShardOp::Commit(commit) => {
-                rules.operation(&ShardOp::Commit(self.with_permission_names(commit).into()))
+            VhostOp::Commit(commit) => {
+                rules.operation(&VhostOp::Commit(self.with_permission_names(commit).into()))
             }
             _ => rules.operation(op),
         });
@@ -234,13 +234,13 @@ impl ShardClient {
     }
 
     fn check_cached(&self, permission: Permission, name: &str) -> Result<(), Refusal> {
-        let checked = self.permissions.lock().check(permission, self.vhost.as_str(), name);
+        let checked = self.permissions.lock().check(permission, self.name.as_str(), name);
         checked.inspect_err(|refusal| self.audit_denial(permission.as_str(), name, refusal))
     }
 
     pub(super) fn audit_denial(&self, act: &str, name: &str, refusal: &Refusal) {
         if refusal.reason == Reason::PermissionDenied {
-            self.client.audit(act, &format!("{}/{name}", self.vhost), Some(refusal));
+            self.client.audit(act, &format!("{}/{name}", self.name), Some(refusal));
         }
     }
 }

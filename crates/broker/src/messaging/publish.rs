@@ -1,12 +1,12 @@
-//! Admits a publish or a commit, and queues it for the shard's leader.
+//! Admits a publish or a commit, and queues it for the group's leader.
 
-use super::ShardClient;
+use super::VhostClient;
 use super::outcome::{PendingPublish, Submission};
 use crate::data::forwarder::{Numbering, Operation, Reservation};
 use crate::data::quotas::Exceeded;
 use crate::data::session;
 use crate::observe::traces::{Kind, Spans};
-use quorate_machine::{CommitSettle, Publishes, ShardOp};
+use quorate_machine::{CommitSettle, Publishes, VhostOp};
 use quorate_types::{Reason, Refusal, Rope};
 use quorate_wire::slow_transfer_time;
 use std::collections::BTreeMap;
@@ -20,14 +20,14 @@ const QUOTA_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 /// An MQTT connection answers no ping while a publish waits for its quota.
 const DEVICE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The messages of a client, in the form in which a shard stores them.
+/// The messages of a client, in the form in which a virtual host stores them.
 #[derive(Debug)]
 pub struct EncodedPublish {
-    /// [`ShardOp::Publish`], [`ShardOp::Commit`] or [`quorate_machine::MqttOp::Publish`].
-    pub op: ShardOp,
+    /// [`VhostOp::Publish`], [`VhostOp::Commit`] or [`quorate_machine::MqttOp::Publish`].
+    pub op: VhostOp,
     /// The fragments of all publishes in `op` (see [`quorate_machine::block`]).
     pub payloads: Rope,
-    /// The publishes that the protocol has refused, by their index. They are in `op` without messages, so the shard refuses
+    /// The publishes that the protocol has refused, by their index. They are in `op` without messages, so the group refuses
     /// them too, but it cannot know the reason.
     pub refused: BTreeMap<usize, Refusal>,
 }
@@ -67,7 +67,7 @@ impl Demand {
 impl EncodedPublish {
     fn parts(&self) -> Result<(&Publishes, &[CommitSettle]), Refusal> {
         match &self.op {
-            ShardOp::Commit(commit) => Ok((&commit.publishes, &commit.settles)),
+            VhostOp::Commit(commit) => Ok((&commit.publishes, &commit.settles)),
             op => {
                 let publishes =
                     op.publishes().ok_or_else(|| Refusal::invalid("the operation publishes nothing"))?;
@@ -77,7 +77,7 @@ impl EncodedPublish {
     }
 }
 
-impl ShardClient {
+impl VhostClient {
     /// Checks permissions, quotas and shortages, and queues a publish or commit. Waits for the rate quotas, which slows the
     /// client down. A dropped future queues nothing.
     ///
@@ -92,14 +92,14 @@ impl ShardClient {
         let mut demand = Demand::OF_REFUSED_REQUEST;
         let mut missing_topic = None;
         let mut permitted = request.and_then(|mut request| {
-            if let ShardOp::Commit(commit) = &mut request.op {
+            if let VhostOp::Commit(commit) = &mut request.op {
                 commit.settles.iter_mut().for_each(|settle| settle.token = self.token_of_user(settle.token));
             }
 
             let (publishes, settles) = request.parts()?;
             spans =
                 self.gateway.traces().begin_for_publishes(Kind::Publish, publishes.iter(), &request.payloads);
-            spans.set_str("quorate.vhost", self.vhost.as_str());
+            spans.set_str("quorate.vhost", self.name.as_str());
 
             self.check_operation(&request.op)?;
             missing_topic = self.missing_standard_topic(publishes);
@@ -107,9 +107,9 @@ impl ShardClient {
                 messages: publishes.messages(),
                 bytes: publishes.fragment_bytes(),
                 is_settling: !settles.is_empty(),
-                is_from_device: matches!(request.op, ShardOp::Mqtt(_)),
+                is_from_device: matches!(request.op, VhostOp::Mqtt(_)),
             };
-            self.client.admission.details().record_published(&self.vhost, publishes, demand.messages);
+            self.client.admission.details().record_published(&self.name, publishes, demand.messages);
             Ok(request)
         });
 
@@ -129,7 +129,7 @@ impl ShardClient {
             },
         };
 
-        PendingPublish { shard: Arc::clone(self), submission, retry_after, spans }
+        PendingPublish { vhost: Arc::clone(self), submission, retry_after, spans }
     }
 
     /// The shortage that stops this client's publishes now. Consuming and settling continue, because they free space.
@@ -142,18 +142,17 @@ impl ShardClient {
         }
 
         let pressure = self.gateway.pressure();
-        let refusal = pressure.check(self.location.group).err()?;
+        let refusal = pressure.check(self.group).err()?;
 
         Some(Shortage {
             refusal,
-            allows_settling_commits: pressure.check_settling_commit(self.location.group).is_ok(),
+            allows_settling_commits: pressure.check_settling_commit(self.group).is_ok(),
         })
     }
 
     /// Like [`Self::shortage`], for an MQTT client. It also waits while the backlogs of its user are far beyond their budget.
     pub fn device_shortage(&self) -> Option<Refusal> {
-        let of_user =
-            || self.gateway.pressure().check_devices(self.location.group, self.client.caller.user()).err();
+        let of_user = || self.gateway.pressure().check_devices(self.group, self.client.caller.user()).err();
 
         self.shortage()
             .map(|shortage| shortage.refusal)
@@ -243,7 +242,7 @@ impl ShardClient {
         let pressure = self.gateway.pressure();
         let bytes = publishes.fragment_bytes();
         let reserving = async {
-            let memory = pressure.reserve(self.location.group, publishes.messages(), bytes).await;
+            let memory = pressure.reserve(self.group, publishes.messages(), bytes).await;
             Reservation { _memory: memory, _disk: Some(pressure.reserve_disk(bytes).await) }
         };
 
@@ -257,7 +256,7 @@ impl ShardClient {
     /// Submits an operation without effect in place of a refused request. A producer keeps its number.
     async fn use_up(&self, sequence: Option<Sequence>, refusal: Refusal) -> Result<Submission, Refusal> {
         let empty = EncodedPublish {
-            op: ShardOp::Publish(Publishes::default()),
+            op: VhostOp::Publish(Publishes::default()),
             payloads: Rope::new(),
             refused: BTreeMap::new(),
         };
@@ -294,7 +293,7 @@ impl ShardClient {
 
     async fn numbering_of(&self, sequence: Option<Sequence>) -> Result<Numbering, Refusal> {
         let Some(sequence) = sequence else { return Ok(self.numbering()) };
-        let session = session::from_client(self.gateway.cluster(), self.location.group, sequence.session)?;
+        let session = session::from_client(self.gateway.cluster(), self.group, sequence.session)?;
 
         if session != *self.checked_session.lock() {
             let user = self.client.caller.user().map(session::owner_of_user);

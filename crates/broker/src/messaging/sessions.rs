@@ -1,7 +1,7 @@
 //! Opens and closes sessions, and opens producers. A client numbers its publishes within a session, so that a retry is
 //! not stored twice. A producer is a named session that survives restarts of the client.
 
-use crate::data::gateway::{Gateway, ShardLocation, unexpected_answer};
+use crate::data::gateway::{Gateway, unexpected_answer};
 use crate::data::session;
 use crate::net::Client;
 use quorate_machine::{Answer, KeyHash, Op, ProducerInstance, SessionOp, SessionOwner};
@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// Bounds of a session's timeout. With a shorter timeout, a session would expire during every election. With a longer
-/// one, the shard would keep the cached replies of a dead client for days.
+/// one, the virtual host would keep the cached replies of a dead client for days.
 const SESSION_TIMEOUT_MS: RangeInclusive<u64> = 10_000..=86_400_000;
 const SESSION_TIMEOUT_MS_DEFAULT: u64 = 300_000;
 /// Bounds of a producer's timeout: a minute to 365 days.
@@ -26,7 +26,7 @@ pub(crate) async fn open_session(
 ) -> Result<v1::OpenSessionResponse, Refusal> {
     let owner = owner(client);
     let timeout_ms = timeout_or_default(request.timeout_ms, &SESSION_TIMEOUT_MS, SESSION_TIMEOUT_MS_DEFAULT)?;
-    let group = shard(gateway, &request.vhost, request.shard, &request.topic).await?.group;
+    let group = gateway.group_of(&request.vhost).await?;
     let op = Op::Session(SessionOp::OpenSession { owner, timeout: Duration::from_millis(timeout_ms) });
     let answer = gateway.call(group, op, gateway.deadline()).await?;
     let Answer::SessionOpened { session } = answer else { return Err(unexpected_answer(&answer)) };
@@ -45,7 +45,7 @@ pub(crate) async fn open_producer(
         timeout_or_default(request.timeout_ms, &PRODUCER_TIMEOUT_MS, PRODUCER_TIMEOUT_MS_DEFAULT)?;
     let producer = wire::producer(&request.producer)?;
     let instance = producer_instance(&request.instance)?;
-    let group = shard(gateway, &request.vhost, request.shard, &request.topic).await?.group;
+    let group = gateway.group_of(&request.vhost).await?;
     let op = Op::Session(SessionOp::OpenProducer {
         producer,
         instance,
@@ -61,7 +61,7 @@ pub(crate) async fn open_producer(
 }
 
 /// Records a new session, so that the client can use it before the local replica has applied the opening. Returns the
-/// session ID for the client, and the address of the shard's leader (empty if unknown).
+/// session ID for the client, and the address of the group's leader (empty if unknown).
 fn register_session(
     gateway: &Gateway,
     group: GroupId,
@@ -78,28 +78,12 @@ pub(crate) async fn close_session(
     request: &v1::CloseSessionRequest,
     client: &Client,
 ) -> Result<v1::CloseSessionResponse, Refusal> {
-    let vhost_shards = gateway.shards(&request.vhost).await?;
-    let group = vhost_shards.of_session(request.session)?.group;
+    let group = gateway.group_of(&request.vhost).await?;
     let session = session::from_client(gateway.cluster(), group, request.session)?;
 
     gateway.check_session_user(group, session, owner(client)).await?;
     gateway.call(group, SessionOp::CloseSession { session }, gateway.deadline()).await?;
     Ok(v1::CloseSessionResponse {})
-}
-
-/// The shard on which to open a session: `shard` if it is given, else the virtual host's only shard, else the home shard
-/// of `topic`.
-async fn shard(
-    gateway: &Gateway,
-    vhost: &str,
-    shard: Option<u32>,
-    topic: &str,
-) -> Result<ShardLocation, Refusal> {
-    let vhost_shards = gateway.shards(vhost).await?;
-    if topic.is_empty() || !vhost_shards.shards().is_sharded() {
-        return vhost_shards.given_or_only(shard);
-    }
-    gateway.shard_of_topic(&vhost_shards, shard, &wire::topic(topic)?).await
 }
 
 /// The owner of the session that a request opens: the user, or the client's IP address if authentication is off.

@@ -1,11 +1,11 @@
 //! Submits the settlements of a client, and records them.
 
-use super::ShardClient;
+use super::VhostClient;
 use crate::data::active_consumers::ConsumerKey;
 use crate::data::forwarder::{Operation, Submitted};
 use crate::data::gateway::unexpected_answer;
 use crate::observe::traces::Spans;
-use quorate_machine::{Answer, CommitSettle, SettleResult, Settlement, ShardOp};
+use quorate_machine::{Answer, CommitSettle, SettleResult, Settlement, VhostOp};
 use quorate_types::{ConsumerId, Refusal, Rope};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -13,13 +13,13 @@ use tokio::time::Instant;
 /// A settle whose outcome is not known yet.
 #[must_use = "the settle is counted when its outcome is awaited"]
 pub struct PendingSettle {
-    shard: Arc<ShardClient>,
+    vhost: Arc<VhostClient>,
     submitted: Submitted,
     deadline: Instant,
     spans: Spans,
 }
 
-impl ShardClient {
+impl VhostClient {
     /// Queues the settlements of a consumer that this client has attached. Pass a request that the protocol has refused too, so
     /// that it is counted. A dropped future queues nothing.
     pub async fn settle(
@@ -34,13 +34,13 @@ impl ShardClient {
             Ok(settlements) => {
                 self.begin_settling(consumer, &settlements, &mut spans);
 
-                let op = ShardOp::Settle { consumer, settlements }.into();
+                let op = VhostOp::Settle { consumer, settlements }.into();
                 self.submit(Operation::new(self.numbering(), op, Rope::new())).await
             }
             Err(refusal) => Err(refusal),
         };
 
-        PendingSettle { shard: Arc::clone(self), submitted, deadline: self.gateway.deadline(), spans }
+        PendingSettle { vhost: Arc::clone(self), submitted, deadline: self.gateway.deadline(), spans }
     }
 
     /// Records the time of a consumer's ack, and begins a span for each traced message.
@@ -76,14 +76,14 @@ impl PendingSettle {
         self.submitted.as_ref().err()
     }
 
-    /// Waits for the result of each settlement, until the shard has been silent for the operation timeout. The results are durable.
+    /// Waits for the result of each settlement, until the group has been silent for the operation timeout. The results are durable.
     ///
     /// # Errors
     /// Nothing was settled if the refusal is [final](Refusal::is_final). Otherwise the outcome is unknown.
     pub async fn outcome(self) -> Result<Vec<SettleResult>, Refusal> {
-        let Self { shard, submitted, deadline, spans } = self;
+        let Self { vhost, submitted, deadline, spans } = self;
         let reply = match submitted {
-            Ok(answer) => shard.wait_for_answer(answer, deadline).await.reply,
+            Ok(answer) => vhost.wait_for_answer(answer, deadline).await.reply,
             Err(refusal) => Err(refusal),
         };
         let result = reply.and_then(|answer| match answer {
@@ -93,10 +93,10 @@ impl PendingSettle {
 
         spans.end(result.as_ref().err());
         match &result {
-            Ok(results) => shard.gateway.metrics().settled(results),
+            Ok(results) => vhost.gateway.metrics().settled(results),
             Err(refusal) => {
-                shard.gateway.metrics().settle_refused.inc();
-                shard.client.log_error(refusal);
+                vhost.gateway.metrics().settle_refused.inc();
+                vhost.client.log_error(refusal);
             }
         }
         result

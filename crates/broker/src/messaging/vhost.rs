@@ -1,11 +1,11 @@
 //! A virtual host that a client may use.
 
-use super::{OpenOptions, ShardClient};
+use super::{OpenOptions, VhostClient};
 use crate::auth::Requirement;
-use crate::data::gateway::{Gateway, ShardLocation, VhostShards};
+use crate::data::gateway::Gateway;
 use crate::net::Client;
 use futures::future::BoxFuture;
-use quorate_types::{Reason, Refusal, TopicName, VhostName};
+use quorate_types::{GroupId, Reason, Refusal, VhostName};
 use std::sync::Arc;
 
 /// A virtual host in which a client has a permission to publish, consume or configure.
@@ -13,7 +13,7 @@ pub struct Vhost {
     pub(crate) gateway: Gateway,
     pub(crate) client: Client,
     pub(crate) name: VhostName,
-    shards: VhostShards,
+    group: GroupId,
 }
 
 impl Vhost {
@@ -27,33 +27,21 @@ impl Vhost {
             return Err(refusal);
         }
 
-        let shards = gateway.shards(name.as_str()).await?;
-        Ok(Self { gateway, client, name, shards })
+        let group = gateway.group_of(name.as_str()).await?;
+        Ok(Self { gateway, client, name, group })
     }
 
-    /// The shards, as this node last knew them.
-    pub fn shards(&self) -> &VhostShards {
-        &self.shards
+    /// The Raft group of the virtual host, as this node last knew it.
+    pub fn group(&self) -> GroupId {
+        self.group
     }
 
-    /// Whether a topic exists and is spread over all shards.
-    ///
-    /// # Errors
-    /// A retryable refusal if the topic's home shard does not answer.
-    pub async fn is_spread(&self, topic: &TopicName) -> Result<bool, Refusal> {
-        self.gateway.is_spread(&self.shards, topic).await
-    }
-
-    /// Opens a shard that has a replica on this node.
+    /// Opens the virtual host, which must have a replica on this node.
     ///
     /// # Errors
     /// `QUOTA_EXCEEDED` at the virtual host's limit on connections. Other retryable refusals mean that the client should use
     /// another node.
-    pub fn open(
-        self,
-        location: ShardLocation,
-        options: OpenOptions,
-    ) -> BoxFuture<'static, Result<Arc<ShardClient>, Refusal>> {
-        Box::pin(ShardClient::open(self, location, options))
+    pub fn open(self, options: OpenOptions) -> BoxFuture<'static, Result<Arc<VhostClient>, Refusal>> {
+        Box::pin(VhostClient::open(self, options))
     }
 }

@@ -57,7 +57,7 @@ impl Client {
         self.log_error(refusal);
     }
 
-    /// Counts and logs a publish that was refused before it reached [`crate::ShardClient::publish`].
+    /// Counts and logs a publish that was refused before it reached [`crate::VhostClient::publish`].
     pub fn report_refused_publish(&self, refusal: &Refusal) {
         self.admission.port.metrics.publish_refused(refusal.reason);
         self.log_error(refusal);

@@ -291,7 +291,6 @@ pub(crate) struct ConsumerDetails {
     pub(crate) queue: QueueName,
     /// See [`crate::AttachRequest::permission_name`]. For the reader of a stream, it is the name of that stream.
     pub(crate) permission_name: Option<QueueName>,
-    pub(crate) shard: u32,
     pub(crate) group: GroupId,
     /// `None` if authentication is off.
     pub(crate) user: Option<String>,

@@ -3,7 +3,7 @@
 use super::queue_report::QueueReport;
 use quorate_consensus::{GroupStatus, Role};
 use quorate_journal::JournalStats;
-use quorate_machine::{Backlog, MqttStats, ShardStats};
+use quorate_machine::{Backlog, MqttStats, VhostStats};
 use quorate_storage::StorageStats;
 use quorate_types::{MemoryUse, NodeId};
 use std::collections::BTreeMap;
@@ -52,8 +52,8 @@ pub(crate) struct GroupStats {
     pub(crate) pending_operations: usize,
     /// The estimated memory of the group's state.
     pub(crate) memory_bytes: u64,
-    /// The stats of the shard's topics and queues. Empty for group 0. `queues_total` does not count MQTT sessions.
-    pub(crate) shard: ShardStats,
+    /// The stats of the group's topics and queues. Empty for group 0. `queues_total` does not count MQTT sessions.
+    pub(crate) stats: VhostStats,
     pub(crate) mqtt: MqttStats,
     pub(crate) largest_backlog: Option<Backlog>,
     pub(crate) queues: QueueReport,

@@ -3,7 +3,7 @@
 use super::forward::check_forwarded;
 use bytes::Bytes;
 use quorate_fuzz::{Source, run};
-use quorate_machine::{Envelope, Publish, Publishes, ShardOp, block, entry};
+use quorate_machine::{Envelope, Publish, Publishes, VhostOp, block, entry};
 
 fn publish(source: &mut Source<'_>) -> Option<(Publish, Bytes)> {
     let mut publish: Publish = source.any().ok()?;
@@ -27,7 +27,7 @@ fn fuzz_forwarded() {
                 return;
             };
             fragment = all.iter().flat_map(|(_, fragment)| fragment.to_vec()).collect();
-            envelope.op = quorate_machine::Op::Shard(ShardOp::Publish(Publishes::new(
+            envelope.op = quorate_machine::Op::Vhost(VhostOp::Publish(Publishes::new(
                 all.iter().map(|(publish, _)| publish),
             )));
         }

@@ -115,7 +115,7 @@ fn check_link(local: &NodeStatus, link: Option<&peer::Link>) -> Result<NodeId, R
     Ok(source.node)
 }
 
-/// Checks that each shard on `node` has a leader on another node. Otherwise the shard may still need that node's copy.
+/// Checks that each virtual host on `node` has a leader on another node. Otherwise it may still need that node's copy.
 async fn check_can_rebuild(local: &NodeStatus, node: NodeId) -> Result<(), Refusal> {
     let reports = collect_reports(local).await;
     let groups = local.state.read(|system| placed_groups(system, node)).unwrap_or_default();
@@ -323,8 +323,9 @@ impl Peers for PeersService {
         let peer::ListRequest { link, group, query } = request.into_inner();
         let (local, _) = self.admit(link.as_ref())?;
         let replica = local.gateway.caught_up_replica(GroupId::new(group), local.gateway.deadline()).await;
+        let query = query.unwrap_or_default();
         let response =
-            replica.and_then(|replica| listing::shard::answer(&replica, &query.unwrap_or_default()));
+            replica.and_then(|replica| listing::replica::answer(local.gateway.cluster(), &replica, &query));
         response.map(Response::new).map_err(|r| status_of(&r))
     }
 

@@ -30,7 +30,7 @@ pub struct Protocols {
     pub node_calls: Routes,
     /// Validates the definitions of links.
     pub link_syntax: LinkSyntax,
-    /// Runs the links of each shard that the node leads.
+    /// Runs the links of each virtual host that the node leads.
     pub run_links: RunLinks,
 }
 

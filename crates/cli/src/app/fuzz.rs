@@ -36,8 +36,7 @@ fn fuzz_line() {
     const STORED_AT: Millis = Millis::new(0);
     let codec = Codec::<Message, LineError> {
         encode: |message| {
-            let stored =
-                StoredMessage { offset: 0, shard: 0, timestamp: STORED_AT, message: message.clone() };
+            let stored = StoredMessage { offset: 0, timestamp: STORED_AT, message: message.clone() };
             json_line::encode("", stored).unwrap()
         },
         decode: |line| json_line::decode(line).map(|message| message.copy_of_stored(STORED_AT)),

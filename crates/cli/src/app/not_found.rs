@@ -63,7 +63,7 @@ pub(crate) async fn explain(failure: Failure, invocation: &Invocation) -> Failur
     let existing = tokio::time::timeout(LIST_TIMEOUT, listing).await.ok().and_then(Result::ok);
     let typed = kind.arguments.iter().flat_map(|id| invocation.values(id));
     let Some(name) = missing_name(typed, &refusal.message, existing.as_deref()) else {
-        // The name was not typed, or it is listed: the object was just created, or is missing on only some shards.
+        // The name was not typed, or it is listed because the object was just created.
         return failure;
     };
     let mut message = if is_stream(kind.reason, client, name).await {

@@ -9,7 +9,7 @@ use crate::process::output_file::{OutputFile, PartialFile};
 use clap::Args;
 use futures::TryFutureExt;
 use quorate_client::syntax::format_rounded_size;
-use quorate_client::{BackupError, BackupSource, BackupWriter, Client, ShardSummary, VhostSummary, v1};
+use quorate_client::{BackupError, BackupSource, BackupWriter, Client, VhostSummary, v1};
 use quorate_node::SystemClock;
 use quorate_types::Clock;
 use serde_json::json;
@@ -24,8 +24,8 @@ const PIPE_BYTES: usize = 1 << 20;
 
 const EXAMPLES: &str = "\
 A backup contains a virtual host's topics, retained messages, queues, counters, bindings, marks,
-producers and message ids. Messages that consumers hold are delivered again after a restore. Each shard is
-copied at one point in time, while publishing and consuming continue.
+producers and message ids. Messages that consumers hold are delivered again after a restore. Each virtual
+host is copied at one point in time, while publishing and consuming continue.
 
 Examples:
   quorate backup --file shop.backup --vhost shop
@@ -33,7 +33,7 @@ Examples:
   quorate backup --all --file everything.backup
   quorate backup --all | zstd > everything.backup.zst
 
-The command checks that the backup can be restored, and prints a content hash for each shard.
+The command checks that the backup can be restored, and prints a content hash for each virtual host.
 `quorate restore` prints the same hashes.";
 
 #[derive(Args, Debug)]
@@ -170,14 +170,11 @@ async fn selected_vhosts(args: &BackupArgs, client: &Client) -> Result<Vec<Strin
 }
 
 fn summary(vhosts: &[VhostSummary], destination: &str) -> String {
-    let lines: String = vhosts.iter().map(|summary| shard_lines(&summary.vhost, summary)).collect();
+    let lines: String = vhosts.iter().map(|summary| vhost_line(&summary.vhost, summary)).collect();
     format!("backed up to {destination}{lines}")
 }
 
-/// Formats one line for each shard, with `name` as the name of the virtual host. A line feed precedes each line.
-pub(super) fn shard_lines(name: &str, summary: &VhostSummary) -> String {
-    let line = |ShardSummary { shard, index, content_hash, .. }: &ShardSummary| {
-        format!("\n{name} shard {shard}: log index {index}, content hash {content_hash}")
-    };
-    summary.shards.iter().map(line).collect()
+/// Formats the line for a virtual host, with `name` as its name. A line feed precedes the line.
+pub(super) fn vhost_line(name: &str, summary: &VhostSummary) -> String {
+    format!("\n{name}: log index {}, content hash {}", summary.index, summary.content_hash)
 }

@@ -196,7 +196,6 @@ fn consumer_document(consumer: &v1::ConnectedConsumer) -> Value {
         "consumer": consumer.consumer,
         "vhost": consumer.vhost,
         "queue": consumer.queue,
-        "shard": consumer.shard,
         "user": Some(&consumer.user).filter(|user| !user.is_empty()),
         "address": consumer.address,
         "client_name": Some(&consumer.client_name).filter(|name| !name.is_empty()),

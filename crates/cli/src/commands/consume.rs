@@ -1,7 +1,7 @@
 //! `quorate consume`: prints the messages of a queue and settles (acks, nacks or rejects) each one.
 
-use crate::connect::clients::{ClientArgs, clients_by_shard};
-use crate::connect::peeker::{PAGE_MESSAGES_MAX, Peeker};
+use crate::connect::clients::ClientArgs;
+use crate::connect::peeker::Peeker;
 use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::output::message_text::{message_document, message_line, raw_line};
@@ -38,8 +38,7 @@ pub(crate) struct ConsumeArgs {
     queue: String,
     /// Stop after this many messages.
     ///
-    /// The cluster sends no more than this number. In a virtual host with several shards, each shard sends up to this
-    /// number.
+    /// The cluster sends no more than this number.
     #[arg(long, value_name = "N")]
     count: Option<u64>,
     /// Stop when no message arrives for this long.
@@ -123,28 +122,21 @@ pub(super) fn credit_for(credit: u32, count: Option<u64>) -> u32 {
 async fn peek_messages(args: &ConsumeArgs, signals: &Signals, output: Output) -> Result<(), Failure> {
     let (mut remaining, mut last_printed) = (args.count.unwrap_or(u64::MAX), Instant::now());
     let options = PeekOptions { states: vec![v1::PeekState::Ready], ..PeekOptions::default() };
-    let peeker = |(_, client)| Peeker::new(client, &args.queue, options.clone(), remaining);
-    let shards = clients_by_shard(&args.client.connect().await?).await?;
-    let mut peekers: Vec<Peeker<'_>> = shards.into_iter().map(peeker).collect();
+    let mut peeker = Peeker::new(args.client.connect().await?, &args.queue, options, remaining);
+
     while remaining > 0 {
-        let mut has_more = false;
-        for peeker in &mut peekers {
-            // The shards take turns, so that a busy shard does not hide the others.
-            for printed in 1..=PAGE_MESSAGES_MAX {
-                let Some(peeked) = peeker.next().await? else { break };
-                let next_attempt = peeked.attempts.saturating_add(1);
-                print(args, &peeked.topic, &peeked.stored, peeked.position, next_attempt, output)?;
-                (remaining, last_printed) = (remaining - 1, Instant::now());
-                if remaining == 0 || signals.received() {
-                    return Ok(());
-                }
-                has_more |= printed == PAGE_MESSAGES_MAX;
+        if let Some(peeked) = peeker.next().await? {
+            let next_attempt = peeked.attempts.saturating_add(1);
+            print(args, &peeked.topic, &peeked.stored, peeked.position, next_attempt, output)?;
+            remaining -= 1;
+            last_printed = Instant::now();
+
+            if signals.received() {
+                break;
             }
-        }
-        if !has_more {
-            if args.idle.is_some_and(|idle| last_printed.elapsed() >= idle) {
-                return Ok(());
-            }
+        } else if args.idle.is_some_and(|idle| last_printed.elapsed() >= idle) {
+            break;
+        } else {
             sleep(PEEK_INTERVAL).await;
         }
     }
@@ -176,8 +168,7 @@ async fn consume_messages(
         };
         let Some(delivery) = next.transpose()? else { return Ok(()) };
         let Delivery { offset, timestamp, position, attempt, .. } = delivery;
-        let stored =
-            StoredMessage { offset, shard: delivery.shard(), timestamp, message: delivery.message.clone() };
+        let stored = StoredMessage { offset, timestamp, message: delivery.message.clone() };
         // If the output is closed, as by `head`, the reader has not seen this message.
         print(args, &delivery.topic, &stored, position, attempt, output)
             .inspect_err(|_| drop(delivery.release()))?;
@@ -222,7 +213,6 @@ fn print(
         let mut document = message_document(topic, stored);
         document["position"] = position.into();
         document["attempt"] = attempt.into();
-        document["shard"] = stored.shard.into();
         return output.document(&document);
     }
     if args.raw {

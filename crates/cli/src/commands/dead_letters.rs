@@ -1,12 +1,12 @@
 //! `quorate redrive` and `quorate discard`: redeliver or delete dead letters.
 //!
 //! A dead letter is a message that a queue no longer delivers, for example because it was rejected. Each dead
-//! letter has a number within its shard, and the cluster selects only by ranges of these numbers. With `--reason`,
+//! letter has a number within its queue, and the cluster selects only by ranges of these numbers. With `--reason`,
 //! `--topic`, `--routing-key`, `--limit` or `--dry-run`, the commands therefore peek at the dead letters and select them
 //! locally.
 
 use super::time;
-use crate::connect::clients::{ClientArgs, clients_by_shard};
+use crate::connect::clients::ClientArgs;
 use crate::connect::peeker::Peeker;
 use crate::output::failure::Failure;
 use crate::output::{Output, counted};
@@ -76,7 +76,7 @@ struct Selection {
     queue: String,
     /// Only these dead letters, such as 17 or 20-29; may be repeated.
     ///
-    /// Requires --shard if the virtual host has several shards. For the dead letters of other queues, the numbers are positions.
+    /// For the dead letters of other queues, the numbers are positions.
     #[arg(long, value_name = "N", value_parser = parse_range)]
     number: Vec<(u64, u64)>,
     /// Only dead letters with this reason.
@@ -128,16 +128,11 @@ impl Selection {
                 .is_none_or(|filter| filter.matches(&dead_letter.stored.message.routing_key))
     }
 
-    /// Counts the selected dead letters on all shards.
+    /// Counts the selected dead letters.
     async fn count(&self, action: Action, output: Output) -> Result<u64, Failure> {
         let client = self.client.connect().await?;
-        let limit = self.limit.unwrap_or(u64::MAX);
-
-        let mut count = 0;
-        for (shard, client) in clients_by_shard(&client).await? {
-            let selected = self.select(action, (shard, &client), limit - count, output).await?;
-            count += selected.iter().map(|range| range.last - range.first + 1).sum::<u64>();
-        }
+        let selected = self.select(action, &client, output).await?;
+        let count = selected.iter().map(|range| range.last - range.first + 1).sum();
 
         if count == 0 {
             self.check_topic_exists(&client).await?;
@@ -155,15 +150,15 @@ impl Selection {
         }
     }
 
-    /// Returns the numbers of up to `limit` selected dead letters on one shard. In a dry run, also prints each of them.
+    /// Returns the numbers of the selected dead letters. In a dry run, also prints each of them.
     async fn select(
         &self,
         action: Action,
-        (shard, client): (Option<u32>, &Client),
-        limit: u64,
+        client: &Client,
         output: Output,
     ) -> Result<Vec<v1::DeadLetterRange>, Failure> {
         let (mut selected, mut count) = (Vec::new(), 0);
+        let limit = self.limit.unwrap_or(u64::MAX);
         let position = self.number.iter().map(|(first, _)| *first).min().unwrap_or(0);
         let last = self.number.iter().map(|(_, last)| *last).max().unwrap_or(u64::MAX);
         // `Peeker` ignores `limit`. The page size `u64::MAX` requests the largest pages.
@@ -176,7 +171,7 @@ impl Selection {
                 count += 1;
                 selected.push((dead_letter.position, dead_letter.position));
                 if self.dry_run {
-                    print_dead_letter(shard, &dead_letter, output)?;
+                    print_dead_letter(&dead_letter, output)?;
                 }
             }
         }
@@ -197,14 +192,12 @@ fn merge_ranges(mut ranges: Vec<(u64, u64)>) -> Vec<v1::DeadLetterRange> {
     merged
 }
 
-fn print_dead_letter(shard: Option<u32>, dead_letter: &PeekedMessage, output: Output) -> Result<(), Failure> {
+fn print_dead_letter(dead_letter: &PeekedMessage, output: Output) -> Result<(), Failure> {
     let Some((reason, dead_lettered_at)) = dead_letter_cause(dead_letter) else { return Ok(()) };
-    let shard_prefix = shard.map(|shard| format!("{shard}/")).unwrap_or_default();
     let (number, topic, offset) = (dead_letter.position, &dead_letter.topic, dead_letter.stored.offset);
     let time = time::format_millis(dead_lettered_at.get());
-    let text = format!("{shard_prefix}{number}  {topic}@{offset}  {reason} at {time}");
+    let text = format!("{number}  {topic}@{offset}  {reason} at {time}");
     let document = json!({
-        "shard": shard.unwrap_or_default(),
         "number": number,
         "topic": topic,
         "offset": offset,
@@ -329,7 +322,7 @@ pub(crate) async fn discard(args: DiscardArgs, output: Output) -> Result<(), Fai
     output.result(text, &json!({ "queue": name, "discarded": messages }))
 }
 
-/// Applies `action` to the selected dead letters on all shards. Returns `None` for a dry run.
+/// Applies `action` to the selected dead letters. Returns `None` for a dry run.
 async fn apply_to_selection(
     selection: &Selection,
     action: Action,
@@ -337,40 +330,29 @@ async fn apply_to_selection(
 ) -> Result<Option<RedriveResult>, Failure> {
     let client = selection.client.connect().await?;
     if selection.number.is_empty() && !selection.needs_messages() {
-        // An empty list of ranges selects all dead letters. The client visits the shards itself.
+        // An empty list of ranges selects all dead letters.
         return action.run(&client, &selection.queue, &[]).await.map(Some);
     }
-    let (mut result, mut remaining) = (RedriveResult::default(), selection.limit.unwrap_or(u64::MAX));
-    let shards = clients_by_shard(&client).await?;
-    if !selection.number.is_empty() && shards.len() > 1 {
-        return Err(Failure::Usage(format!(
-            "--number is ambiguous, because each of the virtual host's {} shards numbers its dead letters separately: add --shard N",
-            shards.len()
-        )));
-    }
 
-    let mut has_selected = false;
-    for (shard, client) in shards {
-        let selected = if selection.needs_messages() {
-            selection.select(action, (shard, &client), remaining, output).await?
-        } else {
-            merge_ranges(selection.number.clone())
-        };
-        has_selected |= !selected.is_empty();
-        if selection.limit.is_some() {
-            remaining -= selected.iter().map(|range| range.last - range.first + 1).sum::<u64>();
-        }
-        for part in selected.chunks(RANGES_MAX).filter(|_| !selection.dry_run) {
-            let part = action.run(&client, &selection.queue, part).await?;
-            result.messages += part.messages;
-            result.is_full |= part.is_full;
-        }
-    }
-
-    if !has_selected {
+    let selected = if selection.needs_messages() {
+        selection.select(action, &client, output).await?
+    } else {
+        merge_ranges(selection.number.clone())
+    };
+    if selected.is_empty() {
         selection.check_topic_exists(&client).await?;
     }
-    Ok(Some(result).filter(|_| !selection.dry_run))
+    if selection.dry_run {
+        return Ok(None);
+    }
+
+    let mut result = RedriveResult::default();
+    for part in selected.chunks(RANGES_MAX) {
+        let part = action.run(&client, &selection.queue, part).await?;
+        result.messages += part.messages;
+        result.is_full |= part.is_full;
+    }
+    Ok(Some(result))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! `quorate export`: writes the messages of a topic or queue as JSON lines.
 
-use crate::connect::clients::{ClientArgs, clients_by_shard};
+use crate::connect::clients::ClientArgs;
 use crate::connect::peeker::Peeker;
 use crate::output::failure::Failure;
 use crate::output::{Output, counted, json_line, terminal, write_failure};
@@ -38,8 +38,6 @@ pub(crate) struct ExportArgs {
     #[arg(long, value_name = "NAME", conflicts_with_all = ["topic", "offset", "time"])]
     queue: Option<String>,
     /// Start at this offset, or the next retained one.
-    ///
-    /// Requires --shard if the topic is spread over several shards.
     #[arg(long, value_name = "N", conflicts_with = "time")]
     offset: Option<u64>,
     /// Start at this time (RFC 3339, or milliseconds since 1970).
@@ -96,8 +94,7 @@ async fn check_source_exists(args: &ExportArgs, client: &Client) -> Result<(), F
     Ok(())
 }
 
-/// Writes the messages of a topic. Returns the offset after the last exported message, or `None` if no message was
-/// exported or several shards were read (each shard counts its own offsets).
+/// Writes the messages of a topic. Returns the offset after the last exported message, or `None` if no message was exported.
 async fn export_topic(
     args: &ExportArgs,
     topic: &str,
@@ -114,7 +111,7 @@ async fn export_topic(
         next_offset = Some(stored.offset + 1);
         out.write(topic, stored).await?;
     }
-    Ok(next_offset.filter(|_| !reader.merges_shards()))
+    Ok(next_offset)
 }
 
 async fn export_queue(
@@ -125,17 +122,16 @@ async fn export_queue(
 ) -> Result<(), Failure> {
     let limit = args.limit.unwrap_or(u64::MAX);
     let mut ttls = TopicTtls::new(client);
-    for (_, client) in clients_by_shard(client).await? {
-        let options = PeekOptions { linearizable: true, ..PeekOptions::default() };
-        let mut peeker = Peeker::new(client, name, options, limit);
-        while out.messages < limit
-            && let Some(peeked) = peeker.next().await?
-        {
-            let mut stored = peeked.stored;
-            let message = ttls.apply(&peeked.topic, stored.message).await;
-            stored.message = message.without_ended_ttl(stored.timestamp, SystemClock.now());
-            out.write(&peeked.topic, stored).await?;
-        }
+    let options = PeekOptions { linearizable: true, ..PeekOptions::default() };
+    let mut peeker = Peeker::new(client.clone(), name, options, limit);
+
+    while out.messages < limit
+        && let Some(peeked) = peeker.next().await?
+    {
+        let mut stored = peeked.stored;
+        let message = ttls.apply(&peeked.topic, stored.message).await;
+        stored.message = message.without_ended_ttl(stored.timestamp, SystemClock.now());
+        out.write(&peeked.topic, stored).await?;
     }
     Ok(())
 }

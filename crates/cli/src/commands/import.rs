@@ -1,6 +1,6 @@
 //! `quorate import`: publishes JSON lines exactly once, even if the import is interrupted and repeated.
 //!
-//! The lines are published through a named producer, with consecutive sequence numbers on each shard. A repeated import
+//! The lines are published through a named producer, with consecutive sequence numbers. A repeated import
 //! assigns the same numbers, so the cluster recognizes the lines that it has already stored. A refused line keeps its
 //! number, so a repeated import continues with that line.
 
@@ -13,11 +13,9 @@ use crate::output::line_ranges::LineRanges;
 use crate::process::input;
 use crate::process::runtime::Work;
 use clap::Args;
-use quorate_client::{
-    Client, Confirmation, Message, Producer, ProducerOptions, PublishError, Sequenced, Shards,
-};
+use quorate_client::{Client, Confirmation, Message, Producer, ProducerOptions, PublishError, Sequenced};
 use serde_json::json;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -102,15 +100,13 @@ async fn next_line(input: &mut (impl AsyncBufRead + Unpin)) -> std::io::Result<O
     Ok((bytes_read > 0).then_some(line))
 }
 
-/// Publishes each line to its shard, with the next sequence number of that shard.
+/// Publishes each line with the next sequence number.
 struct Importer<'a> {
     args: &'a ImportArgs,
     client: Client,
-    /// The shard of the topic, or `None` if the topic is spread over all shards.
-    home_shard: Option<u32>,
-    shards: Shards,
-    /// The producer of each shard, and the sequence number of the next line on that shard.
-    producers: BTreeMap<u32, (Producer, u64)>,
+    /// Opened for the first message, so that an import without messages fences no other import.
+    producer: Option<Producer>,
+    next_sequence: u64,
     unconfirmed: VecDeque<PendingLine>,
     /// Total size of the lines in `unconfirmed`.
     unconfirmed_bytes: usize,
@@ -132,18 +128,13 @@ struct PendingLine {
 impl<'a> Importer<'a> {
     async fn connect(args: &'a ImportArgs) -> Result<Self, Failure> {
         let client = args.client.connect().await?;
-        let shards = client.shards().await?;
-        let home_shard = shards.home_shard(&args.topic);
-        let home_client = if shards.is_sharded() { client.on_shard(home_shard) } else { client.clone() };
-        let description = home_client.describe_topic(&args.topic).await?;
-        let config = description.topic.unwrap_or_default().config();
-        let home_shard = (!config.spread_by_key || !shards.is_sharded()).then_some(home_shard);
+        client.describe_topic(&args.topic).await?;
+
         Ok(Self {
             args,
             client,
-            home_shard,
-            shards,
-            producers: BTreeMap::new(),
+            producer: None,
+            next_sequence: 1,
             unconfirmed: VecDeque::new(),
             unconfirmed_bytes: 0,
             stored: 0,
@@ -176,28 +167,24 @@ impl<'a> Importer<'a> {
     }
 
     async fn send(&mut self, line_number: u64, bytes: usize, message: Message) -> Result<(), Failure> {
-        // In a spread topic, a message without a key is placed by its line number, so that a repeated import chooses
-        // the same shard.
-        let by_line_number =
-            || u32::try_from(line_number % u64::from(self.shards.count())).unwrap_or_default();
-        let shard = self
-            .home_shard
-            .or_else(|| self.shards.shard_for_key(&message.key))
-            .unwrap_or_else(by_line_number);
-        if !self.producers.contains_key(&shard) {
-            let client =
-                if self.shards.is_sharded() { self.client.on_shard(shard) } else { self.client.clone() };
-            let (timeout, expiry) = (self.args.client.timeout, self.args.expiry);
-            let options = ProducerOptions { timeout, expiry, ..ProducerOptions::default() };
-            self.producers.insert(shard, (client.producer(&self.args.producer, options).await?, 1));
-        }
-        let is_new = self.producers.get(&shard).is_some_and(|(p, next)| *next > p.last_sequence());
-        if let Some((producer, next)) = self.producers.get_mut(&shard) {
-            let confirmation = producer.send_at(*next, &self.args.topic, [message]).await?;
-            *next += 1;
-            self.unconfirmed_bytes += bytes;
-            self.unconfirmed.push_back(PendingLine { number: line_number, bytes, is_new, confirmation });
-        }
+        let producer = match &mut self.producer {
+            Some(producer) => producer,
+            none => {
+                let options = ProducerOptions {
+                    timeout: self.args.client.timeout,
+                    expiry: self.args.expiry,
+                    ..ProducerOptions::default()
+                };
+                none.insert(self.client.producer(&self.args.producer, options).await?)
+            }
+        };
+
+        let is_new = self.next_sequence > producer.last_sequence();
+        let confirmation = producer.send_at(self.next_sequence, &self.args.topic, [message]).await?;
+        self.next_sequence += 1;
+        self.unconfirmed_bytes += bytes;
+        self.unconfirmed.push_back(PendingLine { number: line_number, bytes, is_new, confirmation });
+
         while self.unconfirmed.len() > WINDOW_LINES || self.unconfirmed_bytes > WINDOW_BYTES {
             self.confirm_oldest().await?;
         }

@@ -3,7 +3,6 @@
 use super::choices::{Choices, one_of, word_for};
 use super::dead_letters::{dead_letter_cause, has_only_queued_dead_letters};
 use super::time;
-use crate::connect::clients::clients_by_shard;
 use crate::connect::peeker::Peeker;
 use crate::output::Output;
 use crate::output::failure::Failure;
@@ -19,10 +18,10 @@ use serde_json::{Value, json};
 pub(crate) struct PeekArgs {
     /// Queue or stream to inspect.
     pub(super) queue: String,
-    /// Start at this position; each shard counts its own positions.
+    /// Start at this position.
     #[arg(long, value_name = "N", default_value_t = 0)]
     position: u64,
-    /// Show at most N messages per shard.
+    /// Show at most N messages.
     #[arg(long, value_name = "N", default_value_t = 100)]
     limit: u64,
     /// Only messages in this state; may be repeated.
@@ -63,19 +62,18 @@ const STATES: Choices<v1::PeekState> = &[
 ];
 
 pub(super) async fn peek(client: &Client, args: &PeekArgs, output: Output) -> Result<(), Failure> {
-    let shards = clients_by_shard(client).await?;
     let wants_dead_letters = args.state.contains(&v1::PeekState::Dead);
 
-    let mut shown = show_matching(&shards, args, &args.state, |_| true, output).await?;
+    let mut shown = show_matching(client, args, &args.state, |_| true, output).await?;
     if shown == 0 && wants_dead_letters && has_only_queued_dead_letters(client, &args.queue).await? {
         let waiting = [v1::PeekState::Ready, v1::PeekState::Delayed];
-        shown = show_matching(&shards, args, &waiting, |peeked| dead_letter_cause(peeked).is_some(), output)
+        shown = show_matching(client, args, &waiting, |peeked| dead_letter_cause(peeked).is_some(), output)
             .await?;
     }
 
     if shown == 0 && args.limit > 0 && !output.is_json() {
-        let mut note = no_messages_text(args, client.shard());
-        if !wants_dead_letters && has_dead_letters(args, shards).await? {
+        let mut note = no_messages_text(args);
+        if !wants_dead_letters && has_dead_letters(client, args).await? {
             note += "; show its dead letters with `--state dead`";
         }
         output.note(note);
@@ -85,7 +83,7 @@ pub(super) async fn peek(client: &Client, args: &PeekArgs, output: Output) -> Re
 
 /// Prints the messages in `states` that match the search and `is_wanted`. Returns their number.
 async fn show_matching(
-    shards: &[(Option<u32>, Client)],
+    client: &Client,
     args: &PeekArgs,
     states: &[v1::PeekState],
     is_wanted: fn(&PeekedMessage) -> bool,
@@ -99,37 +97,32 @@ async fn show_matching(
     };
     let page_size = if args.is_search() { u64::MAX } else { args.limit };
 
-    let mut total = 0;
-    for (shard, client) in shards {
-        let shard_prefix = shard.map(|shard| format!("{shard}/")).unwrap_or_default();
-        let mut peeker = Peeker::new(client.clone(), &args.queue, options.clone(), page_size);
-        let mut names = ClientNames::default();
+    let mut peeker = Peeker::new(client.clone(), &args.queue, options, page_size);
+    let mut names = ClientNames::default();
 
-        let mut shown = 0;
-        while shown < args.limit
-            && let Some(peeked) = peeker.next().await?
-        {
-            if !is_wanted(&peeked) || !args.matches(&peeked.stored.message) {
-                continue;
-            }
-
-            shown += 1;
-            if output.is_json() {
-                output.document(&peeked_document(&peeked))?;
-                continue;
-            }
-            if matches!(peeked.state, PeekedState::Leased { .. }) {
-                names.look_up(client, &args.queue, shard.unwrap_or_default()).await;
-            }
-
-            let line = message_line(&peeked.topic, peeked.stored.offset, &peeked.stored.message);
-            let state = state_text(peeked.attempts, &peeked.state, &names);
-            output.line(format!("{shard_prefix}{}  {line}  ({state})", peeked.position))?;
-            print_amqp_lines(&peeked.stored.message, output)?;
+    let mut shown = 0;
+    while shown < args.limit
+        && let Some(peeked) = peeker.next().await?
+    {
+        if !is_wanted(&peeked) || !args.matches(&peeked.stored.message) {
+            continue;
         }
-        total += shown;
+
+        shown += 1;
+        if output.is_json() {
+            output.document(&peeked_document(&peeked))?;
+            continue;
+        }
+        if matches!(peeked.state, PeekedState::Leased { .. }) {
+            names.look_up(client, &args.queue).await;
+        }
+
+        let line = message_line(&peeked.topic, peeked.stored.offset, &peeked.stored.message);
+        let state = state_text(peeked.attempts, &peeked.state, &names);
+        output.line(format!("{}  {line}  ({state})", peeked.position))?;
+        print_amqp_lines(&peeked.stored.message, output)?;
     }
-    Ok(total)
+    Ok(shown)
 }
 
 /// Shows the messages that the topic of a stream retains. They are all ready, and their offsets are their positions.
@@ -197,7 +190,7 @@ fn amqp_lines(message: &Message) -> Vec<String> {
 }
 
 /// Says that a peek found no messages, and names the options that restricted the search.
-fn no_messages_text(args: &PeekArgs, shard: Option<u32>) -> String {
+fn no_messages_text(args: &PeekArgs) -> String {
     let messages = match args.state.as_slice() {
         [] => "unsettled messages".to_owned(),
         [v1::PeekState::Dead] => "dead letters".to_owned(),
@@ -206,28 +199,22 @@ fn no_messages_text(args: &PeekArgs, shard: Option<u32>) -> String {
             format!("{} messages", names.join(" or "))
         }
     };
-    let shard = shard.map(|shard| format!(" in shard {shard}")).unwrap_or_default();
     let position =
         if args.position > 0 { format!(" from position {} on", args.position) } else { String::new() };
     let matching = if args.is_search() { "matching " } else { "" };
-    format!("queue `{}` has no {matching}{messages}{shard}{position}", args.queue)
+    format!("queue `{}` has no {matching}{messages}{position}", args.queue)
 }
 
-/// Returns true if the queue stores a dead letter on any of `shards`.
-async fn has_dead_letters(args: &PeekArgs, shards: Vec<(Option<u32>, Client)>) -> Result<bool, Failure> {
+/// Returns true if the queue stores a dead letter.
+async fn has_dead_letters(client: &Client, args: &PeekArgs) -> Result<bool, Failure> {
     let states = vec![v1::PeekState::Dead];
     let options = PeekOptions { states, linearizable: args.linearizable, ..PeekOptions::default() };
-    for (_, client) in shards {
-        if Peeker::new(client, &args.queue, options.clone(), 1).next().await?.is_some() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+
+    Ok(Peeker::new(client.clone(), &args.queue, options, 1).next().await?.is_some())
 }
 
 fn peeked_document(peeked: &PeekedMessage) -> Value {
     let mut document = message_document(&peeked.topic, &peeked.stored);
-    document["shard"] = peeked.stored.shard.into();
     document["status"] = status_document(peeked.position, peeked.attempts, &peeked.state);
     document
 }

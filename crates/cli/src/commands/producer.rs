@@ -71,6 +71,5 @@ fn document(producer: &v1::Producer) -> Value {
         "seen_ms": producer.last_seen_ms,
         "timeout_ms": producer.timeout_ms,
         "group": producer.group,
-        "shard": producer.shard,
     })
 }

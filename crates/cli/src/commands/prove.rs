@@ -29,7 +29,6 @@ Examples:
   quorate prove                                     60 s, a new seed
   quorate prove --duration 10m --seed 42            repeat the faults of seed 42
   quorate prove --exactly-once                      also kill workers that move messages
-  quorate prove --exactly-once --shards 4           the same on four shards
   quorate prove --protocol amqp --exactly-once      the same with AMQP clients and transactions
   quorate prove --protocol mqtt                     MQTT sessions with QoS 1 and 2, and wills
   quorate prove --nodes 10.0.0.1:7411,10.0.0.2:7411,10.0.0.3:7411
@@ -56,7 +55,7 @@ pub(crate) struct ProveArgs {
     #[arg(long)]
     keep: bool,
     /// Run as a worker process of --exactly-once.
-    #[arg(long, hide = true, num_args = 3, value_names = ["VHOST", "QUEUE", "TOPIC"], requires = "nodes")]
+    #[arg(long, hide = true, num_args = 2, value_names = ["QUEUE", "TOPIC"], requires = "nodes")]
     worker: Vec<String>,
     #[command(flatten)]
     access: AccessArgs,
@@ -68,9 +67,9 @@ pub(crate) fn run(args: ProveArgs, output: Output) -> Work<'static> {
 }
 
 async fn execute(args: ProveArgs, output: Output) -> Result<(), Failure> {
-    if let [vhost, queue, topic] = &args.worker[..] {
+    if let [queue, topic] = &args.worker[..] {
         let target = ClusterTarget::new(args.nodes.clone(), &args.access)?;
-        return work(&client_starting_at(&target, 0, vhost)?, queue, topic).await;
+        return work(&client_starting_at(&target, 0)?, queue, topic).await;
     }
 
     check_protocol(&args)?;
@@ -84,9 +83,6 @@ async fn execute(args: ProveArgs, output: Output) -> Result<(), Failure> {
 
 fn check_protocol(args: &ProveArgs) -> Result<(), Failure> {
     let problem = match args.options.protocol {
-        Protocol::Amqp | Protocol::Mqtt if args.options.shards > 1 => {
-            "a virtual host has one shard: leave out --shards"
-        }
         Protocol::Amqp | Protocol::Mqtt if !args.nodes.is_empty() => {
             "this protocol needs a cluster of its own: leave out --nodes"
         }

@@ -65,7 +65,7 @@ pub(crate) struct PublishArgs {
     /// Routing key: words separated by dots.
     #[arg(long, short = 's', value_name = "KEY", default_value = "")]
     routing_key: String,
-    /// Message key, used for ordering, sharding and compaction.
+    /// Message key, used for ordering and compaction.
     ///
     /// Messages with the same key stay in order in key-ordered queues, and replace each other in compacted
     /// topics.

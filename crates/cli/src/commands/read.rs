@@ -27,14 +27,12 @@ pub(crate) struct ReadArgs {
     /// Topic or stream to read.
     topic: String,
     /// Start at this offset, or the next retained one.
-    ///
-    /// Requires --shard if the topic is spread over several shards.
     #[arg(long, value_name = "N", group = "from")]
     offset: Option<u64>,
     /// Start at this time (RFC 3339, or milliseconds since 1970).
     #[arg(long, value_name = "TIME", group = "from", value_parser = syntax::parse_time)]
     time: Option<Millis>,
-    /// Only the newest N messages of each shard.
+    /// Only the newest N messages.
     #[arg(long, value_name = "N", group = "from")]
     last: Option<u64>,
     /// Only messages with this key.
@@ -80,9 +78,7 @@ async fn execute(args: ReadArgs, output: Output) -> Result<(), Failure> {
 
     while let Some(stored) = next.transpose()? {
         if output.is_json() {
-            let mut document = message_document(&topic, &stored);
-            document["shard"] = stored.shard.into();
-            output.document(&document)?;
+            output.document(&message_document(&topic, &stored))?;
         } else if args.raw {
             output.bytes(&raw_line(&stored.message))?;
         } else {

@@ -1,6 +1,6 @@
 //! `quorate restore`: restores virtual hosts from a backup, optionally under new names.
 
-use super::backup::shard_lines;
+use super::backup::vhost_line;
 use super::definitions::format_report;
 use super::migrate::definitions::{Definitions, Selection, import, only_new};
 use crate::connect::clients::ClientArgs;
@@ -8,7 +8,7 @@ use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::process::input;
 use clap::Args;
-use quorate_client::{BackupItem, BackupReader, Client, RestoreError, VhostSummary, v1};
+use quorate_client::{BackupItem, BackupReader, Client, RestoreError, RestoredVhost, VhostSummary, v1};
 use quorate_node::BackupCheck;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +17,8 @@ use tokio::io::AsyncRead;
 
 const EXAMPLES: &str = "\
 The target virtual host must not exist, or must be empty. It refuses requests with VHOST_RESTORING until
-the restore is complete. Each restored shard is compared with the backup. A failed restore leaves no data
-behind.
+the restore is complete. Each restored virtual host is compared with the backup. A failed restore leaves
+no data behind.
 
 If you name no virtual host, the users, roles and quotas of `backup --all` are restored too. Existing ones stay as they are.
 
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
     if args.dry_run {
         let vhosts = select(verify(input).await?, &names)?;
 
-        let lines: String = vhosts.iter().map(|summary| shard_lines(&summary.vhost, summary)).collect();
+        let lines: String = vhosts.iter().map(|summary| vhost_line(&summary.vhost, summary)).collect();
         return output.result(
             format!("the backup can be restored; nothing was changed{lines}"),
             &json!({ "vhosts": vhosts }),
@@ -95,7 +95,7 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
     }
     let restored = restored?;
 
-    let mut lines: String = restored.iter().map(|r| shard_lines(&r.vhost, &r.source)).collect();
+    let mut lines: String = restored.iter().map(|r| vhost_line(&r.vhost, &r.source)).collect();
     let mut access = v1::ImportDefinitionsResponse::default();
     if let Some(request) = access_request {
         let imported = client.import_definitions(request).await;
@@ -115,10 +115,7 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
         lines += &format!("\n\n{}", format_report(&access, false));
     }
 
-    let vhosts: Vec<Value> = restored
-        .iter()
-        .map(|r| json!({ "vhost": r.vhost, "of": r.source.vhost, "shards": r.source.shards }))
-        .collect();
+    let vhosts: Vec<Value> = restored.iter().map(restored_document).collect();
     let document = json!({
         "cluster": backup.cluster(),
         "created_ms": backup.created_ms(),
@@ -208,7 +205,13 @@ async fn check_before_restoring(
     Ok(())
 }
 
-/// Reads a whole backup, and checks that each of its shards can be restored.
+fn restored_document(restored: &RestoredVhost) -> Value {
+    let VhostSummary { vhost, term, index, content_hash } = &restored.source;
+
+    json!({ "vhost": restored.vhost, "of": vhost, "term": term, "index": index, "content_hash": content_hash })
+}
+
+/// Reads a whole backup, and checks that each of its virtual hosts can be restored.
 pub(super) async fn verify(input: impl AsyncRead + Unpin) -> Result<Vec<VhostSummary>, Failure> {
     let mut backup = BackupReader::begin(input).await.map_err(RestoreError::from)?;
     let mut check = BackupCheck::default();
@@ -216,7 +219,7 @@ pub(super) async fn verify(input: impl AsyncRead + Unpin) -> Result<Vec<VhostSum
 
     loop {
         match backup.next().await.map_err(RestoreError::from)? {
-            BackupItem::Vhost { vhost, .. } => current = vhost,
+            BackupItem::Vhost { vhost } => current = vhost,
             BackupItem::Part(part) => check.add(part).map_err(|refusal| {
                 Failure::RestoreMismatch(format!(
                     "the backup of virtual host {current} cannot be restored: {}",

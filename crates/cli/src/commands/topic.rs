@@ -25,7 +25,6 @@ Examples:
   quorate topic list --output json
   quorate topic configure audit --retention-age 30d --retention-bytes none
   quorate topic trace orders 1000
-  quorate topic create clicks --vhost shop --spread           on all shards of the virtual host, by key
   quorate topic create incoming --alternate-exchange audit    send unmatched messages to audit
   quorate topic bind orders audit '*.paid'                    also send paid orders to audit
   quorate topic unbind orders audit '*.paid'";
@@ -94,8 +93,6 @@ pub(crate) enum TopicCommand {
         /// Name of the topic.
         topic: String,
         /// Offset of the message, as printed by `publish`.
-        ///
-        /// Requires --shard if the topic is spread over several shards.
         offset: u64,
     },
 }
@@ -228,8 +225,7 @@ pub(super) async fn check_empty(client: &Client, name: &str) -> Result<(), Failu
     )))
 }
 
-/// The names of up to 1,000 paused queues. A failure is ignored, because the list needs all shards of the virtual host,
-/// and the description of a topic needs only its own.
+/// The names of up to 1,000 paused queues. A failure is ignored, because the description of a topic is useful without them.
 async fn paused_queues(client: &Client) -> Vec<String> {
     let request = v1::ListQueuesRequest { state: v1::QueueState::Paused.into(), ..Default::default() };
     let list = tokio::time::timeout(PAUSED_LIST_TIMEOUT, client.list_queues(request)).await;
@@ -260,7 +256,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         )
     }));
     text += &format!("\nretention    {}", format_retention(&topic));
-    text += &format!("\ngroup        {}", format_groups(&topic));
+    text += &format!("\ngroup        {}", topic.group);
     let paused = paused_queues(client).await;
     for binding in bindings {
         text += &format!("\nbinding      {} -> {}", syntax::format_binding(binding), binding.queue);
@@ -281,17 +277,6 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     }
     if let Some(to) = &config.alternate_topic {
         text += &format!("\nunmatched    -> topic {to}");
-    }
-    for shard in &topic.shards {
-        text += &format!(
-            "\nshard {:<7}published {}, retained {} messages, {}, from offset {}, group {}",
-            shard.shard,
-            shard.published,
-            shard.messages,
-            format_rounded_size(shard.bytes),
-            shard.first_offset,
-            shard.group
-        );
     }
     text += &format!("\n\n{}", settings_text(&topic.settings(), Family::Topic, &topic.policies));
 
@@ -324,16 +309,8 @@ const COLUMNS: &[Column<v1::Topic>] = &[
     ("SIZE", |topic| format_rounded_size(topic.bytes)),
     ("UNROUTED", |topic| topic.unrouted.to_string()),
     ("RETENTION", format_retention),
-    ("GROUP", format_groups),
+    ("GROUP", |topic| topic.group.to_string()),
 ];
-
-/// Formats the topic's Raft group, or all of its groups if the topic is spread over several shards.
-fn format_groups(topic: &v1::Topic) -> String {
-    if topic.shards.is_empty() {
-        return topic.group.to_string();
-    }
-    topic.shards.iter().map(|shard| shard.group.to_string()).collect::<Vec<_>>().join(",")
-}
 
 /// Formats a topic for `--output json`.
 fn document(topic: &v1::Topic) -> Value {
@@ -352,21 +329,8 @@ fn document(topic: &v1::Topic) -> Value {
         "bound_queues": topic.bound_queues,
         "bound_topics": topic.bound_topics,
         "group": topic.group,
-        "shards": topic.shards.iter().map(shard_document).collect::<Vec<_>>(),
     });
     with_settings(document, &topic.settings(), Family::Topic)
-}
-
-fn shard_document(shard: &v1::TopicShard) -> Value {
-    json!({
-        "shard": shard.shard,
-        "group": shard.group,
-        "first_offset": shard.first_offset,
-        "next_offset": shard.next_offset,
-        "messages": shard.messages,
-        "bytes": shard.bytes,
-        "unrouted": shard.unrouted,
-    })
 }
 
 fn format_retention(topic: &v1::Topic) -> String {

@@ -42,8 +42,6 @@ pub(crate) struct OffsetArgs {
     /// Topic of the message.
     topic: String,
     /// Offset of the message, as printed by `publish`.
-    ///
-    /// Requires --shard if the topic is spread over several shards.
     offset: u64,
 }
 
@@ -140,7 +138,7 @@ fn print(found: &v1::TraceResponse, output: Output) -> Result<(), Failure> {
 fn document(found: &v1::TraceResponse) -> Value {
     let stories = found.stories.iter().map(|story| {
         let events = Vec::from_iter(story.events.iter().map(event_document));
-        json!({ "shard": story.shard, "events": events, "omitted_events": story.omitted_events })
+        json!({ "events": events, "omitted_events": story.omitted_events })
     });
     let gaps = found.gaps.iter().map(|gap| json!({ "from_ms": gap.from_ms, "until_ms": gap.until_ms }));
 

@@ -32,12 +32,6 @@ pub(crate) enum VhostCommand {
         /// Type of the durable queues that are declared without one.
         #[arg(long, value_name = "TYPE", value_parser = ["classic", "quorum"])]
         default_queue_type: Option<String>,
-        /// Number of shards (replicated logs), from 1 to 16 [default: 1].
-        ///
-        /// The number cannot be changed later, and only gRPC can use several. Ordering and atomicity apply within one shard. A
-        /// topic is stored on one shard, or on all of them by key (`quorate topic create --spread`).
-        #[arg(long, value_name = "COUNT", conflicts_with_all = ["description", "default_queue_type"])]
-        shards: Option<u32>,
     },
     /// List the virtual hosts, with their queues and messages.
     List,
@@ -48,7 +42,7 @@ pub(crate) enum VhostCommand {
     },
     /// Delete a virtual host with its queues, messages and permissions.
     ///
-    /// One with several shards must be empty. This also removes what a failed restore has left.
+    /// This also removes what a failed restore has left.
     Delete {
         /// Name of the virtual host.
         name: String,
@@ -62,13 +56,8 @@ pub(crate) async fn run(command: VhostCommand, args: ClientArgs, output: Output)
     let client = args.connect().await?;
 
     match command {
-        VhostCommand::Add { name, description, default_queue_type, shards } => {
-            if let Some(shards) = shards {
-                client.create_vhost(&name, shards).await?;
-            } else {
-                let host = client.vhost(&name);
-                host.put_vhost(description.as_deref(), default_queue_type.as_deref()).await?;
-            }
+        VhostCommand::Add { name, description, default_queue_type } => {
+            client.vhost(&name).put_vhost(description.as_deref(), default_queue_type.as_deref()).await?;
 
             output.result(format!("virtual host {name} is ready"), &json!({ "vhost": name }))
         }
@@ -127,7 +116,6 @@ const COLUMNS: &[Column<Row>] = &[
     ("VHOST", |row| row.host.name.clone()),
     ("QUEUES", |row| row.format_count(row.contents.queues)),
     ("MESSAGES", |row| row.format_count(row.contents.messages)),
-    ("SHARDS", |row| row.host.groups.len().to_string()),
 ];
 
 async fn list(client: &Client, output: Output) -> Result<(), Failure> {
@@ -140,8 +128,7 @@ async fn list(client: &Client, output: Output) -> Result<(), Failure> {
         Some(Row { host, contents })
     }));
 
-    let has_shards = rows.iter().any(|row| row.host.groups.len() > 1);
-    output.list(&rows, &COLUMNS[..COLUMNS.len() - usize::from(!has_shards)], Row::document)
+    output.list(&rows, COLUMNS, Row::document)
 }
 
 impl Row {
@@ -161,7 +148,7 @@ impl Row {
             "queues": contents.is_available.then_some(contents.queues),
             "messages": contents.is_available.then_some(contents.messages),
             "id": host.id,
-            "groups": host.groups,
+            "group": host.group,
             "replicas": Some(host.replicas).filter(|count| *count > 0),
             "state": if host.restoring { "restoring" } else { "open" },
         })

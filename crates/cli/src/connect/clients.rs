@@ -26,9 +26,6 @@ pub(crate) struct ClientArgs {
     #[arg(short = 'p', long, value_name = "NAME", env = "QUORATE_VHOST", default_value = VhostName::DEFAULT)]
     #[arg(help_heading = COMMON_OPTIONS)]
     vhost: String,
-    /// Use only this shard of the virtual host, counted from 0 [default: all].
-    #[arg(long, value_name = "N", help_heading = COMMON_OPTIONS)]
-    pub(crate) shard: Option<u32>,
     /// How long to retry before the command fails.
     #[arg(long, value_name = "DURATION", env = "QUORATE_TIMEOUT", default_value = "15s",
           value_parser = quorate_client::syntax::parse_duration, help_heading = COMMON_OPTIONS)]
@@ -91,36 +88,16 @@ impl ClientArgs {
         if let Some(user) = self.container_user() {
             options.credentials = Credentials::password(&user.name, &user.password).ok();
         }
-        let client = Client::new(&self.nodes, options)?;
-        Ok(self.shard.map_or_else(|| client.clone(), |shard| client.on_shard(shard)))
+        Ok(Client::new(&self.nodes, options)?)
     }
-}
-
-/// Returns a client for each shard of the virtual host, or only for the shard that `--shard` selected.
-///
-/// The shard number is `None` if the virtual host has a single shard and none was selected.
-pub(crate) async fn clients_by_shard(client: &Client) -> Result<Vec<(Option<u32>, Client)>, Failure> {
-    if let Some(shard) = client.shard() {
-        return Ok(vec![(Some(shard), client.clone())]);
-    }
-    let shards = client.shards().await?;
-    if !shards.is_sharded() {
-        return Ok(vec![(None, client.clone())]);
-    }
-    Ok(shards.numbers().map(|shard| (Some(shard), client.on_shard(shard))).collect())
 }
 
 /// Returns a client whose first call goes to the node at `index`, and fails over to the other nodes. Later calls and
 /// streams start at pseudo-random nodes.
-pub(crate) fn client_starting_at(
-    cluster: &ClusterTarget,
-    index: usize,
-    vhost: &str,
-) -> Result<Client, Failure> {
+pub(crate) fn client_starting_at(cluster: &ClusterTarget, index: usize) -> Result<Client, Failure> {
     let first = index as u64;
     let entropy = Arc::new(FixedFirstEntropy(Mutex::new((Some(first), SplitMix64::new(first)))));
-    let vhost = vhost.to_owned();
-    Ok(Client::new(&cluster.nodes, ClientOptions { entropy, vhost, ..cluster.options.clone() })?)
+    Ok(Client::new(&cluster.nodes, ClientOptions { entropy, ..cluster.options.clone() })?)
 }
 
 /// A source of randomness whose first value is fixed. A client draws a value to choose the first node of each call or

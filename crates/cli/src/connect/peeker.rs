@@ -5,9 +5,9 @@ use crate::output::failure::Failure;
 use quorate_client::{Client, PeekOptions, PeekedMessage};
 
 /// Maximum number of messages per peek request: the most that nodes allow.
-pub(crate) const PAGE_MESSAGES_MAX: u32 = 1_000;
+const PAGE_MESSAGES_MAX: u32 = 1_000;
 
-/// Peeks at a queue on one shard, one page at a time.
+/// Peeks at a queue, one page at a time.
 pub(crate) struct Peeker<'a> {
     client: Client,
     queue: &'a str,

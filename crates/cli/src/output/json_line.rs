@@ -29,12 +29,11 @@ pub(crate) enum LineError {
     TextAndBase64(&'static str),
 }
 
-/// The JSON form of a message. Topic, shard and offset are only informative: an import ignores them.
+/// The JSON form of a message. Topic and offset are only informative: an import ignores them.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line {
     topic: Option<String>,
-    shard: Option<u32>,
     offset: Option<u64>,
     time_ms: Option<u64>,
     #[serde(default)]
@@ -79,7 +78,7 @@ fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
 
 /// Encodes a message as a line, without a line feed.
 pub(crate) fn encode(topic: &str, stored: StoredMessage) -> Result<Vec<u8>, LineError> {
-    let StoredMessage { offset, shard, timestamp, message } = stored;
+    let StoredMessage { offset, timestamp, message } = stored;
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let header = |(name, value): (String, Bytes)| {
         let (value, value_base64) = encode_bytes(&value);
@@ -91,7 +90,6 @@ pub(crate) fn encode(topic: &str, stored: StoredMessage) -> Result<Vec<u8>, Line
 
     Ok(serde_json::to_vec(&Line {
         topic: Some(topic.to_owned()),
-        shard: Some(shard),
         offset: Some(offset),
         time_ms: Some(timestamp.get()),
         routing_key: message.routing_key,
@@ -176,7 +174,7 @@ mod tests {
 
     #[test]
     fn message_round_trips() {
-        let stored = |message| StoredMessage { offset: 9, shard: 1, timestamp: Millis::new(8), message };
+        let stored = |message| StoredMessage { offset: 9, timestamp: Millis::new(8), message };
         let from_amqp = Message { amqp_properties: Bytes::from_static(b"\x10\x00\x02"), ..message() };
         for message in [
             message(),
@@ -193,7 +191,7 @@ mod tests {
 
     #[test]
     fn lines_from_older_versions_are_decoded() {
-        let line = br#"{"topic":"t","shard":0,"offset":3,"time_ms":5,"routing_key":"a","key":"k","headers":[{"name":"h","value":"v"}],"payload_base64":"/wA="}"#;
+        let line = br#"{"topic":"t","offset":3,"time_ms":5,"routing_key":"a","key":"k","headers":[{"name":"h","value":"v"}],"payload_base64":"/wA="}"#;
         let message = Message::new(vec![0xff, 0]).routing_key("a").key("k").header("h", "v");
         assert_eq!(decode(line).unwrap(), message);
         assert_eq!(decode(br#"{"payload":"by hand"}"#).unwrap(), Message::new("by hand"));

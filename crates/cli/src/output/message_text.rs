@@ -75,7 +75,7 @@ mod tests {
     fn message_is_formatted_as_text_and_json() {
         let message = Message::new("a book").routing_key("7.paid").header("h", "v");
         assert_eq!(message_line("orders", 3, &message), "orders@3  7.paid  a book");
-        let stored = StoredMessage { offset: 3, shard: 0, timestamp: quorate_types::Millis::new(5), message };
+        let stored = StoredMessage { offset: 3, timestamp: quorate_types::Millis::new(5), message };
         let document = message_document("orders", &stored);
         assert_eq!(document["payload"], "a book");
         assert_eq!(document["headers"], json!([{ "name": "h", "value": "v" }]));

@@ -36,7 +36,7 @@ pub(super) async fn read_back(
             if stored.message.routing_key != DEVICE_ROUTING_KEY
                 && let Some(id) = history.identify(&stored.message.payload)
             {
-                record(&mut history.checker.lock(), id, history.global_offset(stored.shard, stored.offset));
+                record(&mut history.checker.lock(), id, stored.offset);
             }
             count += 1;
             if count.is_multiple_of(1_000) {

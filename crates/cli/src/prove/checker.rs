@@ -3,12 +3,9 @@
 //!
 //! Most violations are detected when an event is recorded. Lost messages, refused messages that were stored, and wrong
 //! order are counted by [`Checker::finish`]. The checker stores no payloads, only a small record per message.
-//!
-//! All offsets here include the shard (see `History::global_offset`), so that they are unique in a topic.
 
 use super::payload::MessageId;
 use super::verdict::{Counts, Violations};
-use quorate_types::Shards;
 
 /// The outcome of a publish, as far as the publisher knows. After a timeout, the outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,9 +120,8 @@ pub(crate) struct Checker {
 /// How far an offset may exceed the expected range before it counts as a violation. Offsets index a vector, so a
 /// corrupt offset must not cause a huge allocation.
 const OFFSET_SLACK: u64 = 1 << 20;
-/// The expected range of offsets per sent message. It allows for offsets that include the shard, as computed by
-/// [`super::history::History`].
-const OFFSETS_PER_MESSAGE: u64 = 4 * Shards::MAX as u64;
+/// The expected range of offsets per sent message.
+const OFFSETS_PER_MESSAGE: u64 = 4;
 
 impl Checker {
     /// Creates an empty checker. `exclusive` has one flag per queue, which is true if that queue has one

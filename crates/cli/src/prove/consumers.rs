@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-/// Maximum unsettled messages per consumer and shard. It is small, so that a killed node leaves a queue to redeliver.
+/// Maximum unsettled messages per consumer. It is small, so that a killed node leaves a queue to redeliver.
 pub(super) const CREDIT: u16 = 200;
 
 /// One in this many first deliveries is nacked, so that redelivery is also tested without faults.
@@ -82,20 +82,19 @@ async fn settle_deliveries(
     queue: usize,
     acks: &mpsc::UnboundedSender<PendingAck>,
 ) {
-    // The consumer has one attachment (connection) per shard, whose generation increases when it reattaches. That shard
-    // then redelivers the consumer's messages, so the checker needs a new attachment id.
-    let states: Vec<_> = consumer.attachments().collect();
-    let total_generation = || states.iter().map(|state| state.borrow().generation).sum::<u64>();
-    let mut generation = total_generation();
+    // The generation increases when the consumer reattaches. The queue then redelivers the consumer's messages, so the
+    // checker needs a new attachment id.
+    let state = consumer.attachment();
+    let mut generation = state.borrow().generation;
     let mut attachment = history.next_attachment_id();
     while let Some(Ok(delivery)) = consumer.next().await {
-        let current = total_generation();
+        let current = state.borrow().generation;
         if current != generation {
             (generation, attachment) = (current, history.next_attachment_id());
         }
         let Some(id) = history.identify(&delivery.message.payload) else { continue };
-        let (offset, attempt) = (history.global_offset(delivery.shard(), delivery.offset), delivery.attempt);
-        let observed = ObservedDelivery { id, offset, attempt, attachment };
+        let attempt = delivery.attempt;
+        let observed = ObservedDelivery { id, offset: delivery.offset, attempt, attachment };
         history.checker.lock().record_delivery(queue, observed);
         if attempt == 1 && is_nacked(history.trial_id, id) {
             drop(delivery.nack());

@@ -27,9 +27,9 @@ pub(crate) struct ExclusivityCheck {
 }
 
 impl ExclusivityCheck {
-    pub(crate) fn new(Trial { cluster, vhost, topic, .. }: &Trial) -> Result<Self, Failure> {
+    pub(crate) fn new(Trial { cluster, topic, .. }: &Trial) -> Result<Self, Failure> {
         let only = |node: &String| ClusterTarget { nodes: vec![node.clone()], ..cluster.clone() };
-        let nodes = cluster.nodes.iter().map(|node| client_starting_at(&only(node), 0, vhost));
+        let nodes = cluster.nodes.iter().map(|node| client_starting_at(&only(node), 0));
         Ok(Self { nodes: nodes.collect::<Result<_, _>>()?, topic: topic.clone() })
     }
 

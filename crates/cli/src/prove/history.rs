@@ -6,7 +6,6 @@ use super::mqtt::Devices;
 use super::payload::MessageId;
 use super::trial::TrialOptions;
 use parking_lot::Mutex;
-use quorate_types::Shards;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -18,7 +17,6 @@ pub(crate) struct History {
     pub(crate) trial_id: u64,
     /// The size of every payload.
     message_bytes: usize,
-    shards: Shards,
     /// Do not hold the guard across an `await`.
     pub(super) checker: Mutex<Checker>,
     gap: Mutex<ConfirmGap>,
@@ -44,28 +42,16 @@ impl ConfirmGap {
 }
 
 impl History {
-    pub(crate) fn new(trial_id: u64, options: &TrialOptions, exclusive: &[bool], shards: Shards) -> Self {
+    pub(crate) fn new(trial_id: u64, options: &TrialOptions, exclusive: &[bool]) -> Self {
         Self {
             trial_id,
             message_bytes: options.message_bytes,
-            shards,
             checker: Mutex::new(Checker::new(options.publishers as usize, exclusive)),
             gap: Mutex::default(),
             last_attachment_id: AtomicU32::new(0),
             amqp_worker_kills: AtomicU64::new(0),
             devices: Mutex::default(),
         }
-    }
-
-    /// Combines a shard and an offset into one number that is unique in the topic. Each shard counts its own offsets.
-    pub(crate) fn global_offset(&self, shard: u32, offset: u64) -> u64 {
-        offset.saturating_mul(self.shards.count().into()).saturating_add(shard.into())
-    }
-
-    /// Like [`Self::global_offset`], for the offset in a receipt. A receipt has no shard, so the shard is derived from
-    /// the message's key.
-    pub(crate) fn global_offset_of(&self, id: MessageId, offset: u64) -> u64 {
-        self.global_offset(self.shards.shard_for_key(&id.key_bytes()).unwrap_or_default(), offset)
     }
 
     /// Records that the load starts or ends now. Both events delimit a period without a confirm.

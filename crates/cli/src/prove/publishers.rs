@@ -52,9 +52,7 @@ pub(super) async fn publish(client: Client, trial: Arc<Trial>, index: u32, stop:
 async fn record_outcomes(mut pending: mpsc::UnboundedReceiver<(MessageId, Confirmation)>, trial: Arc<Trial>) {
     while let Some((id, confirmation)) = pending.recv().await {
         let outcome = match confirmation.await {
-            Ok(receipt) => {
-                Outcome::Confirmed { offset: Some(trial.history.global_offset_of(id, receipt.offset)) }
-            }
+            Ok(receipt) => Outcome::Confirmed { offset: Some(receipt.offset) },
             Err(error) => classify_error(&error),
         };
         trial.history.record_outcome(id, outcome);

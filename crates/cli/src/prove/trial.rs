@@ -21,8 +21,8 @@ use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
 use quorate_client::{Client, ConfigureMode, OsEntropy};
 use quorate_topology::Settings;
+use quorate_types::Entropy;
 use quorate_types::mqtt::ClientId;
-use quorate_types::{Entropy, Shards, VhostName};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -80,11 +80,6 @@ pub(crate) struct TrialOptions {
     /// Message size in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 256)]
     pub(crate) message_bytes: usize,
-    /// Number of shards to spread the topic over, up to 16.
-    ///
-    /// With more than one shard, the test creates its own virtual host.
-    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16))]
-    pub(crate) shards: u32,
 }
 
 /// A trial on a running cluster. Its publishers and consumers share it.
@@ -93,8 +88,6 @@ pub(crate) struct Trial {
     pub(super) cluster: ClusterTarget,
     /// The nodes' ports for AMQP or MQTT, as `host:port`. Empty for gRPC.
     pub(super) addresses: Vec<String>,
-    /// `/`, or a new virtual host if the topics are spread over several shards.
-    pub(super) vhost: String,
     pub(super) topic: String,
     /// The checker identifies a queue by its index in this list. With MQTT, these are the client IDs of sessions.
     pub(super) queues: [String; 2],
@@ -119,19 +112,15 @@ impl Trial {
         let trial_id = OsEntropy.next_u64();
         let topic = format!("prove-{trial_id:016x}");
         let queues = [format!("{topic}-one"), format!("{topic}-many")];
-        let shards = Shards::new(options.shards).unwrap_or(Shards::ONE);
 
         // A session has one consumer at a time.
         let is_mqtt = options.protocol == Protocol::Mqtt;
-        let history =
-            History::new(trial_id, &options, &EXCLUSIVE.map(|exclusive| exclusive || is_mqtt), shards);
-        let vhost = if shards.is_sharded() { topic.clone() } else { VhostName::DEFAULT.to_owned() };
+        let history = History::new(trial_id, &options, &EXCLUSIVE.map(|exclusive| exclusive || is_mqtt));
         let worker_route = (format!("{topic}-work"), format!("{topic}-out"));
         Arc::new(Self {
             options,
             cluster,
             addresses,
-            vhost,
             topic: if is_mqtt { quorate_types::mqtt::TOPIC.to_owned() } else { topic },
             queues,
             worker_route,
@@ -228,9 +217,6 @@ impl Trial {
             client.delete_topic(&self.worker_route.1).await?;
         }
         client.delete_topic(&self.topic).await?;
-        if self.options.shards > 1 {
-            client.delete_vhost(&self.vhost).await?;
-        }
         Ok(())
     }
 
@@ -257,15 +243,10 @@ impl Trial {
 
     /// Returns a client that connects first to the node at `index`.
     fn client(&self, index: usize) -> Result<Client, Failure> {
-        client_starting_at(&self.cluster, index, &self.vhost)
+        client_starting_at(&self.cluster, index)
     }
 
     async fn prepare(&self, client: &Client) -> Result<(), Failure> {
-        let spread_by_key = self.options.shards > 1;
-        if spread_by_key {
-            client.create_vhost(&self.vhost, self.options.shards).await?;
-        }
-
         let retention = Settings::new().with("retention-age", Some(RETENTION_MS));
         if self.options.protocol == Protocol::Mqtt {
             // A standard exchange is always created with its standard settings.
@@ -274,11 +255,9 @@ impl Trial {
             return mqtt::subscribe(self).await;
         }
 
-        // A moved message keeps its key and therefore its shard, so a worker can publish and ack it in one commit.
-        let topic_config = retention.spread(spread_by_key);
-        client.create_topic(&self.topic, topic_config.clone()).await?;
+        client.create_topic(&self.topic, retention.clone()).await?;
         if self.options.exactly_once {
-            client.create_topic(&self.worker_route.1, topic_config).await?;
+            client.create_topic(&self.worker_route.1, retention).await?;
             let config = Settings::new();
             client.create_queue(&self.worker_route.0, config, &[(&self.topic, "#")]).await?;
         }

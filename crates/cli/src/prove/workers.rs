@@ -38,14 +38,14 @@ pub(super) struct Workers {
 impl Workers {
     /// Starts the workers. They write their logs into `directory`; without one, their logs are discarded.
     pub(super) fn start(trial: &Trial, seed: u64, directory: Option<&Path>) -> Result<Self, Failure> {
-        let Trial { cluster, vhost, worker_route: (queue, topic), .. } = trial;
+        let Trial { cluster, worker_route: (queue, topic), .. } = trial;
         let program = current_binary()?;
         let worker = |number: usize| {
             // Each worker lists a different node first.
             let mut nodes = cluster.nodes.clone();
             nodes.rotate_left(number % cluster.nodes.len().max(1));
             let nodes = format!("--nodes={}", nodes.join(","));
-            let arguments = ["prove", &nodes, "--worker", vhost, queue, topic].map(str::to_owned);
+            let arguments = ["prove", &nodes, "--worker", queue, topic].map(str::to_owned);
             Process::new(Command {
                 name: format!("worker {number}"),
                 program: program.clone(),

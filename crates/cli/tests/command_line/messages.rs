@@ -207,16 +207,14 @@ fn discarded_lines_are_not_counted_as_stored() {
 }
 
 #[test]
-fn export_reports_the_next_offset_only_for_one_shard() {
+fn export_reports_the_next_offset() {
     let dev = Dev::start(&["--nodes=1"]);
-    dev.run("vhost add shop --shards 2");
-    dev.run("topic create clicks --spread --retention-age 1h --vhost shop");
-    for shard in [0, 1] {
-        dev.run(&format!("publish clicks x --vhost shop --shard {shard}"));
-    }
+    dev.run("vhost add shop");
+    dev.run("topic create clicks --retention-age 1h --vhost shop");
+    dev.run("publish clicks x --vhost shop");
+
     let export = format!("export clicks --vhost shop --file {}", dev.dir().join("export").display());
-    assert_eq!(dev.run(&export), "exported 2 messages\n");
-    assert_eq!(dev.run(&format!("{export} --shard 1")), "exported 1 message; the next offset is 1\n");
+    assert_eq!(dev.run(&export), "exported 1 message; the next offset is 1\n");
 }
 
 #[test]

@@ -43,15 +43,11 @@ pub enum BackupError {
     /// A call was refused or timed out.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The stream of a shard was interrupted. The partial backup is unusable.
-    #[error(
-        "the backup of shard {shard} of virtual host {vhost} was interrupted: {last}; take the backup again"
-    )]
+    /// The stream of a virtual host was interrupted. The partial backup is unusable.
+    #[error("the backup of virtual host {vhost} was interrupted: {last}; take the backup again")]
     Interrupted {
         /// The virtual host that was being backed up.
         vhost: String,
-        /// The shard that was being backed up.
-        shard: u32,
         /// The error that ended the stream.
         last: Refusal,
     },
@@ -72,18 +68,14 @@ pub enum RestoreError {
     /// A requested virtual host is not in the backup.
     #[error("the backup has no virtual host {0}")]
     Missing(String),
-    /// The content hash of a restored shard differs from the hash in the backup.
-    #[error(
-        "shard {shard} of virtual host {vhost} has content hash {restored}, expected {copied}; nothing is restored"
-    )]
+    /// The content hash of a restored virtual host differs from the hash in the backup.
+    #[error("virtual host {vhost} has content hash {restored}, expected {copied}; nothing is restored")]
     HashMismatch {
         /// The virtual host that was being restored.
         vhost: String,
-        /// The shard whose hash differs.
-        shard: u32,
         /// The hash in the backup.
         copied: String,
-        /// The hash of the restored shard.
+        /// The hash of the restored virtual host.
         restored: String,
     },
 }

@@ -4,9 +4,9 @@
 //! file      = "quorate backup\r\n" header access? vhost* end
 //! header    = frame of kind 1: JSON { format, cluster, created_ms, version }
 //! access    = frame of kind 5: a definitions file with users, roles and quotas
-//! vhost = frame of kind 2: JSON { vhost, shards }, then the parts of each shard, in order
+//! vhost     = frame of kind 2: JSON { vhost }, then its parts, in order
 //! part      = frame of kind 3: a protobuf message quorate.v1.BackupPart: header, rows, entries, rows, trailer
-//! end       = frame of kind 4: JSON { vhosts: [{ vhost, shards: [{ shard, term, index, content_hash }] }] }
+//! end       = frame of kind 4: JSON { vhosts: [{ vhost, term, index, content_hash }] }
 //! ```
 //! A file without an end frame is truncated, and no data may follow that frame. JSON fields can be added freely. A
 //! change that an older version would misread needs a new format number.
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 const MAGIC: &[u8] = b"quorate backup\r\n";
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
 
 const HEADER: u8 = 1;
 const VHOST: u8 = 2;
@@ -43,7 +43,6 @@ struct Header {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct VhostHeader {
     vhost: String,
-    shards: u32,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -56,21 +55,31 @@ struct End {
 pub struct VhostSummary {
     /// Name of the virtual host.
     pub vhost: String,
-    /// The shards of the virtual host, in order.
-    pub shards: Vec<ShardSummary>,
-}
-
-/// A shard in a backup.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShardSummary {
-    /// Number of the shard, counted from 0.
-    pub shard: u32,
     /// Term of the last log entry that the backup includes.
     pub term: u64,
     /// Index of the last log entry that the backup includes.
     pub index: u64,
-    /// Hash of the shard's content, in hexadecimal. Shards with the same content have the same hash.
+    /// Hash of the content, in hexadecimal. Virtual hosts with the same content have the same hash.
     pub content_hash: String,
+}
+
+impl VhostSummary {
+    /// The summary of a virtual host before its first part.
+    fn new(vhost: &str) -> Self {
+        Self { vhost: vhost.to_owned(), term: 0, index: 0, content_hash: String::new() }
+    }
+
+    /// Copies the fields that a header or a trailer provides.
+    fn record_part(&mut self, part: &v1::BackupPart) {
+        match &part.part {
+            Some(Part::Header(header)) => {
+                self.term = header.term;
+                self.index = header.index;
+            }
+            Some(Part::Trailer(trailer)) => self.content_hash = hex(&trailer.content_hash),
+            _ => {}
+        }
+    }
 }
 
 /// An item that [`BackupReader::next`] returns.
@@ -80,10 +89,8 @@ pub enum BackupItem {
     Vhost {
         /// Name of the virtual host.
         vhost: String,
-        /// Number of shards of the virtual host.
-        shards: u32,
     },
-    /// The next part of the current virtual host's shards.
+    /// The next part of the current virtual host.
     Part(v1::BackupPart),
     /// The end of the backup, which is complete and intact.
     End(Vec<VhostSummary>),
@@ -119,23 +126,23 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
         Ok(())
     }
 
-    /// Starts a virtual host. The parts of its shards must follow in order.
+    /// Starts a virtual host. Its parts must follow in order.
     ///
     /// # Errors
     /// [`FormatError::Io`].
-    pub async fn vhost(&mut self, vhost: &str, shards: u32) -> Result<(), FormatError> {
-        let header = VhostHeader { vhost: vhost.to_owned(), shards };
-        self.vhosts.push(VhostSummary { vhost: header.vhost.clone(), shards: Vec::new() });
+    pub async fn vhost(&mut self, vhost: &str) -> Result<(), FormatError> {
+        let header = VhostHeader { vhost: vhost.to_owned() };
+        self.vhosts.push(VhostSummary::new(vhost));
         self.write_json(VHOST, &header).await
     }
 
-    /// Adds a part of a shard.
+    /// Adds a part of the current virtual host.
     ///
     /// # Errors
     /// [`FormatError::Io`], or [`FormatError::Damaged`] if the encoded part exceeds 20 MiB.
     pub async fn part(&mut self, part: &v1::BackupPart) -> Result<(), FormatError> {
         if let Some(vhost) = self.vhosts.last_mut() {
-            record_part(&mut vhost.shards, part);
+            vhost.record_part(part);
         }
         self.frames.write_frame(PART, &part.encode_to_vec()).await
     }
@@ -163,20 +170,18 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
     }
 }
 
-/// Adds a shard's header or trailer to the table of contents.
-fn record_part(shards: &mut Vec<ShardSummary>, part: &v1::BackupPart) {
-    match (&part.part, shards.last_mut()) {
-        (Some(Part::Header(head)), _) => {
-            let (shard, term, index) = (head.shard, head.term, head.index);
-            shards.push(ShardSummary { shard, term, index, content_hash: String::new() });
-        }
-        (Some(Part::Trailer(end)), Some(shard)) => shard.content_hash = hex(&end.content_hash),
-        _ => {}
-    }
-}
-
 pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Where a reader is in the sequence of frames.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Position {
+    BetweenVhosts,
+    /// After the frame that names a virtual host.
+    BeforeHeader,
+    /// Between the header and the trailer of a virtual host.
+    InContent,
 }
 
 /// Reads a backup. The backup is known to be intact only after [`BackupItem::End`] has been returned.
@@ -184,9 +189,7 @@ pub struct BackupReader<R> {
     frames: FrameReader<R>,
     header: Header,
     vhosts: Vec<VhostSummary>,
-    /// Number of unfinished shards in the current virtual host, including the one being read.
-    shards_remaining: u32,
-    is_in_shard: bool,
+    position: Position,
     access: Option<Bytes>,
     /// The frame that follows `access`, until it is used.
     read_ahead: Option<(u8, Bytes)>,
@@ -209,8 +212,7 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
             frames,
             header,
             vhosts: Vec::new(),
-            shards_remaining: 0,
-            is_in_shard: false,
+            position: Position::BetweenVhosts,
             access: None,
             read_ahead: None,
         })
@@ -264,15 +266,15 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         let (kind, body) = self.next_frame().await?;
 
         match kind {
-            VHOST if self.shards_remaining == 0 => {
-                let VhostHeader { vhost, shards } = serde_json::from_slice(&body)
+            VHOST if self.position == Position::BetweenVhosts => {
+                let VhostHeader { vhost } = serde_json::from_slice(&body)
                     .map_err(|_| self.frames.damaged("invalid virtual host frame"))?;
-                self.vhosts.push(VhostSummary { vhost: vhost.clone(), shards: Vec::new() });
-                self.shards_remaining = shards;
-                Ok(BackupItem::Vhost { vhost, shards })
+                self.vhosts.push(VhostSummary::new(&vhost));
+                self.position = Position::BeforeHeader;
+                Ok(BackupItem::Vhost { vhost })
             }
-            PART if self.shards_remaining > 0 => self.part(body).map(BackupItem::Part),
-            END if self.shards_remaining == 0 => {
+            PART if self.position != Position::BetweenVhosts => self.part(body).map(BackupItem::Part),
+            END if self.position == Position::BetweenVhosts => {
                 let end: End =
                     serde_json::from_slice(&body).map_err(|_| self.frames.damaged("invalid end frame"))?;
                 if end.vhosts != self.vhosts {
@@ -288,18 +290,16 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
     }
 
     fn part(&mut self, body: Bytes) -> Result<v1::BackupPart, FormatError> {
-        let part = v1::BackupPart::decode(body).map_err(|_| self.frames.damaged("invalid shard part"))?;
-        match &part.part {
-            Some(Part::Header(_)) if !self.is_in_shard => self.is_in_shard = true,
-            Some(Part::Trailer(_)) if self.is_in_shard => {
-                self.is_in_shard = false;
-                self.shards_remaining -= 1;
-            }
-            Some(Part::Rows(_) | Part::Entries(_)) if self.is_in_shard => {}
-            _ => return Err(self.frames.damaged("shard part is out of order")),
-        }
+        let part = v1::BackupPart::decode(body).map_err(|_| self.frames.damaged("invalid part"))?;
+        self.position = match (self.position, &part.part) {
+            (Position::BeforeHeader, Some(Part::Header(_)))
+            | (Position::InContent, Some(Part::Rows(_) | Part::Entries(_))) => Position::InContent,
+            (Position::InContent, Some(Part::Trailer(_))) => Position::BetweenVhosts,
+            _ => return Err(self.frames.damaged("the part is out of order")),
+        };
+
         if let Some(vhost) = self.vhosts.last_mut() {
-            record_part(&mut vhost.shards, &part);
+            vhost.record_part(&part);
         }
         Ok(part)
     }

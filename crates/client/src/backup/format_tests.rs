@@ -16,15 +16,8 @@ fn row(n: u8) -> v1::BackupRow {
     v1::BackupRow { key: Bytes::from(vec![n; 9]), value: Bytes::from(vec![1, n, n]) }
 }
 
-fn parts(shard: u32) -> Vec<v1::BackupPart> {
-    let head = v1::BackupHeader {
-        shard,
-        shards: 2,
-        now_ms: 1_000,
-        term: 3,
-        index: 70 + u64::from(shard),
-        ..Default::default()
-    };
+fn parts(index: u64) -> Vec<v1::BackupPart> {
+    let head = v1::BackupHeader { now_ms: 1_000, term: 3, index, ..Default::default() };
     let entry = v1::BackupEntry { rows: vec![row(6)], payload: Bytes::from_static(b"payload") };
     vec![
         part(Part::Header(head)),
@@ -37,13 +30,15 @@ fn parts(shard: u32) -> Vec<v1::BackupPart> {
 pub(super) fn sample_backup() -> Vec<u8> {
     block_on(async {
         let mut writer = BackupWriter::begin(Vec::new(), "5f0c", 1_800_000_000_000).await.unwrap();
-        writer.vhost("shop", 2).await.unwrap();
-        for part in parts(0).iter().chain(&parts(1)) {
-            writer.part(part).await.unwrap();
+        for (vhost, index) in [("shop", 70), ("web", 71)] {
+            writer.vhost(vhost).await.unwrap();
+            for part in &parts(index) {
+                writer.part(part).await.unwrap();
+            }
         }
         let bytes = writer.bytes();
         let (vhosts, out) = writer.end().await.unwrap();
-        assert_eq!((vhosts.len(), vhosts[0].shards[1].index), (1, 71));
+        assert_eq!((vhosts.len(), vhosts[1].index), (2, 71));
         assert!(out.len() as u64 > bytes);
         out
     })
@@ -65,7 +60,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Vec<BackupItem>, FormatError> {
 #[test]
 fn backup_round_trips() {
     let items = read(&sample_backup()).unwrap();
-    assert_eq!(items[0], BackupItem::Vhost { vhost: "shop".to_owned(), shards: 2 });
+    assert_eq!(items[0], BackupItem::Vhost { vhost: "shop".to_owned() });
     let read: Vec<v1::BackupPart> = items
         .iter()
         .filter_map(|item| match item {
@@ -73,9 +68,9 @@ fn backup_round_trips() {
             _ => None,
         })
         .collect();
-    assert_eq!(read, [parts(0), parts(1)].concat());
+    assert_eq!(read, [parts(70), parts(71)].concat());
     let Some(BackupItem::End(vhosts)) = items.last() else { panic!("no end") };
-    assert_eq!(vhosts[0].shards[0].content_hash, "ab".repeat(16));
+    assert_eq!(vhosts[0].content_hash, "ab".repeat(16));
 }
 
 #[test]
@@ -102,7 +97,7 @@ fn flipped_bit_or_trailing_data_is_rejected() {
 #[test]
 fn swapped_or_missing_frames_are_rejected() {
     let intact = sample_backup();
-    // The trailers of the two shards are identical, so only the chained checksum distinguishes them.
+    // The trailers of the two virtual hosts are identical, so only the chained checksum distinguishes them.
     let mut starts = vec![MAGIC.len()];
     while let Some(&at) = starts.last().filter(|at| **at < intact.len()) {
         let len = u32::from_le_bytes(intact[at..at + 4].try_into().unwrap()) as usize;
@@ -120,11 +115,11 @@ fn swapped_or_missing_frames_are_rejected() {
 fn newer_format_is_reported() {
     let bytes = block_on(async {
         let mut frames = FrameWriter::begin(Vec::new(), MAGIC).await.unwrap();
-        let header = Header { format: 3, cluster: String::new(), created_ms: 0, version: "9".to_owned() };
+        let header = Header { format: 4, cluster: String::new(), created_ms: 0, version: "9".to_owned() };
         frames.write_frame(HEADER, &serde_json::to_vec(&header).unwrap()).await.unwrap();
         frames.flush().await.unwrap()
     });
-    assert!(matches!(read(&bytes), Err(FormatError::Version { found: 3, known: 2 })));
+    assert!(matches!(read(&bytes), Err(FormatError::Version { found: 4, known: 3 })));
 }
 
 /// `golden.backup` was written by the first version with this format. Every later version must read it.

@@ -8,5 +8,5 @@ mod restore;
 
 pub use error::{BackupError, FormatError, RestoreError};
 pub use export::BackupSource;
-pub use format::{BackupItem, BackupReader, BackupWriter, ShardSummary, VhostSummary};
+pub use format::{BackupItem, BackupReader, BackupWriter, VhostSummary};
 pub use restore::RestoredVhost;

@@ -1,14 +1,12 @@
-//! Restores virtual hosts from a backup, by sending the parts of each shard (header, content, trailer) to the
-//! cluster in order.
+//! Restores virtual hosts from a backup, by sending the parts of each (header, content, trailer) to the cluster in order.
 
 use super::error::RestoreError;
 use super::format::{BackupItem, BackupReader, VhostSummary, hex};
 use crate::client::Client;
 use crate::error::CallError;
 use bytes::Bytes;
-use quorate_types::Shards;
 use quorate_wire::v1::{self, backup_part::Part};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::io::AsyncRead;
 
 /// A virtual host that was restored.
@@ -30,9 +28,9 @@ struct RestoreJob<'a> {
     /// Virtual hosts whose restore has started, as (target name, name in the backup).
     started: Vec<(String, String)>,
     /// The empty virtual hosts that the restore has replaced.
-    replaced: BTreeMap<String, Shards>,
-    /// The target name, shard and next part number of the virtual host being read. `None` if that virtual host is skipped.
-    current: Option<(String, u32, u64)>,
+    replaced: BTreeSet<String>,
+    /// The target name and next part number of the virtual host being read. `None` if that virtual host is skipped.
+    current: Option<(String, u64)>,
 }
 
 impl Client {
@@ -69,7 +67,7 @@ impl Client {
             token,
             names,
             started: Vec::new(),
-            replaced: BTreeMap::new(),
+            replaced: BTreeSet::new(),
             current: None,
         };
         match job.send_all_parts(backup, progress).await {
@@ -91,7 +89,7 @@ impl RestoreJob<'_> {
         let mut parts = 0;
         loop {
             match backup.next().await? {
-                BackupItem::Vhost { vhost, shards } => self.begin(vhost, shards).await?,
+                BackupItem::Vhost { vhost } => self.begin(vhost).await?,
                 BackupItem::Part(part) => {
                     self.send_part(part).await?;
                     parts += 1;
@@ -108,42 +106,39 @@ impl RestoreJob<'_> {
         }
     }
 
-    async fn begin(&mut self, vhost: String, shards: u32) -> Result<(), RestoreError> {
+    async fn begin(&mut self, vhost: String) -> Result<(), RestoreError> {
         self.current = None;
         let name = if self.names.is_empty() { Some(&vhost) } else { self.names.get(&vhost) };
         let Some(name) = name.cloned() else { return Ok(()) };
 
-        let existing = match self.client.vhost(&name).shards().await {
-            Ok(shards) => Some(shards),
-            Err(CallError::Refused(_)) => None,
-            Err(error) => return Err(error.into()),
-        };
+        let request = v1::DescribeVhostRequest { vhost: name.clone() };
+        let exists =
+            match self.client.call(request, async |node, r| node.admin().describe_vhost(r).await).await {
+                Ok(_) => true,
+                Err(CallError::Refused(_)) => false,
+                Err(error) => return Err(error.into()),
+            };
 
-        let request = v1::BeginRestoreRequest {
-            vhost: name.clone(),
-            shards,
-            token: self.token.clone(),
-            dry_run: false,
-        };
+        let request =
+            v1::BeginRestoreRequest { vhost: name.clone(), token: self.token.clone(), dry_run: false };
         self.client.call(request, async |node, r| node.backup().begin_restore(r).await).await?;
 
-        self.replaced.extend(existing.map(|shards| (name.clone(), shards)));
+        if exists {
+            self.replaced.insert(name.clone());
+        }
         self.started.push((name.clone(), vhost));
-        self.current = Some((name, 0, 0));
+        self.current = Some((name, 0));
         Ok(())
     }
 
     async fn send_part(&mut self, part: v1::BackupPart) -> Result<(), RestoreError> {
-        let Some((vhost, shard, number)) = self.current.as_mut() else { return Ok(()) };
-        let mut expected_hash = None;
-        match &part.part {
-            Some(Part::Header(head)) => (*shard, *number) = (head.shard, 0),
-            Some(Part::Trailer(end)) => expected_hash = Some(end.content_hash.clone()),
-            _ => {}
-        }
+        let Some((vhost, number)) = self.current.as_mut() else { return Ok(()) };
+        let expected_hash = match &part.part {
+            Some(Part::Trailer(end)) => Some(end.content_hash.clone()),
+            _ => None,
+        };
         let request = v1::RestorePartRequest {
             vhost: vhost.clone(),
-            shard: *shard,
             token: self.token.clone(),
             part_number: *number,
             part: Some(part),
@@ -154,7 +149,6 @@ impl RestoreJob<'_> {
             None => Ok(()),
             Some(expected) => Err(RestoreError::HashMismatch {
                 vhost: vhost.clone(),
-                shard: *shard,
                 copied: hex(&expected),
                 restored: hex(&response.content_hash),
             }),
@@ -179,8 +173,8 @@ impl RestoreJob<'_> {
         for (name, _) in &self.started {
             if let Err(error) = self.client.delete_vhost(name).await {
                 tracing::warn!(vhost = name, %error, "cannot delete the partially restored virtual host: delete it manually");
-            } else if let Some(shards) = self.replaced.get(name)
-                && let Err(error) = self.client.create_vhost(name, shards.count()).await
+            } else if self.replaced.contains(name)
+                && let Err(error) = self.client.create_vhost(name).await
             {
                 tracing::warn!(vhost = name, %error, "cannot create the replaced virtual host again: create it manually");
             }

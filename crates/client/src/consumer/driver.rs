@@ -1,4 +1,4 @@
-//! The background task of a consumer on one shard. It keeps a stream attached, puts deliveries into the prefetch queue,
+//! The background task of a consumer. It keeps a stream attached, puts deliveries into the prefetch queue,
 //! and sends settlements (acks, nacks and so on).
 //!
 //! To *attach* is to open a stream and register the consumer with the queue. The *epoch* counts all
@@ -8,8 +8,7 @@
 use super::flow::Flow;
 use super::held::{HeldLeases, LeaseId};
 use super::prefetched::PrefetchQueue;
-use super::sources::Source;
-use super::{Attachment, Delivery, Shared};
+use super::{Attachment, Consumer, Delivery, Shared};
 use crate::client::Client;
 use crate::error::{CallError, ConsumeError};
 use crate::liveness::LivenessProbe;
@@ -74,7 +73,7 @@ impl Driver {
         client: Client,
         queue: &str,
         options: ConsumerOptions,
-    ) -> Result<Source, CallError> {
+    ) -> Result<Consumer, CallError> {
         let shared = Arc::new(Shared {
             identity: client.random_identity(),
             client,
@@ -107,7 +106,7 @@ impl Driver {
             }
         };
         let (shared, prefetched) = (Arc::clone(&driver.shared), driver.prefetched.clone());
-        Ok(Source { attachment: receiver, prefetched, shared, task: driver.spawn(stream) })
+        Ok(Consumer { attachment: receiver, prefetched, shared, task: driver.spawn(stream) })
     }
 
     /// Not `async`, so that the task is compiled once, in this crate.
@@ -184,7 +183,6 @@ impl Driver {
             epoch: self.epoch,
             priority: self.options.priority,
             messages_max: self.messages_remaining().unwrap_or_default(),
-            shard: self.shared.client.shard(),
             keep_leases: self.options.keep_leases,
             held: first_epoch.map(|epoch| self.held.ranges(epoch)).unwrap_or_default(),
         };
@@ -206,8 +204,7 @@ impl Driver {
         self.prefetched.set_credit(credit);
         tracing::debug!(consumer, node, "consumer attached");
         let generation = self.attachment.borrow().generation + 1;
-        let shard = self.shared.client.shard.unwrap_or_default();
-        let attachment = Attachment { generation, attached: true, consumer, node, credit, shard, queue };
+        let attachment = Attachment { generation, attached: true, consumer, node, credit, queue };
         self.attachment.send_replace(attachment);
         Ok(Stream { requests, responses, liveness: LivenessProbe::new(&self.shared.client, address) })
     }

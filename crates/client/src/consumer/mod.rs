@@ -1,7 +1,7 @@
 //! [`Consumer`] and [`Delivery`]: the application's side of consuming.
 //!
-//! A delivered message is *leased* to the consumer until the application *settles* it (ack, nack, reject, release). For
-//! each shard, a background task (`driver`) keeps a stream attached, fills the prefetch queue and sends settlements.
+//! A delivered message is *leased* to the consumer until the application *settles* it (ack, nack, reject, release). A
+//! background task (`driver`) keeps a stream attached, fills the prefetch queue and sends settlements.
 //! The *credit* is the maximum number of messages that can be leased to the consumer at a time.
 
 mod driver;
@@ -9,54 +9,50 @@ mod flow;
 mod held;
 mod prefetched;
 mod settlements;
-mod sources;
 
 use crate::client::Client;
-use crate::error::{ConsumeError, PublishError, SettleError};
+use crate::error::{CallError, ConsumeError, PublishError, SettleError};
 use crate::message::Message;
-use crate::options::millis;
+use crate::options::{ConsumerOptions, millis};
 use bytes::Bytes;
+use driver::Driver;
 use futures::{Stream, StreamExt};
 use held::HeldLease;
 use parking_lot::Mutex;
+use prefetched::PrefetchQueue;
 use quorate_types::{FailureText, Limits, Millis, Refusal};
 use quorate_wire::v1;
 use settlements::{PendingSettlement, SettlementQueue};
-use sources::Source;
-pub(crate) use sources::attach;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
+use tokio::task::JoinHandle;
 
 /// Deliveries of a queue, as a stream.
 ///
 /// When the connection breaks, the consumer attaches again through another node, with the same identity. Its unsettled
 /// messages are then redelivered immediately, in order and with the next attempt number. Settling an earlier delivery
 /// fails with [`SettleError::Detached`] or [`SettleError::Stale`]. Prefetched messages of the broken connection are
-/// discarded. With [`crate::ConsumerOptions::keep_leases`], the deliveries that the application has taken stay valid.
+/// discarded. With [`ConsumerOptions::keep_leases`], the deliveries that the application has taken stay valid.
 ///
-/// In a virtual host with several shards the consumer attaches to each shard and merges their deliveries. Order is kept within a shard,
-/// and therefore for each key and each topic that is not spread. The shards share the credit, with at least 1 each.
-///
-/// Messages are prefetched up to the credit and up to [`crate::ConsumerOptions::prefetch_bytes`]. Their leases are extended for as
+/// Messages are prefetched up to the credit and up to [`ConsumerOptions::prefetch_bytes`]. Their leases are extended for as
 /// long as the application keeps taking deliveries.
 ///
 /// Dropping the consumer detaches it: pending settles are still sent, and prefetched messages are released without using up an
 /// attempt. [`Consumer::close`] waits for that.
 #[derive(Debug)]
 pub struct Consumer {
-    /// Index of the source that is polled first, so that the shards take turns.
-    next_source: usize,
-    /// One source per shard, in shard order.
-    sources: Vec<Source>,
-    /// A final error was returned, so the stream has ended.
-    has_failed: bool,
+    attachment: watch::Receiver<Attachment>,
+    prefetched: PrefetchQueue,
+    shared: Arc<Shared>,
+    /// The background task. It ends when it has detached, after [`Self::begin_close`].
+    task: JoinHandle<()>,
 }
 
-/// The state of a consumer's connection to one shard.
+/// The state of a consumer's connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attachment {
     /// Number of successful attaches, including the current one.
@@ -67,15 +63,13 @@ pub struct Attachment {
     pub consumer: String,
     /// ID of the node that delivers the messages.
     pub node: u64,
-    /// The credit that the node granted on attach. With several shards, this shard's share.
+    /// The credit that the node granted on attach.
     pub credit: u32,
-    /// The shard that this attachment consumes from.
-    pub shard: u32,
     /// The name of the queue. A consumer of replies gets a new queue with each attach.
     pub queue: String,
 }
 
-/// State of one shard that the consumer, its deliveries and the background task share.
+/// State that the consumer, its deliveries and the background task share.
 #[derive(Debug)]
 struct Shared {
     client: Client,
@@ -86,86 +80,84 @@ struct Shared {
     /// Wakes the task: a settlement is queued, the credit has changed, the prefetch queue has room, or the
     /// consumer was closed.
     wake: Notify,
-    /// The credit that the application wants on this shard; 0 for the node's default.
+    /// The credit that the application wants; 0 for the node's default.
     credit: AtomicU32,
     /// Number of deliveries that the application has taken.
     taken_count: AtomicU64,
 }
 
+impl Client {
+    /// Attaches a consumer to a queue.
+    ///
+    /// Cancel safe: dropping the future leaves no consumer attached.
+    ///
+    /// # Errors
+    /// [`ConsumeError`] if the attach is refused (`QUEUE_NOT_FOUND`, `LIMIT_REACHED`), or does not succeed
+    /// within the call timeout.
+    pub async fn consume(&self, queue: &str, options: ConsumerOptions) -> Result<Consumer, ConsumeError> {
+        Driver::start(self.clone(), queue, options).await.map_err(|error| match error {
+            CallError::Refused(refusal) => ConsumeError::Refused(refusal),
+            CallError::TimedOut { after, last, .. } => ConsumeError::TimedOut { after, last },
+        })
+    }
+}
+
 impl Consumer {
     /// Returns the next delivery. Cancel safe.
     ///
-    /// Returns `None` after a final error. It also returns `None` once every shard has delivered
-    /// [`crate::ConsumerOptions::messages_max`] messages, and either all are settled or the connection was lost.
+    /// Returns `None` after a final error. It also returns `None` once [`ConsumerOptions::messages_max`] messages were
+    /// delivered, and either all are settled or the connection was lost.
     pub async fn next(&mut self) -> Option<Result<Delivery, ConsumeError>> {
         StreamExt::next(self).await
     }
 
-    /// Watches the attachment to the first shard.
+    /// Watches the state of the connection.
     #[must_use]
     pub fn attachment(&self) -> watch::Receiver<Attachment> {
-        // A consumer always has at least one source.
-        self.sources[0].attachment.clone()
+        self.attachment.clone()
     }
 
-    /// Watches the attachment to each shard, in shard order.
-    pub fn attachments(&self) -> impl Iterator<Item = watch::Receiver<Attachment>> {
-        self.sources.iter().map(|source| source.attachment.clone())
-    }
-
-    /// Replaces the credit on one shard; `shard` is 0 if the virtual host has only one. The credit is clamped to between 1 and 65,535.
+    /// Replaces the credit, which is clamped to between 1 and 65,535.
     ///
     /// Lowering the credit does not end any lease. While the consumer is reconnecting, the credit applies to the next
-    /// attach. Does nothing if the consumer does not consume from that shard.
-    pub fn set_credit(&self, shard: u32, credit: u32) {
+    /// attach.
+    pub fn set_credit(&self, credit: u32) {
         let credit = credit.clamp(1, Limits::default().credit_max);
-        if let Some(source) = self.sources.iter().find(|source| source.attachment.borrow().shard == shard) {
-            source.shared.credit.store(credit, Ordering::Relaxed);
-            source.shared.wake.notify_one();
-        }
+
+        self.shared.credit.store(credit, Ordering::Relaxed);
+        self.shared.wake.notify_one();
     }
 
     /// Sends pending settlements, waits up to 5 seconds for their results, and detaches. Unsettled messages are
     /// requeued.
     pub async fn close(mut self) {
         self.begin_close();
-        for source in &mut self.sources {
-            // An error means that the task was dropped with its runtime.
-            let _ = (&mut source.task).await;
-        }
+        // An error means that the task was dropped with its runtime.
+        let _ = (&mut self.task).await;
     }
 
+    /// Ends deliveries. Pending settlements are still sent.
     fn begin_close(&self) {
-        self.sources.iter().for_each(Source::begin_close);
+        self.shared.settlements.lock().closed = true;
+        self.shared.wake.notify_one();
+    }
+}
+
+impl Drop for Consumer {
+    fn drop(&mut self) {
+        self.begin_close();
     }
 }
 
 impl Stream for Consumer {
     type Item = Result<Delivery, ConsumeError>;
 
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if self.has_failed {
-            return Poll::Ready(None);
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let next = self.prefetched.poll_next(cx, &self.shared.wake);
+        if matches!(next, Poll::Ready(Some(Ok(_)))) {
+            self.shared.taken_count.fetch_add(1, Ordering::Relaxed);
         }
-        let mut without_item = Poll::Ready(None);
-        for index in (self.next_source..self.sources.len()).chain(0..self.next_source) {
-            let source = &self.sources[index];
-            match source.prefetched.poll_next(cx, &source.shared.wake) {
-                Poll::Ready(Some(item)) => {
-                    source.shared.taken_count.fetch_add(item.is_ok().into(), Ordering::Relaxed);
-                    self.next_source = index + 1;
-                    if matches!(item, Err(ConsumeError::Refused(_))) {
-                        // Continuing with only the other shards would leave messages out.
-                        self.has_failed = true;
-                        self.begin_close();
-                    }
-                    return Poll::Ready(Some(item));
-                }
-                Poll::Ready(None) => {}
-                Poll::Pending => without_item = Poll::Pending,
-            }
-        }
-        without_item
+        next
     }
 }
 
@@ -255,12 +247,6 @@ impl Delivery {
     /// Extends the lease to a full lease timeout from now. You still have to settle the delivery.
     pub fn extend(&self) -> SettleFuture {
         self.settle(v1::Verdict::Extend, None)
-    }
-
-    /// The shard that the message is stored on. 0 if the virtual host has only one.
-    #[must_use]
-    pub fn shard(&self) -> u32 {
-        self.shared.client.shard().unwrap_or_default()
     }
 
     /// The queue, the identity of its consumer, and the epoch of the attach that has the lease.

@@ -1,5 +1,4 @@
-//! Deliveries that have arrived from one shard and that the application has not taken yet. Their leases are
-//! already running.
+//! Deliveries that have arrived and that the application has not taken yet. Their leases are already running.
 
 use super::Delivery;
 use crate::error::ConsumeError;

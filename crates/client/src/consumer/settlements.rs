@@ -59,7 +59,7 @@ impl PendingSettlement {
 /// Settlements of consecutive positions that are sent as one range.
 type SettlementRange = Vec<PendingSettlement>;
 
-/// The queued and in-flight settlements of a consumer on one shard.
+/// The queued and in-flight settlements of a consumer.
 #[derive(Debug, Default)]
 pub(super) struct SettlementQueue {
     /// The epochs whose deliveries can be settled. The last is that of the latest attachment. `None` if all leases have ended.

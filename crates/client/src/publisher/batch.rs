@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// Maximum messages per request, except for commits and a producer's requests, which are never split. Well below a
-/// shard's limit of 10,000, but enough to amortize the cost of a request.
+/// node's limit of 10,000, but enough to amortize the cost of a request.
 pub(super) const BATCH_MESSAGES_MAX: usize = 1_000;
 /// A batch stops growing at this size: a quarter of the largest log entry. A single call can exceed it.
 pub(super) const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -176,10 +176,6 @@ impl Batch {
     /// Number of outcomes that the response must have: at least 1.
     pub(super) fn outcome_count(&self) -> usize {
         self.runs.len().max(1)
-    }
-
-    pub(super) fn first_topic(&self) -> Option<Encoded> {
-        self.runs.front().map(|run| run.topic.clone())
     }
 
     /// Builds the request, without virtual host, session and sequence number.

@@ -1,4 +1,4 @@
-//! The background task of a publisher on one shard. It maintains the session and the stream, sends queued batches,
+//! The background task of a publisher. It maintains the session and the stream, sends queued batches,
 //! resends them after a failure, and enforces timeouts.
 //!
 //! Batches are numbered within the session, so that the cluster recognizes a resent batch. The same task
@@ -49,7 +49,6 @@ pub(super) async fn run(
         shared,
         unconfirmed: Unconfirmed::default(),
         expiry,
-        topic: String::new(),
         last_error: None,
         is_producer: producer.is_some(),
         unauthenticated_since: None,
@@ -79,8 +78,6 @@ struct Driver {
     unconfirmed: Unconfirmed,
     /// Ticks when it is time to check for messages that have timed out.
     expiry: Interval,
-    /// The first topic of the session. It determines the session's shard unless the client has selected one.
-    topic: String,
     /// Why the last stream failed. Cleared by a successful response.
     last_error: Option<Refusal>,
     /// A producer's session is never replaced by a new one.
@@ -284,9 +281,6 @@ impl Driver {
         };
         self.route.backoff.reset();
         self.last_error = None;
-        if outcomes.has_wrong_shard() {
-            self.client.layout.clear();
-        }
         let permits = self.unconfirmed.complete(response.sequence, outcomes);
         self.release(permits.map_err(|_| unavailable("the response does not match the request"))?);
         Ok(())
@@ -330,14 +324,8 @@ impl Driver {
     }
 
     async fn open_session(&mut self) -> Result<v1::OpenSessionResponse, CallError> {
-        if let Some(topic) = self.unconfirmed.first_topic().or_else(|| self.shared.queue.lock().first_topic())
-        {
-            self.topic = String::from_utf8_lossy(&topic).into_owned();
-        }
         let request = v1::OpenSessionRequest {
             vhost: self.client.vhost_name(),
-            topic: self.topic.clone(),
-            shard: self.client.shard(),
             timeout_ms: millis(self.options.session_timeout),
         };
         let client = self.client.clone();
@@ -355,8 +343,7 @@ impl Driver {
     /// Closes the session, unless it belongs to a producer, which the next instance continues.
     async fn close(&mut self) {
         let Some(session) = self.unconfirmed.session().filter(|_| !self.is_producer) else { return };
-        let (vhost, topic) = self.client.full_name(&self.topic);
-        let request = v1::CloseSessionRequest { vhost, topic, session: session.get() };
+        let request = v1::CloseSessionRequest { vhost: self.client.vhost_name(), session: session.get() };
         let (_, channel) = self.route.current();
         let _ = timeout(CLOSE_TIMEOUT, channel.publisher().close_session(request)).await;
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Notify;
 
-/// The confirmation counters of one shard. Confirmations complete in queue order, so two counters are enough.
+/// The confirmation counters of one publisher. Confirmations complete in queue order, so two counters are enough.
 #[derive(Debug, Default)]
 pub(super) struct FlushTracker {
     /// Number of confirmations ever queued.

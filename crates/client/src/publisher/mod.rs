@@ -1,4 +1,4 @@
-//! [`Publisher`]: a handle that fills batches, and a background task per shard that sends them.
+//! [`Publisher`]: a handle that fills batches, and a background task that sends them.
 //!
 //! The handle encodes a message and adds it to the newest queued *batch*, which becomes one request. The task takes
 //! batches, gives them sequence numbers in the publisher's session, and keeps them until they are answered. While
@@ -10,10 +10,9 @@
 mod batch;
 mod driver;
 mod flush;
+mod handle;
 mod producer;
 mod queue;
-mod shard_publisher;
-mod shard_router;
 mod unconfirmed;
 
 pub use producer::{Producer, Sequenced};
@@ -25,12 +24,10 @@ use crate::message::{Message, Receipt};
 use crate::options::PublisherOptions;
 use batch::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ConfirmSender};
 use bytes::Bytes;
+use handle::{Handle, Shared};
 use queue::Queue;
 use quorate_types::{Reason, Refusal, RoutingKey, TopicName};
 use quorate_wire::{CLIENT_BYTES_MAX, v1};
-use shard_publisher::{ShardPublisher, Shared};
-use shard_router::ShardRouter;
-use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -48,24 +45,18 @@ const PER_MESSAGE_BYTES: usize = 32;
 /// all nodes in turn. It resends unconfirmed messages with their original sequence numbers, so no message is stored
 /// twice.
 ///
-/// In a virtual host with several shards, each shard has its own session and order. A message is sent to the home shard of
-/// its topic or, if the topic is spread by key, to the shard of its key. Without a key, the message ID selects the
-/// shard. A spread topic's messages with neither are distributed round-robin. The publisher caches which topics are
-/// spread. If a recreated topic makes the cache stale, messages that were already queued for the wrong shard fail with
-/// `WRONG_SHARD`, and the cache is refreshed.
-///
 /// When the last clone is dropped, queued messages are still sent in the background while the runtime is running. Call
 /// [`Publisher::flush`] to wait for them.
 #[derive(Clone, Debug)]
 pub struct Publisher {
-    router: Arc<ShardRouter>,
+    handle: Arc<Handle>,
 }
 
 impl Client {
     /// Creates a publisher. It connects when the first message is published.
     #[must_use]
     pub fn publisher(&self, options: PublisherOptions) -> Publisher {
-        Publisher { router: Arc::new(ShardRouter::new(self.clone(), options)) }
+        Publisher { handle: Handle::spawn(self.clone(), options, None) }
     }
 }
 
@@ -84,18 +75,15 @@ impl Publisher {
     ///
     /// # Errors
     /// `Refused` if the topic or routing key is invalid, or the message is too large. `NotSent` if the window stays full
-    /// for the publisher's timeout. Looking up the message's shard can fail with either error too.
+    /// for the publisher's timeout.
     pub async fn send(&self, topic: &str, message: Message) -> Result<Confirmation, PublishError> {
         let message = validate_message(topic, message)?;
         let bytes = encoded_bytes(&message)?;
-        let shard_publisher = self.router.publisher_for(self.router.shard_of(topic, &message).await?).await?;
-        Ok(shard_publisher.send(topic, &[message], bytes, None).await?.confirmation)
+        Ok(self.handle.send(topic, &[message], bytes, None).await?.confirmation)
     }
 
     /// Queues many messages for one topic, split into *parts* of at most 1,000 messages and 1 MiB. Each part is stored
-    /// atomically and has one confirmation. A larger message, or one with an ID, is a part of its own. For a spread
-    /// topic, the parts with messages that have neither a key nor an ID come first, followed by the parts of each
-    /// shard.
+    /// atomically and has one confirmation. A larger message, or one with an ID, is a part of its own.
     ///
     /// # Errors
     /// As for [`Publisher::send`], in which case no message is published. If an error occurs after some messages were
@@ -111,30 +99,20 @@ impl Publisher {
             let message = validate_message(topic, message)?;
             encoded.push((encoded_bytes(&message)?, message));
         }
-        let mut by_shard: BTreeMap<Option<u32>, Vec<(usize, v1::Message)>> = BTreeMap::new();
-        for (bytes, message) in encoded {
-            let shard = self.router.shard_of(topic, &message).await?;
-            by_shard.entry(shard).or_default().push((bytes, message));
-        }
+
         let mut confirmations = Vec::new();
-        for (shard, messages) in by_shard {
-            let sent = async {
-                self.router.publisher_for(shard).await?.send_all(topic, messages, &mut confirmations).await
-            };
-            if let Err(error) = sent.await {
-                // Queued messages will be stored. Failing the entire call would make a retry duplicate them.
-                if confirmations.is_empty() {
-                    return Err(error);
-                }
-                confirmations.push(Confirmation::failed(error));
-                break;
+        if let Err(error) = self.handle.send_all(topic, encoded, &mut confirmations).await {
+            // Queued messages will be stored. Failing the entire call would make a retry duplicate them.
+            if confirmations.is_empty() {
+                return Err(error);
             }
+            confirmations.push(Confirmation::failed(error));
         }
         Ok(BatchConfirmation { confirmations })
     }
 
-    /// Publishes many messages to one topic, and waits until all are durable and routed. Returns one receipt per part,
-    /// in the order that [`Publisher::send_batch`] describes.
+    /// Publishes many messages to one topic, and waits until all are durable and routed. Returns one receipt per part, in
+    /// order. See [`Publisher::send_batch`].
     ///
     /// # Errors
     /// The first error. Messages in other parts may be stored.
@@ -161,32 +139,19 @@ impl Publisher {
     /// later.
     ///
     /// # Errors
-    /// As for [`Publisher::send`]. `CROSS_SHARD` if the commit involves several shards, or if its deliveries are not
-    /// from the shard that was selected with [`Client::on_shard`].
+    /// As for [`Publisher::send`].
     pub async fn send_commit(&self, commit: Commit) -> Result<CommitConfirmation, PublishError> {
-        let commit = ValidCommit::new(commit, self.router.client.shard)?;
-        let mut shard = commit.shard;
-        for (topic, message) in &commit.messages {
-            let Some(other) = self.router.shard_of(topic, message).await? else { continue };
-            let first = *shard.get_or_insert(other);
-            if first != other {
-                let text = format!(
-                    "a commit can involve only one shard, but this one involves shard {first} and, through topic {topic}, shard {other}: use topics with the same home shard, or spread topics and the same key"
-                );
-                return Err(PublishError::Refused(Refusal::new(Reason::CrossShard, text)));
-            }
-        }
-        Ok(self.router.publisher_for(shard).await?.commit(commit, None).await?.confirmation)
+        Ok(self.handle.commit(ValidCommit::new(commit)?, None).await?.confirmation)
     }
 
     /// Waits until every earlier message has been confirmed, has been refused, or has timed out. Does not wait for
     /// messages that are published after the call.
     pub async fn flush(&self) {
-        self.router.flush().await;
+        self.handle.flush().await;
     }
 }
 
-impl ShardPublisher {
+impl Handle {
     /// Queues messages that are stored together. `requested` is as for [`Self::enqueue`].
     async fn send(
         &self,
@@ -235,7 +200,7 @@ impl ShardPublisher {
         commit: ValidCommit,
         requested: Option<u64>,
     ) -> Result<Sequenced<CommitConfirmation>, PublishError> {
-        let ValidCommit { settlements, messages, bytes, .. } = commit;
+        let ValidCommit { settlements, messages, bytes } = commit;
         let size = (messages.len().max(1), bytes);
         let put =
             |queue: &mut Queue, sequence, waiter| queue.put_commit(sequence, settlements, &messages, waiter);
@@ -249,14 +214,10 @@ struct ValidCommit {
     settlements: v1::Commit,
     messages: Vec<(String, v1::Message)>,
     bytes: usize,
-    /// The shard of the settlements, if there are any.
-    shard: Option<u32>,
 }
 
 impl ValidCommit {
-    /// `selected` is the shard that the client has selected, if any.
-    fn new(commit: Commit, selected: Option<u32>) -> Result<Self, PublishError> {
-        let (shard, other_shard) = (commit.shards.first().copied(), commit.shards.iter().nth(1).copied());
+    fn new(commit: Commit) -> Result<Self, PublishError> {
         let (settlements, publishes) = commit.into_parts();
         let mut messages = Vec::with_capacity(publishes.len());
         let (mut bytes, mut topic_bytes) = (0, 0);
@@ -267,22 +228,7 @@ impl ValidCommit {
             messages.push((topic, message));
         }
         check_request_size("commit", bytes + topic_bytes + prost::Message::encoded_len(&settlements))?;
-        if let (Some(one), Some(other)) = (shard, other_shard) {
-            let text = format!(
-                "a commit can involve only one shard, but its deliveries are from shard {one} and shard {other}: commit them separately"
-            );
-            return Err(PublishError::Refused(Refusal::new(Reason::CrossShard, text)));
-        }
-        // Another shard does not know the consumer. It would answer `STALE_LEASE`, which workers ignore.
-        if let (Some(shard), Some(selected)) = (shard, selected)
-            && shard != selected
-        {
-            let text = format!(
-                "the deliveries of the commit are from shard {shard}, but the client has selected shard {selected}: commit them through a client for shard {shard}"
-            );
-            return Err(PublishError::Refused(Refusal::new(Reason::CrossShard, text)));
-        }
-        Ok(Self { settlements, messages, bytes, shard })
+        Ok(Self { settlements, messages, bytes })
     }
 }
 

@@ -1,6 +1,6 @@
 //! [`Producer`], a named publisher whose sequence numbers survive a restart of the program.
 
-use super::shard_publisher::{ShardPublisher, Window};
+use super::handle::Handle;
 use super::{CommitConfirmation, Confirmation, PER_MESSAGE_BYTES, ValidCommit};
 use super::{check_request_size, encoded_bytes, invalid, validate_message};
 use crate::client::Client;
@@ -53,9 +53,7 @@ const SESSION_TIMEOUT_UNUSED: Duration = Duration::ZERO;
 /// Cheap to clone. Clones share their message order, window and sequence numbers.
 #[derive(Clone, Debug)]
 pub struct Producer {
-    shard_publisher: Arc<ShardPublisher>,
-    /// The shard that the client has selected, if any.
-    shard: Option<u32>,
+    handle: Arc<Handle>,
     epoch: u64,
     last_sequence: u64,
 }
@@ -85,8 +83,7 @@ impl<C: Future + Unpin> Future for Sequenced<C> {
 }
 
 impl Client {
-    /// Opens or resumes a producer, and fences its previous instance. A producer belongs to one shard. If the virtual host
-    /// has several, select one with [`Client::on_shard`], and publish only messages that belong on it (`WRONG_SHARD`).
+    /// Opens or resumes a producer, and fences its previous instance.
     ///
     /// # Errors
     /// [`CallError`]: `LIMIT_REACHED`, `VHOST_NOT_FOUND`, `INVALID_ARGUMENT`, `PRODUCER_FENCED` if another instance
@@ -94,8 +91,6 @@ impl Client {
     pub async fn producer(&self, name: &str, options: ProducerOptions) -> Result<Producer, CallError> {
         let request = v1::OpenProducerRequest {
             vhost: self.vhost_name(),
-            topic: String::new(),
-            shard: self.shard(),
             producer: name.to_owned(),
             instance: self.random_identity(),
             timeout_ms: millis(options.expiry),
@@ -110,9 +105,8 @@ impl Client {
             mandatory: options.mandatory,
         };
         let (epoch, last_sequence) = (opened.epoch, opened.last_sequence);
-        let window = Arc::new(Window::new(&options));
-        let shard_publisher = ShardPublisher::spawn(self.clone(), options, window, Some(opened));
-        Ok(Producer { shard_publisher, shard: self.shard, epoch, last_sequence })
+        let handle = Handle::spawn(self.clone(), options, Some(opened));
+        Ok(Producer { handle, epoch, last_sequence })
     }
 }
 
@@ -194,18 +188,18 @@ impl Producer {
     /// Queues a commit with the given sequence number, or with the next one.
     ///
     /// # Errors
-    /// As for [`Producer::send_at`]. `CROSS_SHARD` if the deliveries are not from the producer's shard.
+    /// As for [`Producer::send_at`].
     pub async fn send_commit(
         &self,
         sequence: Option<u64>,
         commit: Commit,
     ) -> Result<Sequenced<CommitConfirmation>, PublishError> {
-        self.shard_publisher.commit(ValidCommit::new(commit, self.shard)?, sequence).await
+        self.handle.commit(ValidCommit::new(commit)?, sequence).await
     }
 
     /// Waits until every earlier request has been confirmed, has been refused, or has timed out.
     pub async fn flush(&self) {
-        self.shard_publisher.flush().await;
+        self.handle.flush().await;
     }
 
     async fn enqueue(
@@ -216,7 +210,7 @@ impl Producer {
     ) -> Result<Sequenced<Confirmation>, PublishError> {
         let messages: Vec<v1::Message> =
             messages.into_iter().map(|message| validate_message(topic, message)).collect::<Result<_, _>>()?;
-        let (count, most) = (messages.len(), self.shard_publisher.window_messages());
+        let (count, most) = (messages.len(), self.handle.window_messages());
         if count == 0 || count > most {
             let text =
                 format!("the request has {count} messages; it must have 1 to {most} (the window size)");
@@ -224,6 +218,6 @@ impl Producer {
         }
         let bytes = messages.iter().map(encoded_bytes).sum::<Result<usize, _>>()?;
         check_request_size("request", bytes + count * PER_MESSAGE_BYTES)?;
-        self.shard_publisher.send(topic, &messages, bytes, requested).await
+        self.handle.send(topic, &messages, bytes, requested).await
     }
 }

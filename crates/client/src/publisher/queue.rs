@@ -4,7 +4,7 @@
 //! receives the result of one publish call.
 
 use super::batch::{Batch, Waiter};
-use super::{Encoded, Permits, invalid};
+use super::{Permits, invalid};
 use crate::error::PublishError;
 use bytes::BytesMut;
 use quorate_wire::v1;
@@ -94,10 +94,6 @@ impl Queue {
 
     pub(super) fn is_empty(&self) -> bool {
         self.batches.is_empty()
-    }
-
-    pub(super) fn first_topic(&self) -> Option<Encoded> {
-        self.batches.front().and_then(Batch::first_topic)
     }
 
     /// Whether the first batch can no longer grow.
@@ -289,7 +285,7 @@ mod tests {
                 .extra_topics
                 .into_iter()
                 .map(|m| (String::from_utf8(m.topic.to_vec()).unwrap(), m.messages));
-            let sizes = |messages: Vec<Encoded>| messages.iter().map(|m| m.len() - 2).collect::<Vec<_>>();
+            let sizes = |messages: Vec<Bytes>| messages.iter().map(|m| m.len() - 2).collect::<Vec<_>>();
             let all = std::iter::once(first).chain(more);
             all.map(|(topic, messages)| (topic, sizes(messages))).collect::<Vec<_>>()
         };

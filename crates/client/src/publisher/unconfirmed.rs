@@ -7,7 +7,7 @@
 use super::batch::Batch;
 use super::{Encoded, Permits};
 use crate::error::PublishError;
-use quorate_types::{Reason, Refusal, SessionId, simulation};
+use quorate_types::{Refusal, SessionId, simulation};
 use quorate_wire::v1;
 use std::collections::VecDeque;
 use tokio::time::Instant;
@@ -36,17 +36,6 @@ pub(super) enum Outcomes {
     All(PublishError),
     /// One outcome for each run of consecutive messages to one topic, in request order.
     Each(Vec<Result<v1::Receipt, PublishError>>),
-}
-
-impl Outcomes {
-    /// Whether any message was refused with `WRONG_SHARD`.
-    pub(super) fn has_wrong_shard(&self) -> bool {
-        let is_wrong = |error: &PublishError| matches!(error, PublishError::Refused(refusal) if refusal.reason == Reason::WrongShard);
-        match self {
-            Self::All(error) => is_wrong(error),
-            Self::Each(each) => each.iter().any(|outcome| outcome.as_ref().is_err_and(is_wrong)),
-        }
-    }
 }
 
 /// A response does not match the oldest request in flight, so the stream cannot be trusted.
@@ -165,10 +154,6 @@ impl Unconfirmed {
     pub(super) fn refuse(&mut self, refusal: &Refusal) -> Permits {
         let error = PublishError::Refused(refusal.clone());
         self.batches.drain(..).map(|entry| entry.batch.fail_all(&error)).sum()
-    }
-
-    pub(super) fn first_topic(&self) -> Option<Encoded> {
-        self.batches.front().and_then(|entry| entry.batch.first_topic())
     }
 
     /// Fails the messages that have timed out. Sent batches and a producer's batches fail with `sent_error` and stay,

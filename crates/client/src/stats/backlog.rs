@@ -26,7 +26,7 @@ const STUCK_HOLD_SECONDS_MIN: f64 = 10.0;
 /// A queue with its rates and its diagnosis.
 #[derive(Clone, Debug)]
 pub struct Backlog {
-    /// The counters of the queue, summed over its shards.
+    /// The counters of the queue.
     pub stats: v1::QueueStats,
     /// Messages routed, acked and redelivered in the last few seconds, for display. `None` if they have not been measured.
     pub rates: Option<Rates>,
@@ -49,7 +49,7 @@ pub struct Backlog {
 /// behind is `KeepsUp`, `Failing` or `TooSlow`. One that is behind is never `KeepsUp`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Condition {
-    /// At least one shard of the virtual host has no leader.
+    /// The virtual host has no leader.
     NoLeader,
     /// An operator has paused the deliveries.
     Paused,
@@ -85,7 +85,7 @@ pub enum Condition {
     Stuck,
     /// The consumers could take more, but one of them keeps an old message.
     HoldsOldMessage,
-    /// The consumers hold nothing. They have stopped their deliveries, or are attached to other shards only.
+    /// The consumers hold nothing, because they have stopped their deliveries.
     Unserved,
     /// More messages are redelivered than acked.
     Failing {
@@ -112,7 +112,7 @@ impl Backlog {
         let rates = sample.history.rates(Key::Queue(vhost, &stats.name));
         let mut backlog = Self { rates, ..Self::at(stats, sample.clock_ms) };
 
-        if sample.vhosts.get(vhost).is_some_and(|found| found.shards_without_leader > 0) {
+        if sample.vhosts.get(vhost).is_some_and(|found| !found.has_leader) {
             backlog.condition = Condition::NoLeader;
         }
         backlog
@@ -240,7 +240,6 @@ fn diagnose(stats: &v1::QueueStats, now_ms: u64) -> Condition {
     match purpose {
         _ if stats.pause.is_some() => Condition::Paused,
         v1::QueuePurpose::DeadEnd if stats.routed > 0 => Condition::DeadEnd,
-        // A delay queue or a dead-letter queue can hold ordinary messages on another shard.
         _ if is_behind && stats.consumers == 0 => cause_of_missing_consumer(stats),
         v1::QueuePurpose::DeadLetters if !is_behind => Condition::HoldsDeadLetters,
         _ if minute.failed > minute.acked.max(FAILED_RATE_MIN) => Condition::Losing { failed: minute.failed },

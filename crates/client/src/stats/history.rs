@@ -87,17 +87,14 @@ impl std::ops::Index<Counter> for Rates {
 pub(super) struct Counters {
     /// A hash of the object's [`Key`]. The key itself is not stored, because names can be long.
     id: u64,
-    /// Number of shards that the values are a sum of. No rate is computed between sums over different numbers of
-    /// shards.
-    parts: u32,
     values: [u64; COUNTERS_MAX],
 }
 
 impl Counters {
-    pub(super) fn new<const N: usize>(key: Key<'_>, parts: u32, values: [u64; N]) -> Self {
+    pub(super) fn new<const N: usize>(key: Key<'_>, values: [u64; N]) -> Self {
         let values = std::array::from_fn(|index| values.get(index).copied().unwrap_or_default());
 
-        Self { id: id_of(key), parts, values }
+        Self { id: id_of(key), values }
     }
 }
 
@@ -121,8 +118,8 @@ impl Point {
         self.counters.get(self.counters.binary_search_by_key(&id, |counters| counters.id).ok()?)
     }
 
-    /// Returns `None` if the object is missing at either point, was recreated in between or has a different
-    /// number of shards, or if the points have the same time.
+    /// Returns `None` if the object is missing at either point or was recreated in between, or if the points have the
+    /// same time.
     fn rates_since(&self, earlier: &Self, id: u64) -> Option<Rates> {
         let (now, before, elapsed) = (self.get(id)?, earlier.get(id)?, self.at - earlier.at);
         // Only the first counter shows a reset reliably. The count of deliveries also decreases when a message is purged.
@@ -130,8 +127,7 @@ impl Point {
         let rate = |index: usize| {
             now.values[index].saturating_sub(before.values[index]) as f64 / elapsed.as_secs_f64()
         };
-        (!is_reset && now.parts == before.parts && !elapsed.is_zero())
-            .then(|| Rates(std::array::from_fn(rate)))
+        (!is_reset && !elapsed.is_zero()).then(|| Rates(std::array::from_fn(rate)))
     }
 }
 
@@ -225,11 +221,11 @@ mod tests {
 
     const KEY: Key<'static> = Key::Queue("shop", "billing");
 
-    /// A history with one sample for each (second, number of shards, counter).
-    fn history(samples: impl IntoIterator<Item = (u64, u32, u64)>) -> History {
+    /// A history with one sample for each (second, counter).
+    fn history(samples: impl IntoIterator<Item = (u64, u64)>) -> History {
         let (start, mut history) = (Instant::now(), History::default());
-        for (second, parts, value) in samples {
-            let counters = vec![Counters::new(KEY, parts, [value])];
+        for (second, value) in samples {
+            let counters = vec![Counters::new(KEY, [value])];
             history.push(start + Duration::from_secs(second), second * 1_000, counters);
         }
         history
@@ -237,26 +233,22 @@ mod tests {
 
     #[tokio::test]
     async fn current_rate_follows_a_change_that_a_longer_window_averages() {
-        let history = history((0..=100).map(|second| (second, 1, 10 * second.min(70))));
+        let history = history((0..=100).map(|second| (second, 10 * second.min(70))));
         assert_eq!(history.rates(KEY), Some(Rates([0.0; COUNTERS_MAX])));
         assert_eq!(history.rates_over(KEY, Duration::from_secs(60)), Some(Rates([5.0, 0.0, 0.0, 0.0])));
         assert_eq!(history.rate_series(KEY, Counter::Routed)[6..8], [(70_000, 10.0), (80_000, 0.0)]);
     }
 
     #[tokio::test]
-    async fn recreated_object_or_missing_shard_has_no_rate() {
-        assert_eq!(history([(0, 1, 5)]).rates(KEY), None);
-        assert_eq!(history([(0, 1, 500), (10, 1, 5)]).rates(KEY), None);
-        assert_eq!(history([(0, 1, 5), (10, 2, 500)]).rates(KEY), None);
-        assert_eq!(
-            history([(0, 1, 500), (10, 1, 5), (11, 1, 7)]).rates(KEY),
-            Some(Rates([2.0, 0.0, 0.0, 0.0]))
-        );
+    async fn new_or_recreated_object_has_no_rate() {
+        assert_eq!(history([(0, 5)]).rates(KEY), None);
+        assert_eq!(history([(0, 500), (10, 5)]).rates(KEY), None);
+        assert_eq!(history([(0, 500), (10, 5), (11, 7)]).rates(KEY), Some(Rates([2.0, 0.0, 0.0, 0.0])));
     }
 
     #[tokio::test]
     async fn history_stays_below_12_mb() {
-        let history = history((0..10_000).map(|second| (second, 1, second)));
+        let history = history((0..10_000).map(|second| (second, second)));
         assert_eq!(history.value_series(KEY, Counter::Routed).first(), Some(&(9_400_000, 9_400.0)));
         // A point has up to 1,000 counters each for queues, topics and virtual hosts, and a few for nodes.
         assert!((history.ring.len() + history.recent.len()) * 3_100 * size_of::<Counters>() < 12_000_000);

@@ -1,4 +1,4 @@
-//! The statistics of a cluster: sums over shards, rates, and the judgement whether a queue keeps up.
+//! The statistics of a cluster: samples, rates, and the judgement whether a queue keeps up.
 //!
 //! The dashboard and the commands show these results, so they agree. Start with [`ClusterSample::take`].
 

@@ -2,7 +2,7 @@
 
 use super::backlog::Backlog;
 use super::history::{Counters, History, Key};
-use super::vhost::{Reported, Sum, VhostSample};
+use super::vhost::VhostSample;
 use crate::client::Client;
 use crate::error::CallError;
 use quorate_types::fair_shares;
@@ -61,8 +61,7 @@ impl ClusterSample {
 
         let mut reports = leader_reports(&mut nodes);
         let mut leaders = BTreeMap::new();
-        let mut vhosts: BTreeMap<String, VhostSample> = BTreeMap::new();
-        let mut reported: BTreeMap<String, Reported> = BTreeMap::new();
+        let mut vhosts = BTreeMap::new();
 
         for group in &status.groups {
             // A leader that has lost its followers may still call itself the leader.
@@ -72,48 +71,38 @@ impl ClusterSample {
                 continue;
             }
 
-            vhosts.entry(group.vhost.clone()).or_default().add_shard(report.as_deref());
-            if let Some(report) = report {
-                reported.entry(group.vhost.clone()).or_default().take_from(report);
-            }
+            vhosts.insert(group.vhost.clone(), report.map(VhostSample::take_from).unwrap_or_default());
         }
 
         let mut sample = Self { started, clock_ms, status, nodes, leaders, vhosts, history };
-        let mut counters = sample.track(reported);
+        let mut counters = sample.track();
         counters.extend(sample.total_counters());
         sample.history.push(started, clock_ms, counters);
         sample
     }
 
     /// Keeps each virtual host's share of the queues and topics, and returns their counters.
-    fn track(&mut self, reported: BTreeMap<String, Reported>) -> Vec<Counters> {
+    fn track(&mut self) -> Vec<Counters> {
         let places = usize::from(TRACKED_MAX);
-        let queue_shares = fair_shares(reported.values().map(|all| all.queues.len()), places);
-        let topic_shares = fair_shares(reported.values().map(|all| all.topics.len()), places);
+        let queue_shares = fair_shares(self.vhosts.values().map(|vhost| vhost.queues.len()), places);
+        let topic_shares = fair_shares(self.vhosts.values().map(|vhost| vhost.topics.len()), places);
 
         let mut counters = Vec::new();
-        for (index, (name, all)) in reported.into_iter().enumerate() {
-            let vhost = self.vhosts.entry(name.clone()).or_default();
-
-            let mut queues: Vec<_> = all.queues.into_values().collect();
-            queues.sort_by_cached_key(|sum| {
-                (Backlog::sort_key(&sum.stats, self.clock_ms), Backlog::dead_letters(&sum.stats) == 0)
+        for (index, (name, vhost)) in self.vhosts.iter_mut().enumerate() {
+            vhost.queues.sort_by_cached_key(|stats| {
+                (Backlog::sort_key(stats, self.clock_ms), Backlog::dead_letters(stats) == 0)
             });
-            for Sum { stats, shards } in queues.into_iter().take(queue_shares[index]) {
-                let values = [
-                    stats.routed,
-                    stats.acked,
-                    stats.redelivered,
-                    stats.ready + stats.leased + stats.delayed,
-                ];
-                counters.push(Counters::new(Key::Queue(&name, &stats.name), shards, values));
-                vhost.queues.push(stats);
+            vhost.queues.truncate(queue_shares[index]);
+            for stats in &vhost.queues {
+                let length = stats.ready + stats.leased + stats.delayed;
+                let values = [stats.routed, stats.acked, stats.redelivered, length];
+                counters.push(Counters::new(Key::Queue(name, &stats.name), values));
             }
 
-            for Sum { stats, shards } in all.topics.into_values().take(topic_shares[index]) {
+            vhost.topics.truncate(topic_shares[index]);
+            for stats in &vhost.topics {
                 let values = [stats.published, stats.unrouted];
-                counters.push(Counters::new(Key::Topic(&name, &stats.name), shards, values));
-                vhost.topics.push(stats);
+                counters.push(Counters::new(Key::Topic(name, &stats.name), values));
             }
         }
 
@@ -124,14 +113,14 @@ impl ClusterSample {
     fn total_counters(&self) -> Vec<Counters> {
         let mut counters = Vec::new();
 
-        let complete = self.vhosts.iter().filter(|(_, vhost)| vhost.shards_without_leader == 0);
-        for (name, VhostSample { totals, .. }) in complete.take(usize::from(TRACKED_MAX) / 2) {
-            counters.push(Counters::new(Key::Traffic(name), 1, [totals.published, totals.delivered]));
-            counters.push(Counters::new(Key::Amounts(name), 1, [totals.waiting, totals.dead_letters]));
+        let with_leader = self.vhosts.iter().filter(|(_, vhost)| vhost.has_leader);
+        for (name, VhostSample { totals, .. }) in with_leader.take(usize::from(TRACKED_MAX) / 2) {
+            counters.push(Counters::new(Key::Traffic(name), [totals.published, totals.delivered]));
+            counters.push(Counters::new(Key::Amounts(name), [totals.waiting, totals.dead_letters]));
         }
 
         for node in self.nodes.iter().filter(|node| node.reachable) {
-            counters.push(Counters::new(Key::Node(node.node), 1, [node.published_messages]));
+            counters.push(Counters::new(Key::Node(node.node), [node.published_messages]));
         }
 
         counters
@@ -155,7 +144,7 @@ fn leader_reports(nodes: &mut [v1::NodeStats]) -> BTreeMap<u64, (u64, &mut v1::G
 mod tests {
     use super::*;
 
-    fn shard(group: u64, term: u64, queues: Vec<v1::QueueStats>) -> v1::GroupStats {
+    fn report(group: u64, term: u64, queues: Vec<v1::QueueStats>) -> v1::GroupStats {
         v1::GroupStats { group, term, role: v1::Role::Leader.into(), queues, ..Default::default() }
     }
 
@@ -172,14 +161,18 @@ mod tests {
         sample(groups).vhosts.remove("shop").unwrap()
     }
 
-    /// The groups 1 and 2 are the shards of the virtual host `shop`, and group 3 is that of `web`.
+    /// Group 1 is that of the virtual host `shop`, and group 2 is that of `web`.
     fn sample(groups: Vec<v1::GroupStats>) -> ClusterSample {
         let replicas = vec![v1::Replica { node: 1, role: v1::Role::Leader.into(), ..Default::default() }];
-        let group =
-            v1::Group { vhost: "shop".to_owned(), replicas, target_voters: vec![1], ..Default::default() };
-        let group = |id| v1::Group { id, ..group.clone() };
-        let web = v1::Group { vhost: "web".to_owned(), ..group(3) };
-        let status = v1::StatusResponse { groups: vec![group(1), group(2), web], ..Default::default() };
+        let group = |id, vhost: &str| v1::Group {
+            id,
+            vhost: vhost.to_owned(),
+            replicas: replicas.clone(),
+            target_voters: vec![1],
+            ..Default::default()
+        };
+        let status =
+            v1::StatusResponse { groups: vec![group(1, "shop"), group(2, "web")], ..Default::default() };
         let nodes = vec![v1::NodeStats { reachable: true, clock_ms: 10_000, groups, ..Default::default() }];
         ClusterSample::new(Instant::now(), status, nodes, History::default())
     }
@@ -190,31 +183,34 @@ mod tests {
             topics: (0..count)
                 .map(|n| v1::TopicStats { name: format!("t{n}"), ..Default::default() })
                 .collect(),
-            ..shard(group, 1, (0..count).map(|n| queue(&format!("s{n}"), 1, due_ms)).collect())
+            ..report(group, 1, (0..count).map(|n| queue(&format!("s{n}"), 1, due_ms)).collect())
         };
 
-        let sample = sample(vec![filled(1, 1_000, 1), filled(3, 10, 9_999)]);
+        let sample = sample(vec![filled(1, 1_000, 1), filled(2, 10, 9_999)]);
 
         let tracked = sample.vhosts.values().map(|found| (found.topics.len(), found.queues.len()));
         assert_eq!(tracked.collect::<Vec<_>>(), [(990, 990), (10, 10)]);
     }
 
     #[tokio::test]
-    async fn shards_are_summed_and_a_deposed_leader_is_ignored() {
+    async fn deposed_leader_is_ignored() {
         let shop = shop(vec![
-            shard(1, 5, vec![queue("a", 1, 30), queue("b", 2, 20)]),
-            shard(1, 4, vec![queue("a", 100, 1)]),
-            shard(2, 1, vec![queue("a", 4, 10)]),
+            report(1, 5, vec![queue("a", 1, 30), queue("b", 2, 20)]),
+            report(1, 4, vec![queue("a", 100, 1)]),
         ]);
-        assert_eq!(shop.queues, [queue("a", 5, 10), queue("b", 2, 20)]);
-        assert_eq!((shop.shards, shop.shards_without_leader), (2, 0));
+        assert_eq!(shop.queues, [queue("b", 2, 20), queue("a", 1, 30)]);
+        assert!(shop.has_leader);
     }
 
     #[tokio::test]
     async fn only_the_queues_furthest_behind_are_kept() {
         let many = (0..1_500).map(|n| queue(&format!("s{n}"), 1, 2_000 - n)).collect();
-        let shop = shop(vec![shard(1, 1, many)]);
+        let shop = shop(vec![report(1, 1, many)]);
         assert_eq!((shop.queues.len(), shop.queues[0].name.as_str()), (1_000, "s1499"));
-        assert_eq!(shop.shards_without_leader, 1);
+    }
+
+    #[tokio::test]
+    async fn vhost_without_a_report_has_no_leader() {
+        assert!(!shop(vec![report(2, 1, Vec::new())]).has_leader);
     }
 }

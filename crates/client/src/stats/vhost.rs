@@ -1,20 +1,17 @@
-//! The statistics of a virtual host, summed over its shards.
+//! The statistics of a virtual host.
 
 use quorate_wire::v1;
-use std::collections::BTreeMap;
 
-/// The statistics of a virtual host, summed over the shards that have a leader.
+/// The statistics of a virtual host, as its leader reports them.
 #[derive(Debug, Default)]
 pub struct VhostSample {
-    /// Number of shards.
-    pub shards: u32,
-    /// If this is not 0, the other fields are incomplete.
-    pub shards_without_leader: u32,
-    /// Sums over all topics and queues. `behind` is the maximum over the shards.
+    /// If this is false, the other fields are empty.
+    pub has_leader: bool,
+    /// Sums over all topics and queues.
     pub totals: v1::GroupTotals,
-    /// The highest number of topics in one shard.
+    /// Number of topics.
     pub topics_total: u64,
-    /// The highest number of queues in one shard.
+    /// Number of queues.
     pub queues_total: u64,
     /// Number of MQTT sessions, which do not count as queues.
     pub mqtt_sessions: u64,
@@ -25,86 +22,24 @@ pub struct VhostSample {
 }
 
 impl VhostSample {
-    /// `stats` is the report of the shard's leader, if it has one.
-    pub(super) fn add_shard(&mut self, stats: Option<&v1::GroupStats>) {
-        self.shards += 1;
-        let Some(stats) = stats else {
-            self.shards_without_leader += 1;
-            return;
-        };
-        let totals = stats.totals.unwrap_or_default();
-        self.totals.published += totals.published;
-        self.totals.delivered += totals.delivered;
-        self.totals.waiting += totals.waiting;
-        self.totals.dead_letters += totals.dead_letters;
-        // Queues and spread topics exist on all shards, so a sum would count them repeatedly. The maximum is a
-        // lower bound.
-        self.totals.behind = self.totals.behind.max(totals.behind);
-        self.topics_total = self.topics_total.max(stats.topics_total);
-        self.queues_total = self.queues_total.max(stats.queues_total);
-        self.mqtt_sessions += stats.mqtt_sessions;
-    }
-}
+    /// Moves the topics and queues out of the leader's report, and sorts them by name.
+    pub(super) fn take_from(report: &mut v1::GroupStats) -> Self {
+        let mut queues = std::mem::take(&mut report.queues);
+        queues.sort_by(|one, other| one.name.cmp(&other.name));
 
-/// The topics and queues that the shards of one virtual host have reported, by name.
-#[derive(Default)]
-pub(super) struct Reported {
-    pub(super) queues: BTreeMap<String, Sum<v1::QueueStats>>,
-    pub(super) topics: BTreeMap<String, Sum<v1::TopicStats>>,
-}
+        let mut topics = std::mem::take(&mut report.topics);
+        topics.sort_by(|one, other| one.name.cmp(&other.name));
 
-/// Statistics that are summed over shards.
-pub(super) struct Sum<T> {
-    pub(super) stats: T,
-    pub(super) shards: u32,
-}
-
-impl Reported {
-    /// Moves the topics and queues out of the report of a shard's leader.
-    pub(super) fn take_from(&mut self, shard: &mut v1::GroupStats) {
-        for part in std::mem::take(&mut shard.queues) {
-            add(&mut self.queues, part.name.clone(), part, add_queue);
-        }
-        for part in std::mem::take(&mut shard.topics) {
-            add(&mut self.topics, part.name.clone(), part, add_topic);
+        Self {
+            has_leader: true,
+            totals: report.totals.unwrap_or_default(),
+            topics_total: report.topics_total,
+            queues_total: report.queues_total,
+            mqtt_sessions: report.mqtt_sessions,
+            queues,
+            topics,
         }
     }
-}
-
-fn add<T>(sums: &mut BTreeMap<String, Sum<T>>, name: String, part: T, add_part: fn(&mut T, T)) {
-    if let Some(sum) = sums.get_mut(&name) {
-        sum.shards += 1;
-        add_part(&mut sum.stats, part);
-    } else {
-        sums.insert(name, Sum { stats: part, shards: 1 });
-    }
-}
-
-fn add_queue(sum: &mut v1::QueueStats, part: v1::QueueStats) {
-    sum.routed += part.routed;
-    sum.acked += part.acked;
-    sum.redelivered += part.redelivered;
-    sum.ready += part.ready;
-    sum.leased += part.leased;
-    sum.delayed += part.delayed;
-    sum.dead += part.dead;
-    sum.credit += part.credit;
-    sum.consumers = sum.consumers.max(part.consumers);
-    sum.oldest_due_ms = sum.oldest_due_ms.into_iter().chain(part.oldest_due_ms).min();
-    if let Some(health) = part.health {
-        sum.health.get_or_insert_default().add_shard(health);
-    }
-    if let Some(activity) = part.activity {
-        sum.activity.get_or_insert_default().add_shard(activity);
-    }
-    sum.pause = sum.pause.take().or(part.pause);
-}
-
-fn add_topic(sum: &mut v1::TopicStats, part: v1::TopicStats) {
-    sum.published += part.published;
-    sum.unrouted += part.unrouted;
-    sum.messages += part.messages;
-    sum.bytes += part.bytes;
 }
 
 /// Converts a queue from a list or a description to the form that samples use.

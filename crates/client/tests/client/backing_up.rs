@@ -11,7 +11,7 @@ async fn stream_that_ends_without_a_trailer_interrupts_the_backup() {
     let client = Client::new(&[FakeNode::default().serve().await], ClientOptions::default()).unwrap();
     let mut backup = BackupWriter::begin(Vec::new(), "cluster", 0).await.unwrap();
     let result = client.back_up("shop", BackupSource::Majority, &mut backup, drop).await;
-    assert!(matches!(result, Err(BackupError::Interrupted { shard: 0, .. })), "{result:?}");
+    assert!(matches!(result, Err(BackupError::Interrupted { .. })), "{result:?}");
 }
 
 /// A `Backup` service whose streams end after the header.
@@ -21,9 +21,9 @@ type Reply<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
 impl v1::backup_server::Backup for TruncatedBackup {
-    type ExportShardStream = BoxStream<'static, Result<v1::BackupPart, Status>>;
+    type ExportVhostStream = BoxStream<'static, Result<v1::BackupPart, Status>>;
 
-    async fn export_shard(&self, _: Request<v1::ExportShardRequest>) -> Reply<Self::ExportShardStream> {
+    async fn export_vhost(&self, _: Request<v1::ExportVhostRequest>) -> Reply<Self::ExportVhostStream> {
         let header = v1::BackupPart { part: Some(v1::backup_part::Part::Header(Default::default())) };
         Ok(Response::new(futures::stream::iter([Ok(header)]).boxed()))
     }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use quorate_client::{
     Client, ClientOptions, Commit, ConsumeError, Consumer, ConsumerOptions, Delivery, Message,
-    ProducerOptions, PublishError, PublisherOptions, Reason, SettleError,
+    PublisherOptions, Reason, SettleError,
 };
 use quorate_wire::v1;
 use std::time::Duration;
@@ -135,28 +135,11 @@ async fn commit_names_the_attach_that_received_the_message() {
 }
 
 #[tokio::test]
-async fn commit_of_a_delivery_from_another_shard_than_the_selected_one_is_refused() {
-    let fake = FakeNode::default();
-    fake.state().deliveries.push_back(deliveries(0, 1, 1));
-    let client = client_of(&fake).await;
-    let mut consumer = client.on_shard(1).consume("s", ConsumerOptions::default()).await.unwrap();
-    let commit = Commit::new().ack(&next_delivery(&mut consumer).await).publish("t", Message::new("x"));
-    let publisher = client.on_shard(2).publisher(PublisherOptions::default());
-    let producer = client.on_shard(2).producer("p", ProducerOptions::default()).await.unwrap();
-    for result in [publisher.commit(commit.clone()).await, producer.commit(commit.clone()).await] {
-        let is_refused = matches!(&result, Err(PublishError::Refused(r)) if r.reason == Reason::CrossShard);
-        assert!(is_refused, "{result:?}");
-    }
-    assert!(fake.state().requests.is_empty());
-    client.on_shard(1).publisher(PublisherOptions::default()).commit(commit).await.unwrap();
-}
-
-#[tokio::test]
 async fn changed_credit_is_sent_and_kept_after_a_reconnect() {
     let fake = FakeNode::default();
     let (mut consumer, _held) = holding_one(&fake, 1).await;
     fake.state().after_credit.insert(5, deliveries(1, 1, 4));
-    consumer.set_credit(0, 5);
+    consumer.set_credit(5);
     for position in 1..5 {
         assert_eq!(next_delivery(&mut consumer).await.position, position);
     }

@@ -4,7 +4,7 @@
 
 use quorate_client::{
     AddressError, Bytes, ChannelOptions, Client, ClientOptions, ConnectError, Entropy, GroupId, LogId,
-    Message, Millis, NodeId, PeekedState, Receipt, Shards, ShardsError, TcpNet, v1,
+    Message, Millis, NodeId, PeekedState, Receipt, TcpNet, v1,
 };
 use std::sync::Arc;
 
@@ -14,7 +14,6 @@ async fn types_of_other_crates_are_exported() {
     assert_eq!(message.deliver_at.get(), 7);
     let receipt = Receipt::from(v1::Receipt::default());
     let _: (GroupId, LogId) = (receipt.group, receipt.log_id);
-    let _: Result<Shards, ShardsError> = Shards::new(0);
     let _ = |state: PeekedState| -> Option<NodeId> {
         if let PeekedState::Leased { node, .. } = state { node } else { None }
     };

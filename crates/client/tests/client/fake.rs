@@ -1,7 +1,7 @@
 //! An in-memory fake of a node that records requests and injects faults.
 
 use crate::backing_up::TruncatedBackup;
-use crate::cancelling::{FakeAdmin, SpreadTopic};
+use crate::cancelling::FakeReader;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use parking_lot::{Mutex, MutexGuard};
@@ -59,10 +59,10 @@ pub(crate) struct State {
     pub(crate) before_settled: Vec<v1::Deliveries>,
     /// Responses that are sent as fast as the client reads them, except between `Stop` and the next `SetCredit`.
     pub(crate) backlog: VecDeque<v1::Deliveries>,
-    /// The shard that attaches a consumer but never answers.
-    pub(crate) silent_shard: Option<u32>,
-    /// `DescribeVhost` calls that arrive are never answered.
-    pub(crate) is_admin_silent: bool,
+    /// Consumers are attached, but get no answer.
+    pub(crate) is_attach_silent: bool,
+    /// `Read` calls that arrive are never answered.
+    pub(crate) is_read_silent: bool,
     pub(crate) attaches: Vec<v1::Attach>,
     /// The settlements of all commits.
     pub(crate) committed: Vec<v1::CommitSettle>,
@@ -102,8 +102,8 @@ pub(crate) struct FakeNode {
     pub(crate) attached: watch::Sender<u32>,
     /// The number of `Stop` requests received.
     pub(crate) stops: watch::Sender<u32>,
-    /// Notified when a `DescribeVhost` call is left without an answer.
-    pub(crate) admin_call_ignored: Arc<Notify>,
+    /// Notified when a `Read` call is left without an answer.
+    pub(crate) read_ignored: Arc<Notify>,
 }
 
 impl FakeNode {
@@ -121,8 +121,7 @@ impl FakeNode {
 
     pub(crate) fn serve_connections(&self, incoming: BoxStream<'static, std::io::Result<Connection>>) {
         let router = server(CONCURRENT_STREAMS_MAX)
-            .add_service(FakeAdmin(self.clone()))
-            .add_service(ReaderServer::new(SpreadTopic))
+            .add_service(ReaderServer::new(FakeReader(self.clone())))
             .add_service(BackupServer::new(TruncatedBackup))
             .add_service(PublisherServer::new(self.clone()))
             .add_service(ConsumerServer::new(self.clone()));
@@ -328,8 +327,7 @@ async fn consume(
         };
         let Some(Ok(request)) = request else { return };
         match request.request {
-            Some(ConsumeKind::Attach(attach))
-                if attach.shard.is_some() && attach.shard == fake.state().silent_shard => {}
+            Some(ConsumeKind::Attach(_)) if fake.state().is_attach_silent => {}
             Some(ConsumeKind::Attach(attach)) => {
                 let credit = attach.credit;
                 is_delivering = true;

@@ -70,7 +70,7 @@ impl Peers {
             self.limit_warning.call_once(|| {
                 tracing::warn!(
                     limit = self.options.append_connections_max,
-                    "no connection is left for some shards, so they replicate and fail over more slowly: \
+                    "no connection is left for some groups, so they replicate and fail over more slowly: \
                      raise the open file limit, or add nodes"
                 );
             });

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// How often a busy stream looks up whether its follower has consumers. The lookup may visit all consumers of the shard.
+/// How often a busy stream looks up whether its follower has consumers. The lookup may visit all consumers of the virtual host.
 const CONSUMER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long gRPC calls replace an append connection that has never carried a response.
@@ -156,7 +156,7 @@ impl Pipeline {
         let Client { replica, target, .. } = &self.client;
         if now >= self.next_consumer_check
             && let Some(is_paced) = replica.try_read(|machine| {
-                machine.shard().is_some_and(|shard| !shard.has_consumers_on_node(target.node))
+                machine.vhost().is_some_and(|vhost| !vhost.has_consumers_on_node(target.node))
             })
         {
             self.is_paced = is_paced;

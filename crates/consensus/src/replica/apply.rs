@@ -10,7 +10,7 @@ use crate::effects::GroupEvent;
 use crate::type_config::{Entry, Payload, SnapshotMeta, StoredMembership, log_id};
 use quorate_machine::{Answer, Batch, block};
 use quorate_machine::{
-    Applied, Cause, Effect, EntryEvents, EventKind, MessageEvent, MessageRef, Place, Reply, Shard, entry,
+    Applied, Cause, Effect, EntryEvents, EventKind, MessageEvent, MessageRef, Place, Reply, VhostState, entry,
 };
 use quorate_types::GroupId;
 use quorate_types::simulation::{self, Fact};
@@ -84,7 +84,7 @@ impl Replica {
         if caught_up {
             state.replay_until = None;
         }
-        let timeline = state.machine.shard().map(Shard::timeline);
+        let timeline = state.machine.vhost().map(VhostState::timeline);
         let now = state.machine.now();
         self.publish_progress(state, at.index);
         if should_wake {

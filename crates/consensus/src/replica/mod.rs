@@ -32,7 +32,7 @@ use crate::type_config::{SnapshotMeta, StoredMembership, raft_log_id};
 use entry_times::EntryTimes;
 use hash_history::HashHistory;
 use parking_lot::{Mutex, MutexGuard};
-use quorate_machine::{Machine, Shard};
+use quorate_machine::{Machine, VhostState};
 use quorate_storage::{GroupStorage, Row, StorageError};
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{GroupId, LogId, Millis, Voter};
@@ -79,7 +79,7 @@ pub(crate) struct Replica {
     log_guards: Mutex<Vec<Weak<LogRetentionGuard>>>,
     /// The highest index up to which openraft was asked to purge the log, or 0.
     pub(crate) purge_target: AtomicU64,
-    /// See [`Shard::bindings_added`].
+    /// See [`VhostState::bindings_added`].
     pub(crate) bindings_added: AtomicU64,
     /// The entry up to which the start applies the log. An earlier state lacks blocks, so no follower could get it as a snapshot.
     pub(crate) committed_at_start: Option<LogId>,
@@ -217,14 +217,14 @@ impl Replica {
     /// Unlocks the state, then publishes the applied index and the values that the leader derives from the state. The
     /// leader's background tasks are woken only if their value changed, which is rare.
     fn publish_progress(&self, state: StateGuard<'_>, applied: u64) {
-        let shard = state.machine.shard();
-        self.bindings_added.store(shard.map_or(0, Shard::bindings_added), Ordering::Relaxed);
-        let scan_pending = shard.is_some_and(Shard::has_scan);
+        let vhost = state.machine.vhost();
+        self.bindings_added.store(vhost.map_or(0, VhostState::bindings_added), Ordering::Relaxed);
+        let scan_pending = vhost.is_some_and(VhostState::has_scan);
         let reads_pending =
-            shard.is_some_and(|shard| shard.has_pending_dead_letters() || shard.has_unmeasured());
-        let compactable_bytes = shard.map_or(0, Shard::compactable_bytes);
+            vhost.is_some_and(|vhost| vhost.has_pending_dead_letters() || vhost.has_unmeasured());
+        let compactable_bytes = vhost.map_or(0, VhostState::compactable_bytes);
         let needs_merge =
-            shard.is_some_and(|shard| shard.movable_entries() >= self.options.merge_entries_min.max(2));
+            vhost.is_some_and(|vhost| vhost.movable_entries() >= self.options.merge_entries_min.max(2));
         drop(state);
         self.applied.send_replace(applied);
         send_if_changed(&self.scan_pending, scan_pending);

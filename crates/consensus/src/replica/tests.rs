@@ -15,7 +15,7 @@ use openraft::storage::{RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
 use quorate_machine::{
     Answer, Batch, Declare, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, Publish, PublishRun,
-    Reply, SessionOp, SessionOwner, ShardOp, Start, block, entry,
+    Reply, SessionOp, SessionOwner, Start, VhostOp, block, entry,
 };
 use quorate_storage::{Checkpoint, Record, SimDisk, SimStore, Storage, StorageError, StorageOptions};
 use quorate_types::{
@@ -62,7 +62,7 @@ async fn recover(disk: &SimDisk, store: &SimStore) -> (Storage, Arc<Events>, Arc
 }
 
 impl Fixture {
-    /// Creates a shard with one topic and one queue that receives all its messages.
+    /// Creates a virtual host with one topic and one queue that receives all its messages.
     async fn new() -> Self {
         let (disk, store) = (SimDisk::new(5), SimStore::new(5));
         let (storage, events, replica) = recover(&disk, &store).await;
@@ -76,11 +76,11 @@ impl Fixture {
         let reply = fixture.apply(Envelope { origin: Origin::Unnumbered, op: open }, Bytes::new()).await;
         let Ok(Answer::SessionOpened { session }) = reply else { panic!("{reply:?}") };
         fixture.session = session;
-        fixture.execute(ShardOp::from(Declare::topic(topic(), Default::default()))).await.unwrap();
-        fixture.execute(ShardOp::from(Declare::queue(queue(), Default::default()))).await.unwrap();
+        fixture.execute(VhostOp::from(Declare::topic(topic(), Default::default()))).await.unwrap();
+        fixture.execute(VhostOp::from(Declare::queue(queue(), Default::default()))).await.unwrap();
         let filter = Filter::parse("#").unwrap();
         fixture
-            .execute(ShardOp::Bind {
+            .execute(VhostOp::Bind {
                 topic: topic(),
                 queue: queue(),
                 selectors: vec![filter.into()],
@@ -202,7 +202,7 @@ async fn blocks_are_retained_during_a_snapshot_transfer() {
     let index = fixture.publish(b"x").await;
     let (_, image) = transfer(&fixture.replica).await;
     assert_eq!(image.live_blocks, [index]);
-    fixture.execute(ShardOp::Purge { queue: queue(), before: None }).await.unwrap();
+    fixture.execute(VhostOp::Purge { queue: queue(), before: None }).await.unwrap();
     fixture.purge_log().await;
     assert!(fixture.has_block(index).await, "the transfer needs the block");
     drop(image);
@@ -217,7 +217,7 @@ async fn blocks_are_released_after_the_transfer_timeout() {
     let mut fixture = Fixture::new().await;
     let index = fixture.publish(b"x").await;
     let (_, image) = transfer(&fixture.replica).await;
-    fixture.execute(ShardOp::Purge { queue: queue(), before: None }).await.unwrap();
+    fixture.execute(VhostOp::Purge { queue: queue(), before: None }).await.unwrap();
     fixture.purge_log().await;
     assert!(fixture.has_block(index).await);
     tokio::time::advance(TRANSFER_TIMEOUT).await;
@@ -231,7 +231,7 @@ async fn no_block_is_released_while_receiving_a_snapshot() {
     let mut fixture = Fixture::new().await;
     let index = fixture.publish(b"x").await;
     let held = fixture.replica.prevent_block_drops();
-    fixture.execute(ShardOp::Purge { queue: queue(), before: None }).await.unwrap();
+    fixture.execute(VhostOp::Purge { queue: queue(), before: None }).await.unwrap();
     fixture.purge_log().await;
     assert!(fixture.has_block(index).await, "the block was reported to the leader as held");
     drop(held);
@@ -245,7 +245,7 @@ async fn orphaned_blocks_are_released_after_a_restart() {
     let index = fixture.publish(b"x").await;
     let kept = fixture.publish(b"y").await;
     let held = fixture.replica.prevent_block_drops();
-    fixture.execute(ShardOp::Purge { queue: queue(), before: None }).await.unwrap();
+    fixture.execute(VhostOp::Purge { queue: queue(), before: None }).await.unwrap();
     let live = fixture.publish(b"z").await;
     fixture.purge_log().await;
     fixture.disk.crash();
@@ -307,10 +307,10 @@ async fn one_message_to_many_queues_causes_no_early_checkpoint() {
     let mut fixture = Fixture::new().await;
     for number in 0..600 {
         let queue = QueueName::parse(&format!("s{number}")).unwrap();
-        let create = ShardOp::from(Declare::queue(queue.clone(), Default::default()));
+        let create = VhostOp::from(Declare::queue(queue.clone(), Default::default()));
         let selectors = vec![Filter::parse("#").unwrap().into()];
         let bind =
-            ShardOp::Bind { topic: topic(), queue, selectors, start: Start::Latest, create_topic: false };
+            VhostOp::Bind { topic: topic(), queue, selectors, start: Start::Latest, create_topic: false };
 
         fixture.execute(create).await.unwrap();
         fixture.execute(bind).await.unwrap();
@@ -555,7 +555,7 @@ async fn start_applies_the_log_until_the_rows_lack_no_block() {
     let index = fixture.publish(b"purged later").await;
     fixture.replica.checkpoint().await.unwrap();
 
-    fixture.execute(ShardOp::Purge { queue: queue(), before: None }).await.unwrap();
+    fixture.execute(VhostOp::Purge { queue: queue(), before: None }).await.unwrap();
     let purge = fixture.replica.read(Machine::applied);
     fixture.publish(b"possibly uncommitted").await;
 

@@ -1,4 +1,4 @@
-//! Tests of one shard with three replicas: confirmed entries survive crashes, restarts and membership changes.
+//! Tests of one group with three replicas: confirmed entries survive crashes, restarts and membership changes.
 
 mod refusals;
 mod repairs;

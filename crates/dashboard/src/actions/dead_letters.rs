@@ -6,11 +6,10 @@ use crate::pages::{Tab, added_header};
 use crate::view::{Count, shorten};
 use crate::visit::{Failure, Selection, Visit, scan};
 use quorate_client::v1::DeadLetterRange;
-use quorate_client::{PeekOptions, PeekedMessage, PeekedState, v1};
+use quorate_client::{PeekOptions, PeekedMessage, PeekedState};
 use std::ops::ControlFlow;
 
 /// The selected dead letters that still exist.
-#[derive(Default)]
 struct Tally {
     count: u64,
     /// Not all of them could be read, so `count` may be too high.
@@ -24,51 +23,36 @@ impl Tally {
     async fn of(visit: &Visit, selection: &Selection) -> Result<Self, Failure> {
         let (queue, _) = queue_to_change(visit).await?;
 
-        let mut tally = Self::default();
-        for (shard, part) in visit.parts_of(&queue).await? {
-            tally.add_shard(visit, selection, shard, &part).await?;
-        }
-        Ok(tally)
-    }
-
-    async fn add_shard(
-        &mut self,
-        visit: &Visit,
-        selection: &Selection,
-        shard: u32,
-        part: &v1::Queue,
-    ) -> Result<(), Failure> {
-        let Some(ranges) = selection.shards.get(&shard) else { return Ok(()) };
+        let ranges = &selection.ranges;
         let last = ranges.last().map_or(0, |range| range.last);
-        let end = if selection.is_queued { part.next_position() } else { part.next_dead_letter() };
+        let end = if selection.is_queued { queue.next_position } else { queue.next_dead_letter };
         if last >= end {
             return Err(Failure::invalid("the selection includes messages that do not exist yet"));
         }
 
-        let client = visit.client.on_shard(shard);
         let options =
             PeekOptions { position: ranges[0].first, states: selection.states(), ..Default::default() };
         let mut count = 0;
-        let next_position = scan(&client, visit.name(), options, selection.shards.len(), |peeked| {
+        let mut oldest_ms = None;
+        let next_position = scan(&visit.client, visit.name(), options, |peeked| {
             if contains(ranges, peeked.position) && is_dead_letter(&peeked, visit.name()) {
                 count += 1;
-                self.oldest_ms = self.oldest_ms.into_iter().chain([peeked.stored.timestamp.get()]).min();
+                oldest_ms = oldest_ms.into_iter().chain([peeked.stored.timestamp.get()]).min();
             }
             if peeked.position < last { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })
         .await;
 
         // The scan fails if the viewer lacks the permission to look at the messages.
-        if !next_position.is_ok_and(|next| next.is_none_or(|next| next > last)) {
-            let counters = part.counters.unwrap_or_default();
+        let is_upper_bound = !next_position.is_ok_and(|next| next.is_none_or(|next| next > last));
+        if is_upper_bound {
+            let counters = queue.counters.unwrap_or_default();
             let available =
                 if selection.is_queued { counters.ready + counters.delayed } else { counters.dead };
             count = available.min(ranges.iter().map(|range| range.last - range.first + 1).sum());
-            self.is_upper_bound = true;
         }
 
-        self.count += count;
-        Ok(())
+        Ok(Self { count, is_upper_bound, oldest_ms })
     }
 
     /// Such as "up to 3 dead letters".
@@ -99,32 +83,28 @@ pub(super) async fn retry_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let question =
         format!("Retry {} of {}?", Tally::of(visit, &selection).await?.describe(), shorten(visit.name()));
     let mut dialog = Dialog::new(visit, Tab::DeadLetters, "Retry")
-        .asking(question, "Each goes only to the queue where it failed.");
-    (dialog.target, dialog.commands) =
-        (selection.url(visit, "/actions/retry"), selection.retry_commands(visit));
+        .asking(question, "Each goes only to the queue where it failed.")
+        .command(selection.retry_command(visit));
+    dialog.target = selection.url(visit, "/actions/retry");
     Ok(dialog)
 }
 
 pub(super) async fn retry(visit: &Visit) -> Result<Done, Failure> {
     let (selection, name) = (Selection::of(visit)?, visit.name());
-    let (mut count, mut is_full) = (0, false);
-    for (shard, ranges) in &selection.shards {
-        let client = visit.client.on_shard(*shard);
-        let result = if selection.is_queued {
-            client.redrive_to_origin(name, ranges).await
-        } else {
-            client.redrive(name, ranges).await
-        };
-        let result = result.map_err(|error| Failure::after_progress(error, count))?;
-        (count, is_full) = (count + result.messages, is_full || result.is_full);
-    }
+    let result = if selection.is_queued {
+        visit.client.redrive_to_origin(name, &selection.ranges).await?
+    } else {
+        visit.client.redrive(name, &selection.ranges).await?
+    };
+
+    let count = result.messages;
     let place = if selection.is_queued {
         count.choose("where it failed", "where they failed").to_owned()
     } else {
         format!("in {}", shorten(name))
     };
     let back = format!("{} {} back {place}.", count.counted_exactly("message"), count.choose("is", "are"));
-    let text = match (count, is_full) {
+    let text = match (count, result.is_full) {
         (_, true) => back + " The others did not fit, because the backlog is at its limit. Retry them later.",
         (0, false) if selection.is_queued => {
             "No message was retried. They are gone, their queue no longer exists, or they expired in a queue that has no consumer.".to_owned()
@@ -133,8 +113,7 @@ pub(super) async fn retry(visit: &Visit) -> Result<Done, Failure> {
         (_, false) => back,
     };
     let mut done = Done::new(visit.link("/dead-letters"), text);
-    done.notice.command =
-        selection.retry_commands(visit).iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+    done.notice.command = selection.retry_command(visit).to_string();
     Ok(done)
 }
 
@@ -151,25 +130,21 @@ pub(super) async fn discard_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .fact("Deleted", format!("{counted}{}", visit.oldest_from(tally.oldest_ms)))
         .fact("Kept", "all other dead letters, including new ones")
         .fact("Undo", "This cannot be undone.")
-        .dangerous(visit, "name of the queue", format!("Delete {counted}"));
-    (dialog.target, dialog.commands) =
-        (selection.url(visit, "/actions/discard"), selection.discard_commands(visit));
+        .dangerous(visit, "name of the queue", format!("Delete {counted}"))
+        .command(selection.discard_command(visit));
+    dialog.target = selection.url(visit, "/actions/discard");
     Ok(dialog)
 }
 
 pub(super) async fn discard(visit: &Visit) -> Result<Done, Failure> {
     require_typed_name(visit)?;
     let (selection, name) = (Selection::of(visit)?, visit.name());
-    let mut count = 0;
-    for (shard, ranges) in &selection.shards {
-        let client = visit.client.on_shard(*shard);
-        let result = if selection.is_queued {
-            client.discard_queued(name, ranges).await
-        } else {
-            client.discard(name, ranges).await
-        };
-        count += result.map_err(|error| Failure::after_progress(error, count))?;
-    }
+    let count = if selection.is_queued {
+        visit.client.discard_queued(name, &selection.ranges).await?
+    } else {
+        visit.client.discard(name, &selection.ranges).await?
+    };
+
     let text = format!(
         "{} {} deleted from {}.",
         count.counted_exactly("dead letter"),

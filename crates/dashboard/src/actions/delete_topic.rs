@@ -9,7 +9,7 @@ use quorate_types::Permission::Configure;
 
 pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
     visit.require(Configure, visit.name())?;
-    visit.require_shard_leaders()?;
+    visit.require_leader()?;
 
     let details = visit.client.describe_topic(visit.name()).await?;
     let contents = TopicContents::of(&details);

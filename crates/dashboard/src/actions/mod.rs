@@ -164,10 +164,10 @@ fn require_typed_name(visit: &Visit) -> Result<(), Failure> {
     }
 }
 
-/// Fetches the queue for a dialog. Fails if the viewer may not configure it, or if a shard has no leader.
+/// Fetches the queue for a dialog. Fails if the viewer may not configure it, or if the virtual host has no leader.
 async fn queue_to_change(visit: &Visit) -> Result<(v1::Queue, v1::DescribeQueueResponse), Failure> {
     visit.require(quorate_types::Permission::Configure, visit.name())?;
-    visit.require_shard_leaders()?;
+    visit.require_leader()?;
     let mut details = visit.client.describe_queue(visit.name()).await?;
     Ok((details.queue.take().unwrap_or_default(), details))
 }

@@ -16,7 +16,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
     visit.require(Publish, DEFAULT_EXCHANGE)?;
-    visit.require_shard_leaders()?;
+    visit.require_leader()?;
 
     visit.client.preview_move(visit.name(), None).await?;
     let queue = visit.client.describe_queue(visit.name()).await?.queue.unwrap_or_default();

@@ -123,7 +123,7 @@ pub(super) async fn publish_copy(visit: &Visit) -> Result<Done, Failure> {
 }
 
 async fn stored_message(visit: &Visit) -> Result<Message, Failure> {
-    let stored = visit.shard_client().message_at(visit.name(), visit.offset()?).await?;
+    let stored = visit.client.message_at(visit.name(), visit.offset()?).await?;
 
     stored.map(|stored| stored.message).ok_or_else(|| Failure::invalid("the message is no longer retained"))
 }
@@ -170,36 +170,30 @@ fn page_of(visit: &Visit, topic: &str, receipt: &Receipt) -> Url {
         return visit.link_to("/topic", topic);
     }
 
-    let shards = visit.sample.status.groups.iter().filter(|group| group.vhost == visit.vhost);
-    let shard = (0..).zip(shards).find(|(_, group)| group.id == receipt.group.get());
-    visit.link_to_message(topic, shard.map_or(0, |(shard, _)| shard), receipt.offset)
+    visit.link_to_message(topic, receipt.offset)
 }
 
 pub(super) async fn cancel_dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let (topic, offset, client) = (visit.name(), visit.offset()?, visit.shard_client());
+    let topic = visit.name();
+    let offset = visit.offset()?;
     visit.require(Configure, topic)?;
     let mut dialog = Dialog::of_topic(visit, "Cancel").asking(
         format!("Cancel the scheduled message {}@{offset}?", shorten(topic)),
         "No queue of this topic will receive it. A copy that was forwarded to another topic must be cancelled there.",
     );
     // The viewer may lack the permission to look at the message.
-    if let Ok(Some(stored)) = client.message_at(topic, offset).await {
+    if let Ok(Some(stored)) = visit.client.message_at(topic, offset).await {
         dialog = dialog.fact("Payload", preview(&stored.message.payload));
     }
     Ok(dialog
         .fact("Undo", "This cannot be undone, but you can publish the message again.")
         .dangerous(visit, "name of the topic", "Cancel 1 message")
-        .command(
-            visit
-                .command("topic cancel", topic)
-                .argument(offset)
-                .options("shard", visit.named_shard(visit.shard_of_message())),
-        ))
+        .command(visit.command("topic cancel", topic).argument(offset)))
 }
 
 pub(super) async fn cancel(visit: &Visit) -> Result<Done, Failure> {
     require_typed_name(visit)?;
-    let queues = u64::from(visit.shard_client().cancel_scheduled(visit.name(), visit.offset()?).await?);
+    let queues = u64::from(visit.client.cancel_scheduled(visit.name(), visit.offset()?).await?);
     let text = format!("The message was cancelled in {}.", queues.counted_exactly("queue"));
     Ok(Done::new(visit.link_to("/topic", visit.name()), text))
 }

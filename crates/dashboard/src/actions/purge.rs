@@ -21,20 +21,19 @@ enum Undo {
 
 pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let (queue, details) = queue_to_change(visit).await?;
-    let (name, parts) = (visit.name(), visit.parts_of(&queue).await?);
-    let counters = || parts.iter().map(|(_, part)| part.counters.unwrap_or_default());
-    let (count, leased) = (
-        counters().map(|part| part.ready + part.delayed).sum::<u64>(),
-        counters().map(|part| part.leased).sum::<u64>(),
-    );
-    let oldest_ms = oldest_waiting_ms(visit, &parts).await.or(queue.oldest_stored_ms).filter(|_| count > 0);
+    let name = visit.name();
+    let counters = queue.counters.unwrap_or_default();
+    let count = counters.ready + counters.delayed;
+    let leased = counters.leased;
+
+    let oldest_ms = oldest_waiting_ms(visit).await.or(queue.oldest_stored_ms).filter(|_| count > 0);
     let oldest = visit.oldest_from(oldest_ms);
     let held = if leased == 0 {
         String::new()
     } else {
         format!("the {} that consumers hold, and ", leased.counted_exactly("message"))
     };
-    let dead = match counters().map(|part| part.dead).sum::<u64>() {
+    let dead = match counters.dead {
         0 => String::new(),
         // The messages of a delayed exchange count as dead letters from when they are due until they are routed.
         dead if queue.settings().queue_type().is_internal() => {
@@ -69,54 +68,41 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
             dialog.field(Field::with_value("mark", "Undo", &mark).input(checkbox).hint(hint)).command(command)
         }
     };
-    // The purge stops at each shard's current end position, so messages that arrive later are kept.
-    let ends: Vec<(u32, u64)> =
-        parts.iter().map(|(shard, part)| (*shard, part.next_position.unwrap_or_default())).collect();
+
+    // The purge stops at the current end position, so messages that arrive later are kept.
+    let end = queue.next_position;
     // The target omits the dialog's other query parameters, so that a crafted link cannot choose the mark.
     dialog.target = visit
         .link_to("/actions/purge", name)
         .with("counted", count)
         .with("held", leased)
-        .with("returned", counters().map(|part| part.redelivered).sum::<u64>())
-        .with_all("before", ends.iter().map(|(shard, end)| format!("{shard}:{end}")));
-    dialog.commands.extend(ends.iter().map(|(shard, end)| {
-        visit
-            .command("queue purge", name)
-            .option("before-position", end)
-            .options("shard", visit.named_shard(*shard))
-            .flag("yes", true)
-    }));
-    Ok(dialog)
+        .with("returned", counters.redelivered)
+        .with("before", end);
+    Ok(dialog.command(visit.command("queue purge", name).option("before-position", end).flag("yes", true)))
 }
 
 pub(super) async fn purge(visit: &Visit) -> Result<Done, Failure> {
     require_typed_name(visit)?;
     let (name, mark) = (visit.name(), visit.params.get("mark"));
-    let parse = |end: &str| {
-        end.split_once(':').and_then(|(shard, end)| shard.parse::<u32>().ok().zip(end.parse::<u64>().ok()))
-    };
-    let ends: Option<Vec<_>> = visit.params.all("before").map(parse).collect();
-    let ends = ends.filter(|ends| !ends.is_empty()).ok_or(Failure::Unconfirmed)?;
+    let end = visit.params.number("before").ok_or(Failure::Unconfirmed)?;
+
     let details = visit.client.describe_queue(name).await?;
-    let parts = visit.parts_of(&details.queue.unwrap_or_default()).await?;
-    let counters = || parts.iter().filter_map(|(_, part)| part.counters);
+    let queue = details.queue.unwrap_or_default();
+    let counters = queue.counters.unwrap_or_default();
     let shown = |name| visit.params.number::<u64>(name).unwrap_or_default();
-    let has_lost_holder = counters().map(|part| part.leased).sum::<u64>() < shown("held")
-        && counters().map(|part| part.redelivered).sum::<u64>() > shown("returned");
-    if has_lost_holder || waiting_before(&parts, &ends) > shown("counted") {
+    let has_lost_holder = counters.leased < shown("held") && counters.redelivered > shown("returned");
+    if has_lost_holder || waiting_before(&queue, end) > shown("counted") {
         return Err(Failure::invalid(
             "nothing was changed: consumers have returned messages that were not counted. Check the new number",
         ));
     }
+
     // If the form is sent twice, the mark must stay in front of the messages that the first purge has deleted.
     if !mark.is_empty() && !details.marks.iter().any(|set| set.name == mark) {
         visit.client.mark_queue(name, mark).await?;
     }
-    let mut count = 0;
-    for (shard, end) in ends {
-        let purged = visit.client.on_shard(shard).purge_queue_before(name, end).await;
-        count += purged.map_err(|error| Failure::after_progress(error, count))?;
-    }
+    let count = visit.client.purge_queue_before(name, end).await?;
+
     let text = format!(
         "{} {} deleted from {}.",
         count.counted_exactly("message"),
@@ -140,32 +126,27 @@ async fn beyond_replay(visit: &Visit) -> String {
     }
 }
 
-/// Counts the ready and delayed messages before `ends`, which holds pairs of a shard and a position.
+/// Counts the ready and delayed messages before the position `end`.
 ///
 /// The result is a lower bound, because it assumes that all later messages are still ready or delayed.
-fn waiting_before(parts: &[(u32, v1::Queue)], ends: &[(u32, u64)]) -> u64 {
-    let in_shard = |(shard, part): &(u32, v1::Queue)| {
-        let (_, end) = ends.iter().find(|(other, _)| other == shard)?;
-        let counters = part.counters?;
-        Some((counters.ready + counters.delayed).saturating_sub(part.next_position().saturating_sub(*end)))
-    };
-    parts.iter().filter_map(in_shard).sum()
+fn waiting_before(queue: &v1::Queue, end: u64) -> u64 {
+    let counters = queue.counters.unwrap_or_default();
+    let later = queue.next_position.saturating_sub(end);
+
+    (counters.ready + counters.delayed).saturating_sub(later)
 }
 
 /// When the first ready or delayed message was stored. `None` without such a message, or if the messages cannot be peeked,
 /// for example for lack of permission.
-async fn oldest_waiting_ms(visit: &Visit, parts: &[(u32, v1::Queue)]) -> Option<u64> {
-    let first_of = async |shard: u32| {
-        let options = PeekOptions {
-            limit: 1,
-            states: vec![v1::PeekState::Ready, v1::PeekState::Delayed],
-            ..Default::default()
-        };
-        let page = visit.client.on_shard(shard).peek(visit.name(), options).await.ok()?;
-        page.messages.first().map(|first| first.stored.timestamp.get())
+async fn oldest_waiting_ms(visit: &Visit) -> Option<u64> {
+    let options = PeekOptions {
+        limit: 1,
+        states: vec![v1::PeekState::Ready, v1::PeekState::Delayed],
+        ..Default::default()
     };
-    let shards: Vec<u32> = parts.iter().map(|(shard, _)| *shard).collect();
-    join_all(shards.into_iter().map(first_of)).await.into_iter().flatten().min()
+    let page = visit.client.peek(visit.name(), options).await.ok()?;
+
+    page.messages.first().map(|first| first.stored.timestamp.get())
 }
 
 /// The topics that a queue is bound to, each with its description. The description is `None` if the viewer may
@@ -229,13 +210,13 @@ mod tests {
 
     #[test]
     fn returned_messages_count_as_waiting_and_new_ones_do_not() {
-        let part = |ready, next_position| {
+        let queue = |ready, next_position| {
             let counters = Some(v1::QueueCounters { ready, ..Default::default() });
-            [(0, v1::Queue { counters, next_position: Some(next_position), ..Default::default() })]
+            v1::Queue { counters, next_position, ..Default::default() }
         };
         // The dialog has shown no ready and 57 leased messages.
-        assert_eq!(waiting_before(&part(10, 67), &[(0, 57)]), 0);
-        assert_eq!(waiting_before(&part(67, 67), &[(0, 57)]), 57);
+        assert_eq!(waiting_before(&queue(10, 67), 57), 0);
+        assert_eq!(waiting_before(&queue(67, 67), 57), 57);
     }
 
     #[test]

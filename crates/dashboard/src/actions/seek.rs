@@ -84,8 +84,6 @@ fn ask_for_position(visit: &Visit, details: &v1::DescribeQueueResponse, error: O
         ("earliest", "the oldest retained message"),
         ("latest", "the end"),
     ];
-    // An offset is ambiguous if there are several shards.
-    let others = others.into_iter().filter(|(value, _)| *value != "offset:" || visit.shards() == 1);
     let choices =
         details.marks.iter().map(mark).chain(others.map(|(value, text)| (value.to_owned(), text.to_owned())));
     let hint = error.unwrap_or_else(|| "A time is in UTC, such as 2026-01-31 12:00:00.".to_owned());

@@ -90,9 +90,7 @@ fn original_name(option: &str) -> String {
 pub(super) fn with_new_settings(visit: &Visit, mut dialog: Dialog, family: Family) -> Dialog {
     dialog.folded_from = Some(dialog.fields.len() + 1);
 
-    for setting in family.settings().filter(|setting| {
-        setting.form != Form::Policy && (visit.shards() > 1 || setting.key != table::SPREAD.key)
-    }) {
+    for setting in family.settings().filter(|setting| setting.form != Form::Policy) {
         // A crafted link must not fill in a value that the viewer cannot see.
         let submitted = visit.params.find(setting.key).filter(|_| visit.is_submitted);
         let initial = if setting.key == table::QUEUE_TYPE.key { setting.default } else { "" };

@@ -23,7 +23,7 @@ enum Binding {
 }
 
 pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    visit.require_shard_leaders()?;
+    visit.require_leader()?;
     let details = visit.client.describe_topic(visit.name()).await?;
 
     let mut bindings = selected(visit, &details)?;

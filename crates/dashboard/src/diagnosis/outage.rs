@@ -83,10 +83,10 @@ impl Outage {
 
     fn without_majority(status: &v1::StatusResponse, silent: &[u64]) -> Self {
         let me = status.node;
-        let shards: Vec<_> = status.groups.iter().filter(|group| !group.vhost.is_empty()).collect();
-        let stopped = match shards.iter().filter(|group| group.has_majority()).count() {
+        let vhosts: Vec<_> = status.groups.iter().filter(|group| !group.vhost.is_empty()).collect();
+        let stopped = match vhosts.iter().filter(|group| group.has_majority()).count() {
             0 => "accept or deliver messages",
-            working if working < shards.len() => "accept or deliver messages in some virtual hosts",
+            working if working < vhosts.len() => "accept or deliver messages in some virtual hosts",
             _ => "change virtual hosts, users or nodes",
         };
         let effect = format!(

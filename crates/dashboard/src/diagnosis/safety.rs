@@ -141,7 +141,7 @@ pub(super) mod tests {
     use quorate_client::v1::Role;
     use quorate_types::LAG_MAX;
 
-    /// Three nodes with one shard. `problems` are the codes that the node would report.
+    /// Three nodes with one virtual host. `problems` are the codes that the node would report.
     pub(crate) fn cluster(down: &[u64], problems: &[(&str, Severity)]) -> v1::StatusResponse {
         let node = |id| v1::Node { id, reachable: !down.contains(&id), ..Default::default() };
         let role = |node| if down.contains(&node) { Role::Unknown } else { Role::Follower };

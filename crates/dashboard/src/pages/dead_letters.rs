@@ -24,7 +24,6 @@ use std::ops::ControlFlow;
 
 const QUEUES_LISTED_MAX: u32 = 5;
 /// The number of dead letters that are listed per [`Source`]: on the page of all queues, and on the page of one.
-/// With several shards, it is rounded up to an equal share for each.
 const ROWS_MAX: u32 = 20;
 const ROWS_OF_ONE_MAX: u32 = 100;
 /// A scan can find thousands of causes. The page shows the most frequent ones.
@@ -53,7 +52,7 @@ struct Section {
     heading: String,
     explanation: Sentence,
     buttons: Vec<Button>,
-    commands: Vec<Command>,
+    command: Option<Command>,
     /// Where the selected rows are sent to retry them, and to discard them. Each is `None` if the viewer lacks its
     /// permission, or if the rows are not dead letters.
     retry: Option<Url>,
@@ -62,7 +61,6 @@ struct Section {
 }
 
 struct Row {
-    shard: u32,
     number: u64,
     message: MessageRow,
     attempts: u64,
@@ -84,7 +82,7 @@ fn is_scan(visit: &Visit) -> bool {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    visit.require_shard_leaders()?;
+    visit.require_leader()?;
     let request = v1::ListQueuesRequest {
         state: v1::QueueState::DeadLetters.into(),
         names: visit.params.find("name").map(str::to_owned).into_iter().collect(),
@@ -185,11 +183,10 @@ fn unread_topic(visit: &Visit, topic: &v1::Topic) -> Advice {
 }
 
 async fn sections(visit: &Visit, queue: &v1::Queue) -> Result<Vec<Section>, Failure> {
-    let parts = visit.parts_of(queue).await?;
     let mut sections = Vec::new();
     for is_queued in [false, true] {
-        let count = parts.iter().map(|(_, part)| Selection::available(part, is_queued)).sum();
-        sections.extend(Source { visit, name: &queue.name, is_queued, count }.sections(&parts).await?);
+        let count = Selection::available(queue, is_queued);
+        sections.extend(Source { visit, name: &queue.name, is_queued, count }.sections(queue).await?);
     }
     Ok(sections)
 }
@@ -200,39 +197,39 @@ impl Source<'_> {
     }
 
     /// One section for each origin and reason. If not all dead letters are listed, a summary precedes them.
-    async fn sections(&self, parts: &[(u32, v1::Queue)]) -> Result<Vec<Section>, Failure> {
-        let parts: Vec<_> =
-            parts.iter().filter(|(_, part)| Selection::available(part, self.is_queued) > 0).collect();
-        let (mut all, mut next_pages) = (self.selection(), Vec::new());
-        let mut groups: BTreeMap<(String, String), Vec<(u32, PeekedMessage)>> = BTreeMap::new();
-        for (shard, part) in &parts {
-            let end = if self.is_queued { part.next_position() } else { part.next_dead_letter() };
-            let last = end.saturating_sub(1);
-            let PeekPage { mut messages, next_position } = self.peek(*shard, parts.len()).await?;
-            if self.is_queued {
-                // Ordinary messages can follow the dead letters.
-                messages.truncate(usize::try_from(Selection::available(part, true)).unwrap_or(usize::MAX));
-            }
+    async fn sections(&self, queue: &v1::Queue) -> Result<Vec<Section>, Failure> {
+        if self.count == 0 {
+            return Ok(Vec::new());
+        }
 
-            let oldest = messages.first().filter(|_| self.visit.params.find("from").is_none());
-            all.push(*shard, oldest.map_or(0, |oldest| oldest.position.min(last)), last);
-            next_pages.extend(next_position.map(|position| (*shard, position)));
-            for message in messages.into_iter().filter(|message| message.position < end) {
-                groups.entry(self.cause(&message)).or_default().push((*shard, message));
-            }
+        let PeekPage { mut messages, next_position } = self.peek().await?;
+        if self.is_queued {
+            // Ordinary messages can follow the dead letters.
+            messages.truncate(usize::try_from(self.count).unwrap_or(usize::MAX));
+        }
+
+        let end = if self.is_queued { queue.next_position } else { queue.next_dead_letter };
+        let last = end.saturating_sub(1);
+        let oldest = messages.first().filter(|_| self.visit.params.find("from").is_none());
+        let mut all = self.selection();
+        all.push(oldest.map_or(0, |oldest| oldest.position.min(last)), last);
+
+        let mut groups: BTreeMap<(String, String), Vec<PeekedMessage>> = BTreeMap::new();
+        for message in messages.into_iter().filter(|message| message.position < end) {
+            groups.entry(self.cause(&message)).or_default().push(message);
         }
 
         let mut groups: Vec<_> = groups.into_iter().collect();
         let found: u64 = groups.iter().map(|(_, group)| group.len() as u64).sum();
         let is_complete = found >= self.count;
 
-        let summary = if is_scan(self.visit) && self.count > 0 {
-            let summary = self.scan_summary(found, groups.len(), &next_pages);
+        let summary = if is_scan(self.visit) {
+            let summary = self.scan_summary(found, groups.len(), next_position);
             groups.sort_by_key(|(_, group)| Reverse(group.len()));
             groups.truncate(SCANNED_GROUPS_MAX);
             Some(summary)
         } else {
-            (!is_complete).then(|| self.summary(&all, &next_pages))
+            (!is_complete).then(|| self.summary(&all, next_position))
         };
 
         let groups =
@@ -240,34 +237,30 @@ impl Source<'_> {
         Ok(summary.into_iter().chain(groups).collect())
     }
 
-    /// The dead letters of one shard that the page lists. `shards` is the number of shards that have dead letters: the
-    /// first page divides its rows among them. A later page (parameter `from`) lists only one shard.
-    async fn peek(&self, shard: u32, shards: usize) -> Result<PeekPage, Failure> {
+    /// The dead letters that the page lists. A later page (parameter `from`) continues only one [`Source`].
+    async fn peek(&self) -> Result<PeekPage, Failure> {
         let params = &self.visit.params;
-        let is_continued =
-            params.number("shard") == Some(shard) && (params.get("queued") == "true") == self.is_queued;
+        let is_continued = (params.get("queued") == "true") == self.is_queued;
         let from = params.number::<u64>("from");
         if !self.visit.may(Consume, self.name) || (from.is_some() && !is_continued) {
             return Ok(PeekPage { messages: Vec::new(), next_position: None });
         }
-        let rows_max = if self.visit.name().is_empty() { ROWS_MAX } else { ROWS_OF_ONE_MAX };
-        let limit =
-            if from.is_some() { rows_max } else { rows_max.div_ceil(u32::try_from(shards).unwrap_or(1)) };
+
         let options = PeekOptions {
             position: from.unwrap_or_default(),
-            limit,
+            limit: if self.visit.name().is_empty() { ROWS_MAX } else { ROWS_OF_ONE_MAX },
             states: self.selection().states(),
             linearizable: false,
         };
 
-        let client = self.visit.client.on_shard(shard);
+        let client = &self.visit.client;
         if !is_scan(self.visit) {
             return Ok(client.peek(self.name, options).await?);
         }
 
         let search = Search::of(params);
         let mut messages = Vec::new();
-        let next_position = scan(&client, self.name, options, shards, |peeked| {
+        let next_position = scan(client, self.name, options, |peeked| {
             if search.matches(&peeked.stored.message, &peeked.state) {
                 messages.push(peeked);
             }
@@ -306,15 +299,15 @@ impl Source<'_> {
                 .into_iter()
                 .flatten()
                 .collect(),
-            commands: if may_retry { selection.retry_commands(visit) } else { Vec::new() },
+            command: may_retry.then(|| selection.retry_command(visit)),
             retry: may_retry.then(|| empty.url(visit, "/actions/retry")),
             discard: may_discard.then(|| empty.url(visit, "/actions/discard")),
             rows: Vec::new(),
         }
     }
 
-    /// The section for all dead letters, if only some are listed. `next_pages` says where each shard's list continues.
-    fn summary(&self, all: &Selection, next_pages: &[(u32, u64)]) -> Section {
+    /// The section for all dead letters, if only some are listed. `next_position` says where the list continues.
+    fn summary(&self, all: &Selection, next_position: Option<u64>) -> Section {
         let explanation = if self.visit.may(Consume, self.name) {
             let url = self.visit.link_to("/dead-letters", self.name).with("all", true);
             Sentence::from("Only some of them are listed below, and the others may have other causes. ")
@@ -328,26 +321,26 @@ impl Source<'_> {
 
         Section {
             heading: format!("{} has {}", self.label(self.name), self.count.counted("dead letter")),
-            explanation: explanation.then(self.next_links("Next messages", next_pages)),
+            explanation: explanation.then(self.next_link("Next messages", next_position)),
             ..self.section(all, &format!("all {}", self.count.grouped()))
         }
     }
 
     /// Says what a scan has found. It has no buttons, because "all" could be mistaken for all matches.
-    fn scan_summary(&self, found: u64, causes: usize, next_pages: &[(u32, u64)]) -> Section {
+    fn scan_summary(&self, found: u64, causes: usize, next_position: Option<u64>) -> Section {
         let mut explanation = Sentence::default();
         if causes > SCANNED_GROUPS_MAX {
             explanation = explanation
                 .text(format!("These are the {SCANNED_GROUPS_MAX} most frequent of {causes} causes. "));
         }
-        if !next_pages.is_empty() || self.visit.params.find("from").is_some() {
+        if next_position.is_some() || self.visit.params.find("from").is_some() {
             explanation = explanation.text("This page has read only a part of the dead letters.");
         }
 
         Section {
             id: format!("{}:{}", self.name, self.is_queued),
             heading: format!("Found {} of {}", found.grouped(), self.count.counted("dead letter")),
-            explanation: explanation.then(self.next_links("Read the next part", next_pages)),
+            explanation: explanation.then(self.next_link("Read the next part", next_position)),
             ..Section::default()
         }
     }
@@ -357,38 +350,28 @@ impl Source<'_> {
         shorten(name) + self.visit.pause_mark(&self.visit.vhost, name)
     }
 
-    fn next_links(&self, text: &str, next_pages: &[(u32, u64)]) -> Sentence {
-        let mut links = Sentence::default();
-        for (shard, from) in next_pages {
-            let url = self
-                .visit
-                .url
-                .clone()
-                .with("name", self.name)
-                .with("after", "")
-                .with("queued", self.is_queued)
-                .with("shard", shard)
-                .with("from", from);
-            let of_shard = self.visit.named_shard(*shard).map(|shard| format!(" of shard {shard}"));
-            links = links.text(" ").link(&format!("{text}{}", of_shard.unwrap_or_default()), url);
-        }
-        links
+    fn next_link(&self, text: &str, next_position: Option<u64>) -> Sentence {
+        let Some(from) = next_position else { return Sentence::default() };
+        let url = self
+            .visit
+            .url
+            .clone()
+            .with("name", self.name)
+            .with("after", "")
+            .with("queued", self.is_queued)
+            .with("from", from);
+
+        Sentence::from(" ").link(text, url)
     }
 
-    fn group(
-        &self,
-        origin: &str,
-        reason: &str,
-        messages: &[(u32, PeekedMessage)],
-        is_complete: bool,
-    ) -> Section {
+    fn group(&self, origin: &str, reason: &str, messages: &[PeekedMessage], is_complete: bool) -> Section {
         let mut selection = self.selection();
         let mut selected: u64 = 0;
-        for (shard, message) in messages {
-            if selection.range_count() == RANGES_MAX {
+        for message in messages {
+            if selection.ranges.len() == RANGES_MAX {
                 break;
             }
-            selection.push(*shard, message.position, message.position);
+            selection.push(message.position, message.position);
             selected += 1;
         }
 
@@ -410,13 +393,8 @@ impl Source<'_> {
             "backlog_full" => format!("{counted} did not fit into {name}"),
             _ => {
                 // The node neither retries nor discards these messages. A consumer or a purge removes them.
-                section = Section {
-                    buttons: Vec::new(),
-                    commands: Vec::new(),
-                    retry: None,
-                    discard: None,
-                    ..section
-                };
+                section =
+                    Section { buttons: Vec::new(), command: None, retry: None, discard: None, ..section };
                 format!("{counted} {} published directly to a dead-letter topic", count.choose("was", "were"))
             }
         };
@@ -425,7 +403,7 @@ impl Source<'_> {
         section.rows = messages
             .iter()
             .take(ROWS_OF_ONE_MAX as usize)
-            .map(|(shard, message)| Row::new(self.visit, *shard, message))
+            .map(|message| Row::new(self.visit, message))
             .collect();
         if self.is_queued {
             section.explanation =
@@ -439,7 +417,7 @@ impl Source<'_> {
             section.explanation = section.explanation.text(doubt);
         }
 
-        let contents: Vec<&Message> = messages.iter().map(|(_, peeked)| &peeked.stored.message).collect();
+        let contents: Vec<&Message> = messages.iter().map(|peeked| &peeked.stored.message).collect();
         section.explanation = section.explanation.then(shared_properties(&contents));
         if section.rows.len() < messages.len() {
             section.explanation =
@@ -474,18 +452,18 @@ fn shared_properties(messages: &[&Message]) -> Sentence {
 }
 
 impl Row {
-    fn new(visit: &Visit, shard: u32, peeked: &PeekedMessage) -> Self {
+    fn new(visit: &Visit, peeked: &PeekedMessage) -> Self {
         let header = |name| added_header(&peeked.stored.message, name).and_then(|value| value.parse().ok());
         let (attempts, failed_ms) = match peeked.state {
             PeekedState::Dead { dead_lettered_at, .. } => (peeked.attempts.into(), dead_lettered_at.get()),
             _ => (header("dead-letter-attempts").unwrap_or_default(), peeked.stored.timestamp.get()),
         };
 
-        let mut message = MessageRow::new(visit, &peeked.topic, shard, &peeked.stored);
+        let mut message = MessageRow::new(visit, &peeked.topic, &peeked.stored);
         if let PeekedState::Dead { failure, .. } = &peeked.state {
             message.failure.clone_from(failure);
         }
 
-        Self { shard, number: peeked.position, message, attempts, failed_at: visit.now().time(failed_ms) }
+        Self { number: peeked.position, message, attempts, failed_at: visit.now().time(failed_ms) }
     }
 }

@@ -16,7 +16,7 @@ struct Link {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    visit.require_shard_leaders()?;
+    visit.require_leader()?;
     let details = visit.client.describe_link(&key_of(visit)).await?;
     let link = details.link.unwrap_or_default();
 

@@ -23,7 +23,7 @@ struct Row {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    visit.require_shard_leaders()?;
+    visit.require_leader()?;
     let v1::ListLinksResponse { mut links, may_change } = visit.client.links().await?;
 
     let mut verdict = Verdict::new(

@@ -50,25 +50,23 @@ struct DeathRow {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    visit.require_shard_leaders()?;
-    let (topic, shard) = (visit.name(), visit.shard_of_message());
+    visit.require_leader()?;
+    let topic = visit.name();
     let offset = visit.offset()?;
-    let client = visit.shard_client();
     let request =
         v1::TraceRequest { topic: topic.to_owned(), offset, linearizable: true, ..Default::default() };
 
-    let mut found = client.trace(request, drop).await?;
+    let mut found = visit.client.trace(request, drop).await?;
 
     let story = found.stories.pop().unwrap_or_default();
-    let stored = client.message_at(topic, offset).await?;
+    let stored = visit.client.message_at(topic, offset).await?;
 
     let question = Sentence::default().link(topic, visit.link_to("/topic", topic));
     let mut verdict =
         story::verdict(visit, question.text(format!(" / {offset}: what happened to this message?")), &story);
 
     let is_scheduled = stored.as_ref().is_some_and(|stored| scheduled_for_ms(stored, visit.now()).is_some());
-    let action =
-        |path| visit.link_to(path, topic).with("offset", offset).with_all("shard", visit.named_shard(shard));
+    let action = |path| visit.link_to(path, topic).with("offset", offset);
 
     if is_scheduled && story.events.iter().any(|event| event.status.is_some()) && visit.may(Configure, topic)
     {
@@ -82,7 +80,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         topic: shorten(topic),
         content: stored.as_ref().map(|stored| Content::new(visit, stored, action("/payload"))),
         story: Story::new(visit, &story),
-        origin: stored.as_ref().and_then(|stored| origin_of(visit, &stored.message, shard)),
+        origin: stored.as_ref().and_then(|stored| origin_of(visit, &stored.message)),
         gaps: format_gaps(&found.gaps, |at| visit.now().time(at)),
     };
     let is_live =
@@ -90,13 +88,13 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     Ok(Page { is_live, ..Page::new(verdict, &body)? })
 }
 
-fn origin_of(visit: &Visit, message: &Message, shard: u32) -> Option<Url> {
+fn origin_of(visit: &Visit, message: &Message) -> Option<Url> {
     ["dead-letter", "origin"].into_iter().find_map(|kind| {
         let topic =
             added_header(message, &format!("{kind}-topic")).filter(|topic| visit.may(Consume, topic))?;
         let offset = added_header(message, &format!("{kind}-offset"))?.parse().ok()?;
 
-        Some(visit.link_to_message(topic, shard, offset))
+        Some(visit.link_to_message(topic, offset))
     })
 }
 

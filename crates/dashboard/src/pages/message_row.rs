@@ -7,7 +7,7 @@ use quorate_types::FailureText;
 
 /// The columns that all lists of messages have. `payload` is only a preview.
 pub(super) struct MessageRow {
-    /// Such as `orders@17`. With several shards, it also names the shard.
+    /// Such as `orders@17`.
     pub(super) label: String,
     pub(super) url: Url,
     pub(super) routing_key: String,
@@ -17,11 +17,10 @@ pub(super) struct MessageRow {
 }
 
 impl MessageRow {
-    pub(super) fn new(visit: &Visit, topic: &str, shard: u32, stored: &StoredMessage) -> Self {
-        let in_shard = visit.named_shard(shard).map(|shard| format!(" in shard {shard}")).unwrap_or_default();
+    pub(super) fn new(visit: &Visit, topic: &str, stored: &StoredMessage) -> Self {
         Self {
-            label: format!("{topic}@{}{in_shard}", stored.offset),
-            url: visit.link_to_message(topic, shard, stored.offset),
+            label: format!("{topic}@{}", stored.offset),
+            url: visit.link_to_message(topic, stored.offset),
             routing_key: stored.message.routing_key.clone(),
             payload: preview(&stored.message.payload),
             failure: added_header(&stored.message, "dead-letter-failure")

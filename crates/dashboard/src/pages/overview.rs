@@ -31,7 +31,7 @@ struct Overview<'a> {
 }
 
 pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
-    let vhost = visit.vhost_sample().filter(|found| found.shards_without_leader == 0);
+    let vhost = visit.vhost_sample().filter(|found| found.has_leader);
     let is_work_queue = |stats: &&v1::QueueStats| {
         let purpose = stats.health.unwrap_or_default().purpose();
         // The temporary queues of replies are listed only if they are behind.
@@ -78,7 +78,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
 
 /// The second halves of the answer and of the evidence, which say whether the messages flow.
 fn flow(visit: &Visit, vhost: Option<&VhostSample>, worst: Option<&Backlog>) -> (Sentence, String) {
-    if visit.require_shard_leaders().is_err() {
+    if visit.require_leader().is_err() {
         return (" A leader is being elected.".into(), String::new());
     }
     let Some(vhost) = vhost else {

@@ -17,7 +17,7 @@ struct Policies<'a> {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    visit.require_shard_leaders()?;
+    visit.require_leader()?;
     let host = visit.client.get_vhost_settings().await?;
     let name = &visit.vhost;
 

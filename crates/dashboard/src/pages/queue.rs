@@ -50,7 +50,7 @@ struct Consumer {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    visit.require_shard_leaders()?;
+    visit.require_leader()?;
     let mut details = match visit.client.describe_queue(visit.name()).await {
         Ok(details) => details,
         Err(error) => return Err(explain_missing(visit, error).await),
@@ -137,10 +137,10 @@ async fn explain_missing(visit: &Visit, error: CallError) -> Failure {
     error.into()
 }
 
-/// Both actions use the default exchange, which cannot reach the broker's own queues or those on several shards.
+/// Both actions use the default exchange, which cannot reach the broker's own queues.
 fn message_buttons(visit: &Visit, queue: &v1::Queue) -> Vec<Button> {
     let is_internal = queue.settings().queue_type().is_internal();
-    if is_internal || visit.shards() > 1 || !visit.may(Publish, quorate_types::DEFAULT_EXCHANGE) {
+    if is_internal || !visit.may(Publish, quorate_types::DEFAULT_EXCHANGE) {
         return Vec::new();
     }
 
@@ -188,8 +188,7 @@ impl Consumer {
         backlog: &Backlog,
     ) -> Self {
         let mut all = connections.iter().flat_map(|connection| &connection.consumers);
-        let found =
-            all.find(|consumer| (&consumer.consumer, consumer.shard) == (&attached.consumer, attached.shard));
+        let found = all.find(|consumer| consumer.consumer == attached.consumer);
         let or_unknown = |text: Option<&String>| {
             text.filter(|text| !text.is_empty()).map_or(UNKNOWN, |text| text).to_owned()
         };
@@ -312,8 +311,8 @@ impl Queue<'_> {
             .with("header", params.get("header"))
     }
 
-    /// This page, with the list of messages back at its start and one parameter changed.
-    fn list_with(&self, name: &str, value: impl std::fmt::Display) -> Url {
-        self.visit.url.clone().with("position", "").with(name, value)
+    /// This page, with the list of messages back at its start and limited to `state`, unless that is empty.
+    fn list_in_state(&self, state: &str) -> Url {
+        self.visit.url.clone().with("position", "").with("state", state)
     }
 }

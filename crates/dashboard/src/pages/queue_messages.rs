@@ -13,10 +13,7 @@ const ROWS_MAX: u32 = 10;
 const MATCHES_MAX: usize = 50;
 
 /// One page of messages.
-#[derive(Default)]
 pub(super) struct Messages {
-    /// The listed shard. A search covers all shards in turn.
-    pub(super) shard: u32,
     pub(super) rows: Vec<Row>,
     /// The number of messages that a search has read. `None` without a search.
     pub(super) searched: Option<u64>,
@@ -47,75 +44,57 @@ impl Messages {
         };
 
         if Search::of(&visit.params).is_empty() {
-            Self::list(visit, queue, options).await
+            Self::list(visit, options).await
         } else {
             Self::search(visit, options).await
         }
     }
 
-    /// Lists one shard: by default the one with the oldest message.
-    async fn list(visit: &Visit, queue: &v1::Queue, options: PeekOptions) -> Result<Self, Failure> {
-        let oldest = queue.shards.iter().min_by_key(|part| part.oldest_stored_ms.unwrap_or(u64::MAX));
-        let shard = visit.params.number("shard").or(oldest.map(|part| part.shard)).unwrap_or_default();
-        let page = visit.client.on_shard(shard).peek(&queue.name, options).await?;
+    async fn list(visit: &Visit, options: PeekOptions) -> Result<Self, Failure> {
+        let page = visit.client.peek(visit.name(), options).await?;
 
         let mut names = ClientNames::default();
         if page.messages.iter().any(|peeked| matches!(peeked.state, PeekedState::Leased { .. })) {
-            names.look_up(&visit.client, &queue.name, shard).await;
+            names.look_up(&visit.client, visit.name()).await;
         }
 
         Ok(Self {
-            shard,
-            rows: page.messages.iter().map(|peeked| Row::new(visit, shard, peeked, &names)).collect(),
+            rows: page.messages.iter().map(|peeked| Row::new(visit, peeked, &names)).collect(),
             searched: None,
-            next: page.next_position.map(|position| url_from(visit, shard, position)),
+            next: page.next_position.map(|position| url_from(visit, position)),
         })
     }
 
-    async fn search(visit: &Visit, mut options: PeekOptions) -> Result<Self, Failure> {
+    async fn search(visit: &Visit, options: PeekOptions) -> Result<Self, Failure> {
         let search = Search::of(&visit.params);
-        let shards = visit.params.number("shard").unwrap_or(0)..visit.shards();
-        let mut found = Self::default();
+        let mut names = ClientNames::default();
+        names.look_up(&visit.client, visit.name()).await;
+
+        let mut rows = Vec::new();
         let mut searched = 0;
-
-        for shard in shards.clone() {
-            let client = visit.client.on_shard(shard);
-            let mut names = ClientNames::default();
-            names.look_up(&client, visit.name(), shard).await;
-
-            let next_position = scan(&client, visit.name(), options.clone(), shards.len(), |peeked| {
-                searched += 1;
-                if search.matches(&peeked.stored.message, &peeked.state) {
-                    found.rows.push(Row::new(visit, shard, &peeked, &names));
-                }
-                if found.rows.len() < MATCHES_MAX {
-                    ControlFlow::Continue(())
-                } else {
-                    ControlFlow::Break(())
-                }
-            })
-            .await?;
-
-            if let Some(position) = next_position {
-                found.next = Some(url_from(visit, shard, position));
-                break;
+        let next_position = scan(&visit.client, visit.name(), options, |peeked| {
+            searched += 1;
+            if search.matches(&peeked.stored.message, &peeked.state) {
+                rows.push(Row::new(visit, &peeked, &names));
             }
-            options.position = 0;
-        }
+            if rows.len() < MATCHES_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })
+        .await?;
 
-        Ok(Self { searched: Some(searched), ..found })
+        let next = next_position.map(|position| url_from(visit, position));
+        Ok(Self { rows, searched: Some(searched), next })
     }
 }
 
-fn url_from(visit: &Visit, shard: u32, position: u64) -> Url {
-    visit.url.clone().with("position", position).with_all("shard", visit.named_shard(shard))
+fn url_from(visit: &Visit, position: u64) -> Url {
+    visit.url.clone().with("position", position)
 }
 
 impl Row {
-    fn new(visit: &Visit, shard: u32, peeked: &PeekedMessage, names: &ClientNames) -> Self {
+    fn new(visit: &Visit, peeked: &PeekedMessage, names: &ClientNames) -> Self {
         Self {
-            id: format!("position-{shard}-{}", peeked.position),
-            message: MessageRow::new(visit, &peeked.topic, shard, &peeked.stored),
+            id: format!("position-{}", peeked.position),
+            message: MessageRow::new(visit, &peeked.topic, &peeked.stored),
             state: match &peeked.state {
                 PeekedState::Leased { consumer, .. } => {
                     format!("unacked, held by {}", names.describe(consumer))

@@ -70,7 +70,7 @@ struct Row {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    visit.require_shard_leaders()?;
+    visit.require_leader()?;
     let (sort, description, order) =
         ORDERS.into_iter().find(|(name, ..)| *name == visit.params.get("sort")).unwrap_or(ORDERS[0]);
     let (_, state) =
@@ -114,7 +114,6 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     }
     let scope = if matches!(order, Order::ByRate(_)) { " with measured rates" } else { "" };
     let heading = format!("{}{scope}, {description}", list.total.counted("queue"));
-    // AMQP needs a virtual host with one shard.
     let create = Button::link("Create a queue", visit.link("/actions/create-queue"));
     let create = visit.viewer.may_some(Configure, &visit.vhost).then_some(create);
     let streams = if state == QueueState::Unspecified { streams(visit).await? } else { Default::default() };

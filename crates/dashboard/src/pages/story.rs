@@ -37,10 +37,9 @@ impl Story {
                 text = text.text(visit.pause_mark(&visit.vhost, &event.queue));
 
                 if visit.name() != event.topic && visit.may(Consume, &event.topic) {
-                    text = text.text(". ").link(
-                        "Show its content",
-                        visit.link_to_message(&event.topic, story.shard, event.offset),
-                    );
+                    text = text
+                        .text(". ")
+                        .link("Show its content", visit.link_to_message(&event.topic, event.offset));
                 }
             }
 
@@ -134,7 +133,7 @@ fn dead_letter(visit: &Visit, story: &v1::MessageStory, event: &v1::TraceEvent) 
         && visit.health_of(&event.queue).queued_dead_letters > 0;
 
     let mut selection = Selection::new(&event.queue, is_queued);
-    selection.push(story.shard, status.position, status.position);
+    selection.push(status.position, status.position);
     (is_queued || status.state() == PeekState::Dead).then_some(selection)
 }
 

@@ -58,7 +58,7 @@ struct UnroutedRow {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    visit.require_shard_leaders()?;
+    visit.require_leader()?;
     let mut details = visit.client.describe_topic(visit.name()).await?;
     let topic = details.topic.take().unwrap_or_default();
     let config = topic.config();

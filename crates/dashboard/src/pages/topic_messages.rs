@@ -20,9 +20,6 @@ const SEARCH_BYTES_MAX: u64 = 16 << 20;
 
 /// One page of messages.
 pub(super) struct Messages {
-    /// The listed shard, and the number of shards that the topic is spread over.
-    pub(super) shard: u32,
-    pub(super) shards: u32,
     pub(super) rows: Vec<Row>,
     /// The first and the last offset that a search by content has read. `None` if there was no such search, or
     /// it read no message.
@@ -52,14 +49,13 @@ impl Messages {
         let key = given("key").map(|key| key.to_owned().into());
         let text = given("text").map(str::trim);
         let is_filtered = routing_key.is_some() || key.is_some() || text.is_some();
-        let part = shard_to_read(visit, topic);
-        let message_bytes = (part.bytes / part.messages.max(1)).max(1);
+        let message_bytes = (topic.bytes / topic.messages.max(1)).max(1);
         let window = if is_filtered {
             (SEARCH_BYTES_MAX / message_bytes).clamp(1, SEARCH_MESSAGES_MAX)
         } else {
             (LIST_BYTES_MAX / message_bytes).clamp(1, ROWS_MAX)
         };
-        let client = visit.client.on_shard(part.shard);
+        let client = &visit.client;
         let end = match (given("time"), given("offset")) {
             (Some(time), _) => {
                 // The dashboard shows times in UTC, so a time without a zone means UTC.
@@ -76,7 +72,7 @@ impl Messages {
         };
         // A compacted topic has gaps in its offsets, which `Newest` skips.
         let from = end.map_or(ReadFrom::Newest(window), |end| {
-            ReadFrom::Offset(before_skipped(topic, end.min(part.next_offset)).saturating_sub(window))
+            ReadFrom::Offset(before_skipped(topic, end.min(topic.next_offset)).saturating_sub(window))
         });
         let end = end.unwrap_or(u64::MAX);
         let mut reader =
@@ -90,7 +86,7 @@ impl Messages {
                 && has_text
                 && routing_key.as_ref().is_none_or(|filter| filter.matches(&stored.message.routing_key))
             {
-                rows.push_front(Row::new(visit, topic, part.shard, &stored));
+                rows.push_front(Row::new(visit, topic, &stored));
             }
             if rows.len() as u64 > ROWS_MAX {
                 older_end = rows.pop_back().map(|oldest| oldest.offset + 1);
@@ -98,16 +94,9 @@ impl Messages {
         }
         let window_start =
             if let ReadFrom::Offset(start) = from { Some(start) } else { searched.map(|(first, _)| first) };
-        let older = older_end.or(window_start).filter(|older_end| *older_end > part.first_offset);
+        let older = older_end.or(window_start).filter(|older_end| *older_end > topic.first_offset);
         let older = older.map(|older_end| visit.url.clone().with("time", "").with("offset", older_end - 1));
-        let shards = if topic.shards.is_empty() { 1 } else { visit.shards() };
-        Ok(Self {
-            shard: part.shard,
-            shards,
-            rows: rows.into(),
-            searched: searched.filter(|_| is_filtered),
-            older,
-        })
+        Ok(Self { rows: rows.into(), searched: searched.filter(|_| is_filtered), older })
     }
 }
 
@@ -117,32 +106,11 @@ fn before_skipped(topic: &v1::Topic, end: u64) -> u64 {
     around.map(|skipped| skipped.start).max().unwrap_or(end)
 }
 
-/// The part of the topic to list. For a spread topic, it is the shard of the key that is searched for, else the shard
-/// that the request names, else the first. Any other topic has only its home shard.
-fn shard_to_read(visit: &Visit, topic: &v1::Topic) -> v1::TopicShard {
-    let shards = quorate_client::Shards::new(visit.shards()).unwrap_or(quorate_client::Shards::ONE);
-    let wanted = shards.shard_for_key(visit.params.get("key").as_bytes()).or(visit.params.number("shard"));
-    let part = topic.shards.iter().find(|part| Some(part.shard) == wanted).or(topic.shards.first());
-    let v1::Topic { first_offset, next_offset, messages, bytes, .. } = *topic;
-    let shard = shards.home_shard(&topic.name);
-    part.copied().unwrap_or(v1::TopicShard {
-        shard,
-        first_offset,
-        next_offset,
-        messages,
-        bytes,
-        ..Default::default()
-    })
-}
-
 impl Row {
-    fn new(visit: &Visit, topic: &v1::Topic, shard: u32, stored: &StoredMessage) -> Self {
-        let (now, message) = (visit.now(), MessageRow::new(visit, &topic.name, shard, stored));
+    fn new(visit: &Visit, topic: &v1::Topic, stored: &StoredMessage) -> Self {
+        let (now, message) = (visit.now(), MessageRow::new(visit, &topic.name, stored));
         let due = scheduled_for_ms(stored, now);
-        let url = visit
-            .link_to("/actions/cancel", &topic.name)
-            .with("offset", stored.offset)
-            .with_all("shard", visit.named_shard(shard));
+        let url = visit.link_to("/actions/cancel", &topic.name).with("offset", stored.offset);
         Self {
             offset: stored.offset,
             key: preview(&stored.message.key),

@@ -24,7 +24,7 @@ struct Topics<'a> {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    visit.require_shard_leaders()?;
+    visit.require_leader()?;
     let request = v1::ListTopicsRequest {
         after: visit.params.get("after").to_owned(),
         limit: Pager::ROWS,

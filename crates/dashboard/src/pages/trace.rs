@@ -34,7 +34,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let id = Some(visit.params.get("find").trim())
         .filter(|id| !id.is_empty())
         .ok_or_else(|| Failure::invalid("type a message ID"))?;
-    let shards = shards_to_search(visit);
+    let vhosts = vhosts_to_search(visit);
     let started_at = Instant::now();
 
     let mut part = visit.params.number("part").unwrap_or(0);
@@ -50,12 +50,11 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 
     let mut stories = Vec::new();
 
-    while let Some(&(vhost, shard)) = shards.get(part)
+    while let Some(&vhost) = vhosts.get(part)
         && stories.len() < STORIES_MAX
     {
         let request = v1::TraceRequest {
             id: id.to_owned().into(),
-            shard: Some(shard),
             cursor,
             linearizable: vhost == visit.vhost,
             until_ms: visit.params.number("until"),
@@ -78,27 +77,25 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         if stories.is_empty()
             && !all.has_more
             && started_at.elapsed() > PROGRESS_INTERVAL
-            && part < shards.len()
+            && part < vhosts.len()
         {
             let percent =
-                (100 * part + cursor.as_ref().map_or(0, |next| next.percent as usize)) / shards.len();
+                (100 * part + cursor.as_ref().map_or(0, |next| next.percent as usize)) / vhosts.len();
             return Ok(progress(visit, percent, part, cursor.as_ref(), &all.gaps));
         }
     }
 
-    all.has_more |= part < shards.len();
+    all.has_more |= part < vhosts.len();
     stories.sort_by_key(|(_, story)| Reverse(published_at(story)));
     result(visit, id, &stories, &all)
 }
 
-fn shards_to_search(visit: &Visit) -> Vec<(&str, u32)> {
-    let vhosts = visit.sample.vhosts.iter().filter(|(name, _)| visit.viewer.sees_vhost(name));
-    let mut shards = Vec::from_iter(
-        vhosts.flat_map(|(name, found)| (0..found.shards).map(move |shard| (name.as_str(), shard))),
-    );
+fn vhosts_to_search(visit: &Visit) -> Vec<&str> {
+    let names = visit.sample.vhosts.keys().map(String::as_str);
+    let mut vhosts = Vec::from_iter(names.filter(|name| visit.viewer.sees_vhost(name)));
 
-    shards.sort_by_key(|(name, _)| *name != visit.vhost);
-    shards
+    vhosts.sort_by_key(|name| *name != visit.vhost);
+    vhosts
 }
 
 fn parse_gap(text: &str) -> Option<v1::JournalGap> {

@@ -95,16 +95,12 @@ fn rows(visit: &Visit) -> Vec<Row<'_>> {
     let visible = visit.sample.vhosts.iter().filter(|(vhost, _)| visit.viewer.sees_vhost(vhost));
 
     visible
-        .map(|(vhost, sample)| {
-            let has_leader = sample.shards_without_leader == 0;
-
-            Row {
-                vhost,
-                name: vhost,
-                has_leader,
-                problems: visit.problem_counts(vhost),
-                sample: (has_leader && visit.viewer.sees_all(vhost)).then_some(sample),
-            }
+        .map(|(vhost, sample)| Row {
+            vhost,
+            name: vhost,
+            has_leader: sample.has_leader,
+            problems: visit.problem_counts(vhost),
+            sample: (sample.has_leader && visit.viewer.sees_all(vhost)).then_some(sample),
         })
         .collect()
 }
@@ -173,7 +169,7 @@ impl HostTable<'_> {
     fn delete_button(&self, row: &Row<'_>) -> Option<Button> {
         let can_delete = self.visit.viewer.administers(row.vhost)
             && row.vhost != VhostName::DEFAULT
-            && row.sample.is_some_and(|sample| sample.shards == 1);
+            && row.sample.is_some();
         let url = self.visit.link_to("/actions/delete-virtual-host", row.name);
 
         can_delete.then(|| Button::link("Delete", url).about(row.name))

@@ -44,7 +44,7 @@ pub(super) async fn act(action: Action, user: User, request: Request) -> Result<
 pub(super) async fn payload(user: User) -> Result<Response, Rejection> {
     let visit = read_only_visit(&user).await?;
     let offset = visit.params.number("offset").unwrap_or(u64::MAX);
-    let failure = match visit.shard_client().message_at(visit.name(), offset).await {
+    let failure = match visit.client.message_at(visit.name(), offset).await {
         Ok(Some(stored)) => {
             let headers = [
                 (CONTENT_TYPE, "application/octet-stream"),

@@ -1,6 +1,5 @@
 //! Why a page or an action failed.
 
-use crate::view::Count;
 use axum::http::StatusCode;
 use quorate_client::{CallError, Kind, PublishError, Reason, Refusal};
 use thiserror::Error;
@@ -14,7 +13,7 @@ pub(crate) enum Failure {
     /// The cluster did not answer in time. A change may or may not have been made.
     #[error("the cluster did not answer in time ({0})")]
     TimedOut(String),
-    /// The virtual host cannot answer, because one of its shards has no leader.
+    /// The virtual host cannot answer, because its group has no leader.
     #[error("its group has no leader")]
     NoLeader,
     /// The node that serves the page is drained, or is a standby.
@@ -31,17 +30,6 @@ impl Failure {
     /// A mistake in a URL or a form.
     pub(crate) fn invalid(text: impl std::fmt::Display) -> Self {
         Self::Refused(Refusal::invalid(text.to_string()))
-    }
-
-    /// Converts the error of one shard, and adds to its text that the earlier shards have processed `messages`
-    /// messages.
-    pub(crate) fn after_progress(mut error: CallError, messages: u64) -> Self {
-        let (CallError::Refused(refusal) | CallError::TimedOut { last: refusal, .. }) = &mut error;
-        if messages > 0 {
-            refusal.message +=
-                &format!("; other shards had already processed {}", messages.counted_exactly("message"));
-        }
-        error.into()
     }
 
     pub(crate) fn reason(&self) -> Option<Reason> {

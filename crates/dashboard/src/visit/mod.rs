@@ -14,7 +14,7 @@ pub(crate) use viewer::Viewer;
 
 use crate::view::{Button, Command, Now, Params, Url};
 use quorate_client::stats::{Backlog, ClusterSample, VhostSample};
-use quorate_client::{Client, Reason, Refusal, Shards, v1};
+use quorate_client::{Client, Reason, Refusal, v1};
 use quorate_types::{Permission, VhostName};
 use std::sync::Arc;
 
@@ -120,44 +120,9 @@ impl Visit {
     }
 
     /// Fails at once if calls to the virtual host would wait for an election.
-    pub(crate) fn require_shard_leaders(&self) -> Result<(), Failure> {
-        let lacks_leader = self.vhost_sample().is_some_and(|found| found.shards_without_leader > 0);
+    pub(crate) fn require_leader(&self) -> Result<(), Failure> {
+        let lacks_leader = self.vhost_sample().is_some_and(|found| !found.has_leader);
         if lacks_leader { Err(Failure::NoLeader) } else { Ok(()) }
-    }
-
-    /// The number of shards of the virtual host.
-    pub(crate) fn shards(&self) -> u32 {
-        self.vhost_sample().map_or(1, |found| found.shards)
-    }
-
-    /// A shard's number for a link or a command. `None` if the virtual host has only one shard.
-    pub(crate) fn named_shard(&self, shard: u32) -> Option<u32> {
-        (self.shards() > 1).then_some(shard)
-    }
-
-    /// The client for [`Visit::shard_of_message`].
-    pub(crate) fn shard_client(&self) -> Client {
-        self.client.on_shard(self.shard_of_message())
-    }
-
-    /// The shard of the message that the request is about: the named one, or else the home shard of its topic.
-    pub(crate) fn shard_of_message(&self) -> u32 {
-        let home = Shards::new(self.shards()).map(|shards| shards.home_shard(self.name()));
-        self.params.number("shard").unwrap_or(home.unwrap_or_default())
-    }
-
-    /// The description of a queue on each of its shards, with the number of the shard. Each shard counts its own
-    /// positions, so the merged description `whole` cannot give them.
-    pub(crate) async fn parts_of(&self, whole: &v1::Queue) -> Result<Vec<(u32, v1::Queue)>, Failure> {
-        if whole.shards.is_empty() {
-            return Ok(vec![(0, whole.clone())]);
-        }
-        let describe = async |shard: u32| {
-            let part = self.client.on_shard(shard).describe_queue(&whole.name).await?;
-            Ok((shard, part.queue.unwrap_or_default()))
-        };
-        let shards: Vec<u32> = whole.shards.iter().map(|part| part.shard).collect();
-        futures::future::try_join_all(shards.into_iter().map(describe)).await
     }
 
     /// The tracked queues of a virtual host that the viewer may see, furthest behind first.
@@ -252,8 +217,8 @@ impl Visit {
         self.link(path).with("name", name)
     }
 
-    pub(crate) fn link_to_message(&self, topic: &str, shard: u32, offset: u64) -> Url {
-        self.link_to("/message", topic).with("offset", offset).with_all("shard", self.named_shard(shard))
+    pub(crate) fn link_to_message(&self, topic: &str, offset: u64) -> Url {
+        self.link_to("/message", topic).with("offset", offset)
     }
 
     /// A button that opens the form of an action, if the viewer may configure `name`.

@@ -12,21 +12,19 @@ const CALL_MESSAGES_MAX: u32 = 1_000;
 /// A node may return short pages, so the calls are limited too. Full pages use up the budget in fewer.
 const CALLS_MAX: usize = 32;
 
-/// Passes the messages of one shard to `inspect`, from `options.position` on, until it breaks or the budget is used up.
-/// The budget is divided among `shards` scans.
+/// Passes the messages of a queue to `inspect`, from `options.position` on, until it breaks or the budget is used up.
 ///
 /// Returns the position of the first message that was not inspected, or `None` at the end of the queue.
 pub(crate) async fn scan(
     client: &Client,
     queue: &str,
     mut options: PeekOptions,
-    shards: usize,
     mut inspect: impl FnMut(PeekedMessage) -> ControlFlow<()>,
 ) -> Result<Option<u64>, Failure> {
-    let mut messages_left = MESSAGES_MAX.div_ceil(shards);
-    let mut bytes_left = BYTES_MAX.div_ceil(shards);
+    let mut messages_left = MESSAGES_MAX;
+    let mut bytes_left = BYTES_MAX;
 
-    for _ in 0..CALLS_MAX.div_ceil(shards) {
+    for _ in 0..CALLS_MAX {
         options.limit = u32::try_from(messages_left).unwrap_or(u32::MAX).min(CALL_MESSAGES_MAX);
         let page = client.peek(queue, options.clone()).await?;
 

@@ -5,7 +5,6 @@ use super::{Failure, Visit};
 use crate::view::{Command, Url};
 use quorate_client::v1::{self, DeadLetterRange};
 use quorate_types::Permission::Configure;
-use std::collections::BTreeMap;
 
 /// Dead letters by their numbers. Every range has an upper end, so a selection never includes a message that failed
 /// after the page was shown.
@@ -14,14 +13,14 @@ pub(crate) struct Selection {
     queue: String,
     /// The messages wait in a queue that is bound to a dead-letter topic. The numbers are then positions.
     pub(crate) is_queued: bool,
-    /// The ranges of each shard, in ascending order. No list is empty, because the node treats an empty list as "all".
-    pub(crate) shards: BTreeMap<u32, Vec<DeadLetterRange>>,
+    /// In ascending order. [`Selection::of`] refuses an empty list, because the node treats it as "all".
+    pub(crate) ranges: Vec<DeadLetterRange>,
 }
 
 impl Selection {
     /// An empty selection.
     pub(crate) fn new(queue: &str, is_queued: bool) -> Self {
-        Self { queue: queue.to_owned(), is_queued, shards: BTreeMap::new() }
+        Self { queue: queue.to_owned(), is_queued, ranges: Vec::new() }
     }
 
     /// Reads the parameters that [`Selection::url`] writes, and the checkboxes of a list.
@@ -29,41 +28,38 @@ impl Selection {
         Self::new(visit.name(), visit.params.get("queued") == "true").with_ranges(visit.params.all("range"))
     }
 
-    /// Adds ranges in the form `SHARD:FIRST-LAST`.
+    /// Adds ranges in the form `FIRST-LAST`.
     fn with_ranges<'a>(mut self, texts: impl Iterator<Item = &'a str>) -> Result<Self, Failure> {
         let parse = |text: &str| {
-            let (shard, range) = text.split_once(':')?;
-            let (first, last) = range.split_once('-')?;
-            Some((shard.parse().ok()?, first.parse().ok()?, last.parse().ok()?))
-                .filter(|(_, first, last)| first <= last)
+            let (first, last) = text.split_once('-')?;
+            let range = DeadLetterRange { first: first.parse().ok()?, last: last.parse().ok()? };
+            (range.first <= range.last).then_some(range)
         };
-        let mut ranges: Vec<(u32, u64, u64)> = texts
+        let mut ranges: Vec<DeadLetterRange> = texts
             .map(parse)
             .collect::<Option<_>>()
             .ok_or_else(|| Failure::invalid("the selection is malformed"))?;
-        ranges.sort_unstable();
-        ranges.into_iter().for_each(|(shard, first, last)| self.push(shard, first, last));
-        if self.shards.is_empty() {
+
+        ranges.sort_unstable_by_key(|range| range.first);
+        for range in ranges {
+            self.push(range.first, range.last);
+        }
+
+        if self.ranges.is_empty() {
             Err(Failure::invalid("no message is selected: go back and select at least one"))
         } else {
             Ok(self)
         }
     }
 
-    /// Adds an inclusive range, which must not start before the shard's earlier ranges.
-    pub(crate) fn push(&mut self, shard: u32, first: u64, last: u64) {
-        let ranges = self.shards.entry(shard).or_default();
-        match ranges.last_mut() {
+    /// Adds an inclusive range, which must not start before the earlier ranges.
+    pub(crate) fn push(&mut self, first: u64, last: u64) {
+        match self.ranges.last_mut() {
             Some(previous) if first <= previous.last.saturating_add(1) => {
                 previous.last = previous.last.max(last)
             }
-            _ => ranges.push(DeadLetterRange { first, last }),
+            _ => self.ranges.push(DeadLetterRange { first, last }),
         }
-    }
-
-    /// The number of ranges in all shards. Each makes the URL and the commands longer.
-    pub(crate) fn range_count(&self) -> usize {
-        self.shards.values().map(Vec::len).sum()
     }
 
     pub(crate) fn queue(&self) -> &str {
@@ -97,36 +93,30 @@ impl Selection {
 
     /// The URL of an action on these dead letters.
     pub(crate) fn url(&self, visit: &Visit, path: &str) -> Url {
-        let ranges = self.shards.iter().flat_map(|(shard, ranges)| {
-            ranges.iter().map(move |range| format!("{shard}:{}-{}", range.first, range.last))
-        });
+        let ranges = self.ranges.iter().map(|range| format!("{}-{}", range.first, range.last));
         visit
             .link_to(path, &self.queue)
             .with_all("queued", self.is_queued.then_some(true))
             .with_all("range", ranges)
     }
 
-    pub(crate) fn retry_commands(&self, visit: &Visit) -> Vec<Command> {
-        self.commands(visit, &visit.command("redrive", &self.queue).flag("to-origin", self.is_queued))
+    pub(crate) fn retry_command(&self, visit: &Visit) -> Command {
+        self.with_numbers(visit.command("redrive", &self.queue).flag("to-origin", self.is_queued))
     }
 
-    pub(crate) fn discard_commands(&self, visit: &Visit) -> Vec<Command> {
+    pub(crate) fn discard_command(&self, visit: &Visit) -> Command {
         let command = visit.command("discard", &self.queue).flag("queued", self.is_queued);
-        self.commands(visit, &command.flag("yes", true))
+        self.with_numbers(command.flag("yes", true))
     }
 
-    /// One command for each shard.
-    fn commands(&self, visit: &Visit, start: &Command) -> Vec<Command> {
-        let format = |DeadLetterRange { first, last }: &DeadLetterRange| {
-            if first == last { first.to_string() } else { format!("{first}-{last}") }
-        };
-        let command = |(shard, ranges): (&u32, &Vec<DeadLetterRange>)| {
-            start
-                .clone()
-                .options("shard", visit.named_shard(*shard))
-                .options("number", ranges.iter().map(format))
-        };
-        self.shards.iter().map(command).collect()
+    fn with_numbers(&self, command: Command) -> Command {
+        let numbers =
+            self.ranges.iter().map(
+                |DeadLetterRange { first, last }| {
+                    if first == last { first.to_string() } else { format!("{first}-{last}") }
+                },
+            );
+        command.options("number", numbers)
     }
 }
 
@@ -140,14 +130,14 @@ mod tests {
 
     #[test]
     fn ranges_are_sorted_and_merged() {
-        let selection = parse(&["0:9-9", "1:2-2", "0:3-4", "0:5-5", "0:4-4"]).unwrap();
+        let selection = parse(&["9-9", "3-4", "5-5", "4-4"]).unwrap();
         let range = |first, last| DeadLetterRange { first, last };
-        assert_eq!(selection.shards, [(0, vec![range(3, 5), range(9, 9)]), (1, vec![range(2, 2)])].into());
+        assert_eq!(selection.ranges, [range(3, 5), range(9, 9)]);
     }
 
     #[test]
     fn empty_or_malformed_selection_is_refused_instead_of_meaning_all() {
-        for texts in [&[][..], &[""], &["0:5-4"], &["0:1-1", "x"]] {
+        for texts in [&[][..], &[""], &["5-4"], &["1-1", "x"]] {
             assert!(parse(texts).is_err(), "{texts:?}");
         }
     }

@@ -57,7 +57,7 @@ pub(super) async fn serve(
     Connection::new(consumer, outbox, &request).serve(requests).await;
 }
 
-/// A consumer whose attach has been committed by the shard.
+/// A consumer whose attach has been committed by the virtual host.
 struct Attached {
     consumer: Consumer,
     credit: u32,
@@ -66,21 +66,20 @@ struct Attached {
 
 async fn attach(broker: &Broker, client: &Client, request: &v1::Attach) -> Result<Attached, Refusal> {
     let vhost = broker.vhost(client, &request.vhost).await?;
-    let location = vhost.shards().given_or_only(request.shard)?;
 
     // A reply queue belongs to its stream, so a retry cannot continue with it.
     let wants_replies = request.queue == DIRECT_REPLY_TO;
-    let shard = vhost.open(location, OpenOptions { client_retries: !wants_replies, ..STREAM }).await?;
+    let vhost = vhost.open(OpenOptions { client_retries: !wants_replies, ..STREAM }).await?;
 
     let named = wire::queue(&request.queue)?;
-    let credit = validate_credit(request.credit, shard.limits())?;
+    let credit = validate_credit(request.credit, vhost.limits())?;
     // Do not lease more messages than will be sent, so that other consumers can have the rest.
     let credit_cap = u32::try_from(request.messages_max).unwrap_or(u32::MAX);
     let credit = if credit_cap == 0 { credit } else { credit.min(credit_cap) };
     let identity = identity(request)?;
     let held = held_leases(request)?;
 
-    let queue = if wants_replies { broker.create_reply_queue(&shard).await? } else { named.clone() };
+    let queue = if wants_replies { broker.create_reply_queue(&vhost).await? } else { named.clone() };
     let attach = AttachRequest {
         permission_name: (!wants_replies).then_some(named),
         queue: queue.clone(),
@@ -90,7 +89,7 @@ async fn attach(broker: &Broker, client: &Client, request: &v1::Attach) -> Resul
         mode: ConsumerMode::Normal,
         held,
     };
-    Ok(Attached { consumer: shard.attach(attach).await?, credit, queue })
+    Ok(Attached { consumer: vhost.attach(attach).await?, credit, queue })
 }
 
 /// Validates a requested credit. 0 selects the default.

@@ -97,7 +97,7 @@ impl Connection {
         match end {
             Ok(End::Disconnected) if self.keeps_leases => self.wait_for_reconnect().await,
             Ok(End::Disconnected | End::Finished) => {}
-            Err(refusal) => self.outbox.end(refuse(self.consumer.shard().client(), &refusal)),
+            Err(refusal) => self.outbox.end(refuse(self.consumer.vhost().client(), &refusal)),
         }
     }
 
@@ -281,7 +281,7 @@ impl Connection {
         let id = request.id;
         let requested = &request.settlements;
 
-        let pending = self.consumer.shard().settle(self.consumer.id(), settle::settlements(requested)).await;
+        let pending = self.consumer.vhost().settle(self.consumer.id(), settle::settlements(requested)).await;
         let response = pending.outcome().map(move |outcome| settle::response(id, outcome));
         self.settles.push(settle::covered_messages(requested), Box::pin(response));
 
@@ -296,7 +296,7 @@ impl Connection {
         if requested == 0 {
             return Err(Refusal::invalid("the credit is 0; it must be 1 or more"));
         }
-        let credit = attach::validate_credit(requested, self.consumer.shard().limits())?;
+        let credit = attach::validate_credit(requested, self.consumer.vhost().limits())?;
 
         if self.flow == Flow::Stopped {
             self.flow = Flow::Resuming;

@@ -1,4 +1,4 @@
-//! The settle requests of one stream that the shard has not answered yet.
+//! The settle requests of one stream that the virtual host has not answered yet.
 
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};

@@ -82,7 +82,7 @@ pub(super) fn covered_messages(requested: &[v1::Settlement]) -> u64 {
     requested.iter().map(|one| one.last.saturating_sub(one.first).saturating_add(1).min(held_max)).sum()
 }
 
-/// Converts the shard's answer to the response to a settle request.
+/// Converts the virtual host's answer to the response to a settle request.
 pub(super) fn response(id: u64, outcome: Result<Vec<SettleResult>, Refusal>) -> v1::Settled {
     let error = outcome.as_ref().err().map(error_of);
     let results = outcome

@@ -18,7 +18,7 @@ const PATHS: [&str; 7] = [
     "Publisher/Publish",
     "Publisher/CloseSession",
     "Consumer/Consume",
-    "Backup/ExportShard",
+    "Backup/ExportVhost",
     "Admin/CreateTopic",
     "Reader/Read",
     "Admin/ListVhosts",

@@ -1,9 +1,7 @@
-//! Proxies client calls for shards that have no replica on this node.
+//! Proxies client calls for virtual hosts that have no replica on this node.
 //!
-//! Every node accepts every call. The first message of a call determines the shards that it may need: one if it names a
-//! shard or a session, otherwise all shards of its virtual host. If this node lacks one of them and another node has them
-//! all, the whole call is forwarded to that node's peer port, where the same services run. If no node has them all, a call
-//! that names a topic goes to a node with the shard of that topic or key. Otherwise this node handles the call.
+//! Every node accepts every call. The first message of a call names its virtual host. If this node has no replica of it, the
+//! whole call is forwarded to the peer port of a node that has one, where the same services run.
 //!
 //! A proxied consumer is attached to the other node. A node with a replica of every group does not inspect calls at all.
 //!
@@ -55,8 +53,8 @@ impl Service<http::Request<Body>> for Proxied {
         };
         Box::pin(async move {
             let mut request = request.map(PeekableBody::new);
-            let target = request.body_mut().first_message().await.and_then(|message| parse(&message));
-            match proxy.remote_node(target).await {
+            let vhost = request.body_mut().first_message().await.and_then(|message| parse(&message));
+            match vhost.and_then(|vhost| proxy.remote_node(&vhost)) {
                 None => Service::call(&mut inner, request.map(Body::new)).await,
                 Some(remote) => Ok(forward(&proxy, &remote, request.map(Body::new)).await),
             }
@@ -72,8 +70,10 @@ async fn forward(
 ) -> http::Response<Body> {
     simulation::reached("a call was passed on to a node with a replica");
     let unavailable = |why: String| {
-        let text =
-            format!("cannot forward the call to node {}, which has the shard: {why}; try again", remote.node);
+        let text = format!(
+            "cannot forward the call to node {}, which has the virtual host: {why}; try again",
+            remote.node
+        );
         status_of(&Refusal::new(Reason::Unavailable, text)).into_http()
     };
 

@@ -6,7 +6,7 @@ use prost::Message as _;
 use quorate_broker::{Config, EncodedPublish, RequestLimits, check_forwarded};
 use quorate_fuzz::{Source, run};
 use quorate_machine::{Batch, Envelope, Origin, entry};
-use quorate_types::{Millis, Reason, Refusal, SessionId, ShardPlace};
+use quorate_types::{Millis, Reason, Refusal, SessionId};
 use quorate_wire::v1;
 use std::collections::BTreeMap;
 
@@ -51,7 +51,7 @@ fn fuzz_publish() {
         let request = request(source);
         let denied = [(source.below(4), Refusal::new(Reason::PermissionDenied, "no"))];
         let topics = if source.one_in(8) { denied.into() } else { BTreeMap::new() };
-        let encoded = encode(&request, &limits, ShardPlace::ONLY, &topics);
+        let encoded = encode(&request, &limits, &topics);
         seen.count_damaged(encoded.is_ok());
         let Ok(EncodedPublish { op, payloads: fragment, .. }) = encoded else { return };
         seen.count_valid();

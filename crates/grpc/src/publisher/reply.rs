@@ -17,7 +17,7 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    /// A request that has reached no shard.
+    /// A request that has reached no virtual host.
     pub(super) fn refused(client: &Client, refusal: Refusal) -> Self {
         client.report_refused_publish(&refusal);
         Self { group: GroupId::SYSTEM, batch_messages_max: 0, publish: Err(refusal) }

@@ -1,10 +1,10 @@
 //! `PublishStream`: one task publishes the requests in their order, and the response stream answers them in the same order.
 
 use super::reply::Pending;
-use super::{request, route, submit};
+use super::{open_vhost, request, submit};
 use crate::call::{Responses, STREAM, refuse};
 use bytes::Bytes;
-use quorate_broker::{Broker, Charge, Client, ShardClient, spawn_for_client};
+use quorate_broker::{Broker, Charge, Client, VhostClient, spawn_for_client, vhost_or_default};
 use quorate_machine::Settlement;
 use quorate_types::{Reason, Refusal};
 use quorate_wire::v1;
@@ -34,7 +34,7 @@ pub(crate) fn serve(
         budget: Arc::new(Semaphore::new(broker.config().connection_bytes_max)),
         broker,
         client,
-        shard: None,
+        vhost: None,
         tx,
         first_error: Arc::clone(&first_error),
     };
@@ -96,8 +96,8 @@ impl FirstError {
 struct PublishStream {
     broker: Broker,
     client: Client,
-    /// The shard of the last request. The next one usually has the same.
-    shard: Option<Arc<ShardClient>>,
+    /// The virtual host of the last request. The next one usually has the same.
+    vhost: Option<Arc<VhostClient>>,
     /// The stream's memory budget for unanswered requests, in bytes. No request is read while it is used up.
     budget: Arc<Semaphore>,
 
@@ -153,11 +153,11 @@ impl PublishStream {
         let reservation = self.reserve_budget(&request).await?;
         let charge = self.client.admission.charge(topic_bytes(&request));
 
-        let pending = match self.shard_for(&request).await {
-            Ok(shard) => tokio::select! {
+        let pending = match self.vhost_for(&request).await {
+            Ok(vhost) => tokio::select! {
                 biased;
                 refusal = self.first_error.when_polled() => Pending::refused(&self.client, refusal),
-                pending = submit(&shard, request) => pending,
+                pending = submit(&vhost, request) => pending,
                 () = self.tx.closed() => return None,
             },
             Err(refusal) => Pending::refused(&self.client, refusal),
@@ -169,18 +169,21 @@ impl PublishStream {
         Some(Box::new(InFlight { sequence, pending, reservation, charge }))
     }
 
-    async fn shard_for(&mut self, request: &v1::PublishRequest) -> Result<Arc<ShardClient>, Refusal> {
+    async fn vhost_for(&mut self, request: &v1::PublishRequest) -> Result<Arc<VhostClient>, Refusal> {
         self.first_error.check()?;
-        if let Some(shard) = self.shard.as_ref().filter(|shard| route::can_reuse(shard, request)) {
-            return Ok(Arc::clone(shard));
+        if let Some(vhost) = &self.vhost
+            && vhost.is_serving()
+            && vhost.vhost().as_str() == vhost_or_default(&request.vhost)
+        {
+            return Ok(Arc::clone(vhost));
         }
 
-        // The requests in flight keep the previous shard open, and one stream must not count as two publishers.
-        if let Some(previous) = self.shard.take() {
+        // The requests in flight keep the previous virtual host open, and one stream must not count as two publishers.
+        if let Some(previous) = self.vhost.take() {
             previous.leave();
         }
-        let shard = Box::pin(route::open(&self.broker, &self.client, request, STREAM)).await?;
-        Ok(Arc::clone(self.shard.insert(shard)))
+        let vhost = Box::pin(open_vhost(&self.broker, &self.client, request, STREAM)).await?;
+        Ok(Arc::clone(self.vhost.insert(vhost)))
     }
 
     /// Waits until the request fits into the stream's memory budget. `None` if the client has disconnected. As long as

@@ -36,7 +36,7 @@ pub(crate) struct Outgoing {
     payload: Bytes,
 }
 
-/// A message in the form in which a shard stores it.
+/// A message in the form in which a virtual host stores it.
 pub(crate) struct Stored {
     /// An encoded `quorate.v1.Message`.
     pub(crate) bytes: Bytes,

@@ -22,7 +22,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The shortest time between two looks at the local bindings, so that a busy shard does not wake the link for each entry.
+/// The shortest time between two looks at the local bindings, so that a busy virtual host does not wake the link for each entry.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How often everything is declared again. An upstream does not report that the link's queue, or its own exchange, was deleted.
@@ -86,7 +86,7 @@ impl<'a> BindingCopier<'a> {
             applied.mark_unchanged();
             let started_at = Instant::now();
             let local = self.read_local();
-            // Reading many bindings must take only a small part of the shard's time.
+            // Reading many bindings must take only a small part of the virtual host's time.
             let pause = CHECK_INTERVAL + 50 * started_at.elapsed();
 
             if let Some(local) = local {
@@ -112,7 +112,7 @@ impl<'a> BindingCopier<'a> {
 
     /// `None` if the exchange was deleted. The supervisor then deletes the link.
     fn read_local(&self) -> Option<Bindings> {
-        self.context.term.read(|shard| shard.topic(&self.link.ends.name)).flatten().map(wanted_bindings)
+        self.context.term.read(|vhost| vhost.topic(&self.link.ends.name)).flatten().map(wanted_bindings)
     }
 
     async fn update(&mut self, local: Bindings) -> Result<(), Problem> {

@@ -4,7 +4,7 @@ use super::NAME_PREFIX;
 use crate::context::Node;
 use quorate_amqp::client::{Client, ConnectOptions};
 use quorate_broker::LinkTerm;
-use quorate_machine::{LinkKind, Shard};
+use quorate_machine::{LinkKind, VhostState};
 use quorate_topology::{Arguments, Declaration, Family, QueueType, Upstreams, is_reserved};
 use quorate_types::{QueueId, QueueName, TopicName, UserName};
 use std::sync::Arc;
@@ -49,24 +49,24 @@ impl Shape {
 }
 
 impl FederatedObject {
-    /// Visits every queue and topic, unless the shard has no upstream.
-    pub(crate) fn find_all(shard: &Shard) -> Vec<Self> {
-        let links = shard.links();
+    /// Visits every queue and topic, unless the virtual host has no upstream.
+    pub(crate) fn find_all(vhost: &VhostState) -> Vec<Self> {
+        let links = vhost.links();
         if !links.iter().chain(links.deleted()).any(|row| row.key.kind == LinkKind::FederationUpstream) {
             return Vec::new();
         }
 
-        let exchanges = shard.topic_names().filter_map(|name| Self::exchange(shard, name));
-        let queues = shard.queues_after(QueueId::default()).filter_map(|(_, name)| Self::queue(shard, name));
+        let exchanges = vhost.topic_names().filter_map(|name| Self::exchange(vhost, name));
+        let queues = vhost.queues_after(QueueId::default()).filter_map(|(_, name)| Self::queue(vhost, name));
         exchanges.chain(queues).collect()
     }
 
     /// A link cannot publish to an internal exchange.
-    fn exchange(shard: &Shard, name: &TopicName) -> Option<Self> {
-        let declaration = shard.topic_declaration(name.as_str())?;
+    fn exchange(vhost: &VhostState, name: &TopicName) -> Option<Self> {
+        let declaration = vhost.topic_declaration(name.as_str())?;
         let policies = &declaration.policies;
         let upstreams = policies.upstreams()?;
-        let config = shard.topic_config(name.as_str())?;
+        let config = vhost.topic_config(name.as_str())?;
 
         (!config.is_internal).then(|| Self {
             target: Target::Exchange(name.clone(), Shape::of(declaration, Family::Topic)),
@@ -76,11 +76,11 @@ impl FederatedObject {
     }
 
     /// Each temporary queue would leave a durable one at the upstream.
-    fn queue(shard: &Shard, name: &QueueName) -> Option<Self> {
-        let declaration = shard.queue_declaration(name.as_str())?;
+    fn queue(vhost: &VhostState, name: &QueueName) -> Option<Self> {
+        let declaration = vhost.queue_declaration(name.as_str())?;
         let upstreams = declaration.policies.upstreams()?;
 
-        let lifetime = &shard.queue_state(name.as_str())?.config.lifetime;
+        let lifetime = &vhost.queue_state(name.as_str())?.config.lifetime;
         if lifetime.owner.is_some() || lifetime.delete_when_unused || declaration.queue_type().is_mqtt() {
             return None;
         }

@@ -17,7 +17,7 @@ use serde_json::{Map, Value as Json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The most derived links of a shard. It can have as many links with rows of their own.
+/// The most derived links of a virtual host. It can have as many links with rows of their own.
 pub(super) const LINKS_MAX: usize = 1_000;
 
 /// The most pairs that are examined. A policy for all queues and all upstreams can have millions.
@@ -77,7 +77,7 @@ pub(crate) fn plans(
 pub(crate) fn retiring_plan(former: &Link, links: &Links, term: &LinkTerm) -> Option<Plan> {
     let [upstream, name, remote_name] = retirement::names_in(former)?;
     let row = links.get(&LinkKey::new(LinkKind::FederationUpstream, upstream))?;
-    let shape = term.read(|shard| Some(Shape::of(shard.topic_declaration(&name)?, Family::Topic)))??;
+    let shape = term.read(|vhost| Some(Shape::of(vhost.topic_declaration(&name)?, Family::Topic)))??;
 
     let overrides = Map::from_iter([("exchange".to_owned(), remote_name.as_str().into())]);
     let upstream = Selected { overrides, chosen_by: former.owner.as_ref(), ..Selected::new(row) };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The most messages in one batch. A larger one would delay the other clients of the destination's shard.
+/// The most messages in one batch. A larger one would delay the other clients of the destination's virtual host.
 const MESSAGES_MAX: usize = 2_000;
 
 /// A queue that has refused no message for this long is probably no longer full. Until then, each message costs a round trip.

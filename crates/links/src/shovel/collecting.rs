@@ -44,7 +44,7 @@ async fn watch_until_failure(
 
     loop {
         let needs_repair = if is_local {
-            context.term.read(|shard| shard.is_bound(&queue)) == Some(false)
+            context.term.read(|vhost| vhost.is_bound(&queue)) == Some(false)
         } else {
             repair_at <= Instant::now()
         };

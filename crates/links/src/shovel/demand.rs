@@ -29,13 +29,13 @@ impl Demand {
         let prefetch = shovel.source.prefetch.unwrap_or(PREFETCH_DEFAULT);
         let now = term.now();
 
-        let demand = term.read(|shard| {
-            let state = shard.queue_state(queue)?;
+        let demand = term.read(|vhost| {
+            let state = vhost.queue_state(queue)?;
             let limit = state.config.backlog;
             let by_size = limit.bytes_max.map(|max| max / traffic.message_bytes.max(1) as u64);
             let in_time = traffic
                 .taken_in_time(state.config.ttl)
-                .map(|count| count + shard.free_credit_of(queue, prefetch.into(), now));
+                .map(|count| count + vhost.free_credit_of(queue, prefetch.into(), now));
             let capacity = [limit.messages_max, by_size, in_time]
                 .into_iter()
                 .flatten()
@@ -43,7 +43,7 @@ impl Demand {
                 .max(1);
 
             Some(Self {
-                has_workers: shard.has_demand(queue, now),
+                has_workers: vhost.has_demand(queue, now),
                 capacity: capacity.try_into().ok()?,
                 room: capacity.saturating_sub(state.ready).try_into().ok()?,
                 expires: state.config.lifetime.expires_after.is_some(),

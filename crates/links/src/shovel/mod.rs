@@ -92,8 +92,8 @@ async fn keep_queues(shovel: &Shovel, context: &LinkContext) -> Infallible {
             let Some(queue) = queue.filter(|_| uris.iter().all(|uri| uri.is_in(context.term.vhost()))) else {
                 continue;
             };
-            let expiry = context.term.read(|shard| {
-                let state = shard.queue_state(queue)?;
+            let expiry = context.term.read(|vhost| {
+                let state = vhost.queue_state(queue)?;
                 Some((state.config.lifetime.expires_after?, state.ready > 0 && state.consumers == 0))
             });
             let Some((expires_after, is_at_risk)) = expiry.flatten() else { continue };

@@ -27,7 +27,7 @@ const CONFIRM_WARNING_AFTER: Duration = Duration::from_secs(10);
 const IDLE_AFTER: Duration = Duration::from_millis(500);
 /// The same check at another broker. A lost connection keeps its messages there until its heartbeats are missed.
 const FOREIGN_IDLE_AFTER: Duration = Duration::from_secs(30);
-/// The shortest time between two looks for demand, so that a busy shard does not wake each shovel for each entry.
+/// The shortest time between two looks for demand, so that a busy virtual host does not wake each shovel for each entry.
 const DEMAND_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The longest time between two such looks while the shovel consumes.
@@ -96,7 +96,7 @@ impl Runner<'_> {
                 biased;
                 problem = destination.failed() => return Err(Failure::Destination(problem)),
                 () = source.receive() => false,
-                () = shard_changed(&mut applied), if self.shovel.source.on_demand => self.failures > 0,
+                () = vhost_changed(&mut applied), if self.shovel.source.on_demand => self.failures > 0,
                 () = sleep(idle_after.unwrap_or_default()), if idle_after.is_some() => true,
             };
             if is_idle && source.held.is_empty() {
@@ -142,7 +142,7 @@ impl Runner<'_> {
         if may_end && !source.peer.is_quorate() {
             return Some(FOREIGN_IDLE_AFTER);
         }
-        // The demand of a worker that polls ends without a change of the shard.
+        // The demand of a worker that polls ends without a change of the virtual host.
         let is_active = source.is_consuming() || !source.held.is_empty();
         (may_end || self.failures > 0)
             .then_some(IDLE_AFTER)
@@ -257,7 +257,7 @@ impl Runner<'_> {
     fn record_progress(&mut self, batch: &[Held]) {
         if let Some(queue) = self.shovel.destination.queue().filter(|_| self.shovel.source.on_demand)
             && let Some(acked) =
-                self.context.term.read(|shard| Some(shard.queue_state(queue)?.acked)).flatten()
+                self.context.term.read(|vhost| Some(vhost.queue_state(queue)?.acked)).flatten()
         {
             self.traffic.record_progress(batch, acked);
         }
@@ -296,7 +296,7 @@ impl OpenDestination {
     }
 }
 
-async fn shard_changed(applied: &mut watch::Receiver<u64>) {
+async fn vhost_changed(applied: &mut watch::Receiver<u64>) {
     if applied.changed().await.is_err() {
         return pending().await;
     }

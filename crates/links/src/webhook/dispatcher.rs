@@ -63,7 +63,7 @@ impl<'a> Dispatcher<'a> {
     ) -> Self {
         let poster = Poster {
             server,
-            shard: Arc::clone(consumer.shard()),
+            vhost: Arc::clone(consumer.vhost()),
             consumer: consumer.id(),
             origin: u128::from_be_bytes(origin),
             is_ordered_by_key: kind == QueueKind::KeyOrdered,
@@ -201,8 +201,8 @@ impl<'a> Dispatcher<'a> {
 
                 let is_last = self
                     .poster
-                    .shard
-                    .read(|shard| shard.is_last_attempt(self.poster.consumer, held.attempts))?;
+                    .vhost
+                    .read(|vhost| vhost.is_last_attempt(self.poster.consumer, held.attempts))?;
                 let weight = weight_of(failure.culprit, held.attempts, is_last);
                 if self.pacing.record_failure(weight, pause, Instant::now()) {
                     monitor.set_blocked(failure.reason);

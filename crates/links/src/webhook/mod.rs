@@ -13,7 +13,7 @@ pub(crate) mod signature;
 use crate::context::{Ending, LinkContext};
 use crate::definition::webhook::Webhook;
 use dispatcher::{Dispatcher, Exit};
-use quorate_broker::{AttachRequest, LinkState, MessageForm, OpenOptions, ShardClient};
+use quorate_broker::{AttachRequest, LinkState, MessageForm, OpenOptions, VhostClient};
 use quorate_machine::{ConsumerMode, LinkChange, LinkPause, OpError};
 use quorate_topology::QueueKind;
 use quorate_types::{QueueName, Refusal};
@@ -66,11 +66,9 @@ async fn consume(webhook: &Webhook, context: &LinkContext) -> Result<(), Refusal
     let LinkContext { term, broker, client, key, monitor, .. } = context;
     let queue = &webhook.queue;
 
-    let vhost = broker.vhost(client, term.vhost().as_str()).await?;
-    let location = vhost.shards().given_or_only(None)?;
-    let shard = vhost.open(location, OPTIONS).await?;
+    let vhost = broker.vhost(client, term.vhost().as_str()).await?.open(OPTIONS).await?;
 
-    let source = Source::inspect(&shard, queue)?;
+    let source = Source::inspect(&vhost, queue)?;
     let server = Server::new(webhook, term).await?;
 
     let request = AttachRequest {
@@ -83,10 +81,10 @@ async fn consume(webhook: &Webhook, context: &LinkContext) -> Result<(), Refusal
         mode: ConsumerMode::Normal,
         held: Vec::new(),
     };
-    let consumer = shard.attach(request).await?;
+    let consumer = vhost.attach(request).await?;
 
-    shard.catch_up().await?;
-    let origin = shard.queue_origin(queue).ok_or_else(|| OpError::QueueNotFound(queue.clone()))?;
+    vhost.catch_up().await?;
+    let origin = vhost.queue_origin(queue).ok_or_else(|| OpError::QueueNotFound(queue.clone()))?;
 
     // With messages, a blocked link must first show that it can deliver one.
     if source.is_empty || monitor.state() != LinkState::Blocked {
@@ -102,11 +100,11 @@ async fn consume(webhook: &Webhook, context: &LinkContext) -> Result<(), Refusal
 }
 
 impl Source {
-    fn inspect(shard: &ShardClient, queue: &QueueName) -> Result<Self, Refusal> {
-        shard.check_consume(queue)?;
+    fn inspect(vhost: &VhostClient, queue: &QueueName) -> Result<Self, Refusal> {
+        vhost.check_consume(queue)?;
 
-        shard.read(|shard| {
-            let state = shard.queue_state(queue.as_str()).ok_or_else(|| OpError::QueueNotFound(queue.clone()))?;
+        vhost.read(|vhost| {
+            let state = vhost.queue_state(queue.as_str()).ok_or_else(|| OpError::QueueNotFound(queue.clone()))?;
             if state.config.lifetime.delete_when_unused {
                 return Err(Refusal::invalid(format_args!(
                     "queue {queue} is deleted when unused, so a failover would delete its messages: use another queue"

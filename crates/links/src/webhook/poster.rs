@@ -4,7 +4,7 @@ use super::connection::Connection;
 use super::retries::delay_after;
 use super::server::{Answer, Server};
 use crate::memory::Charge;
-use quorate_broker::ShardClient;
+use quorate_broker::VhostClient;
 use quorate_http_api::Received;
 use quorate_machine::{LeaseRun, Settlement, Verdict};
 use quorate_types::{ConsumerId, FailureText, Refusal};
@@ -24,7 +24,7 @@ pub(super) struct Held {
 #[derive(Clone)]
 pub(super) struct Poster<'a> {
     pub(super) server: &'a Server<'a>,
-    pub(super) shard: Arc<ShardClient>,
+    pub(super) vhost: Arc<VhostClient>,
     pub(super) consumer: ConsumerId,
     /// Identifies the queue in the IDs of its messages.
     pub(super) origin: u128,
@@ -69,7 +69,7 @@ impl Poster<'_> {
                 self.settle(vec![Settlement { failure, ..held.settlement(nack) }]).await?;
 
                 // The key stays busy until the replica shows which leases the nack has revoked.
-                if self.is_ordered_by_key { self.shard.catch_up().await } else { Ok(()) }
+                if self.is_ordered_by_key { self.vhost.catch_up().await } else { Ok(()) }
             }
         }
     }
@@ -77,13 +77,13 @@ impl Poster<'_> {
     /// Ignores stale leases, because their messages are delivered again.
     pub(super) async fn settle(&self, settlements: Vec<Settlement>) -> Result<(), Refusal> {
         if !settlements.is_empty() {
-            self.shard.settle(self.consumer, Ok(settlements)).await.outcome().await?;
+            self.vhost.settle(self.consumer, Ok(settlements)).await.outcome().await?;
         }
         Ok(())
     }
 
     pub(super) fn leases(&self) -> Result<Vec<LeaseRun>, Refusal> {
-        self.shard.read(|shard| shard.leases_of(self.consumer))
+        self.vhost.read(|vhost| vhost.leases_of(self.consumer))
     }
 }
 

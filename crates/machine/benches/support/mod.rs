@@ -1,4 +1,4 @@
-//! Shared by this crate's benchmarks: the Criterion settings, and a shard in a steady state.
+//! Shared by this crate's benchmarks: the Criterion settings, and a virtual host in a steady state.
 #![allow(dead_code, reason = "each bench binary uses its own part")]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a bench fails by panicking")]
 
@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 use criterion::Criterion;
 use quorate_machine::{
     Answer, Applied, Batch, ConsumerMode, Declare, Deliver, Effect, Envelope, LeaseRun, Machine,
-    MessageOptions, Op, Origin, Publish, PublishRun, Publishes, SessionOp, Settlement, ShardOp, Start,
-    Verdict, block,
+    MessageOptions, Op, Origin, Publish, PublishRun, Publishes, SessionOp, Settlement, Start, Verdict,
+    VhostOp, block,
 };
 use quorate_types::{
     BootId, ConsumerId, Filter, GroupId, LogId, Millis, NodeId, QueueName, RoutingKey, SessionId, TopicName,
@@ -41,7 +41,7 @@ pub(crate) fn publish_each(topics: &[TopicName], body: &[u8]) -> (Vec<Op>, Vec<B
     let routing_key = RoutingKey::parse("orders.eu.created").unwrap();
     let publish = |topic| one_publish(topic, std::slice::from_ref(&routing_key), body);
     let (publishes, fragments): (Vec<_>, _) = topics.iter().map(publish).unzip();
-    (vec![Op::Shard(ShardOp::Publish(Publishes::new(&publishes)))], fragments)
+    (vec![Op::Vhost(VhostOp::Publish(Publishes::new(&publishes)))], fragments)
 }
 
 /// One operation with a message for each routing key, and its fragment of the block.
@@ -79,8 +79,8 @@ pub(crate) enum Ack {
     Each,
 }
 
-/// A shard and the single node that sends it operations.
-pub(crate) struct BenchShard {
+/// A virtual host and the single node that sends it operations.
+pub(crate) struct BenchVhost {
     machine: Machine,
     session: SessionId,
     sequence: u64,
@@ -91,7 +91,7 @@ pub(crate) struct BenchShard {
     held: Vec<Deliver>,
 }
 
-impl BenchShard {
+impl BenchVhost {
     pub(crate) fn new() -> Self {
         let mut machine = Machine::new(GroupId::new(1));
         let op = Op::Session(SessionOp::OpenNodeSession { node: NODE, boot: BootId::new(1) });
@@ -112,20 +112,20 @@ impl BenchShard {
 
     pub(crate) fn topic(&mut self, name: &str) -> TopicName {
         let topic = TopicName::parse(name).unwrap();
-        self.execute(ShardOp::from(Declare::topic(topic.clone(), Default::default())));
+        self.execute(VhostOp::from(Declare::topic(topic.clone(), Default::default())));
         topic
     }
 
     pub(crate) fn queue(&mut self, number: usize) -> QueueName {
         let queue = QueueName::parse(&format!("s{number}")).unwrap();
-        self.execute(ShardOp::from(Declare::queue(queue.clone(), Default::default())));
+        self.execute(VhostOp::from(Declare::queue(queue.clone(), Default::default())));
         queue
     }
 
     pub(crate) fn bind(&mut self, topic: &TopicName, queue: &QueueName, filter: &str) {
         let (topic, queue) = (topic.clone(), queue.clone());
         let filter = Filter::parse(filter).unwrap();
-        self.execute(ShardOp::Bind {
+        self.execute(VhostOp::Bind {
             topic,
             queue,
             selectors: vec![filter.into()],
@@ -137,7 +137,7 @@ impl BenchShard {
     pub(crate) fn attach(&mut self, queue: &QueueName, credit: u32) {
         self.consumers += 1;
         let consumer = ConsumerId { session: self.session, number: self.consumers };
-        self.execute(ShardOp::Attach {
+        self.execute(VhostOp::Attach {
             consumer,
             queue: queue.clone(),
             credit,
@@ -148,7 +148,7 @@ impl BenchShard {
         });
     }
 
-    fn execute(&mut self, op: ShardOp) {
+    fn execute(&mut self, op: VhostOp) {
         let batch = self.batch(vec![op.into()], &[]);
         self.apply(&batch);
         self.collect_output();
@@ -200,7 +200,7 @@ impl BenchShard {
         self.collect_output();
         let held = std::mem::take(&mut self.held);
         let settle = |deliver: Deliver| {
-            Op::Shard(ShardOp::Settle {
+            Op::Vhost(VhostOp::Settle {
                 consumer: deliver.consumer,
                 settlements: match how {
                     Ack::Ranges => ranges(&deliver.runs),

@@ -5,8 +5,8 @@ use crate::block::BlockError;
 use crate::codec::encode_row;
 use crate::op::restore::EncodedRow;
 use crate::rows::RowKey;
-use crate::shard::Block;
 use crate::source_entry::{LocatedBlock, Part, SourceEntry};
+use crate::vhost::Block;
 use bytes::Bytes;
 
 /// A self-contained part of a log entry: topic blocks and their payloads. It shares no payloads with other parts.

@@ -1,8 +1,7 @@
-//! Restores a shard from a backup, in as many steps (and log entries) as necessary.
+//! Restores a virtual host from a backup, in as many steps (and log entries) as necessary.
 //!
-//! The steps are numbered, so a retry changes nothing. Until the last step the shard has no derived indexes and no
-//! timers, and refuses most other operations. Its virtual host stays closed to clients until the system group opens it,
-//! for all of its shards at once.
+//! The steps are numbered, so a retry changes nothing. Until the last step the virtual host has no derived indexes and no
+//! timers, and refuses most other operations. It stays closed to clients until the system group opens it.
 //!
 //! A *topic block* ([`Block`]) records where consecutive messages of a topic are in the log. The *entry's block* is the
 //! payload section of the log entry that is being applied.
@@ -13,14 +12,14 @@ use crate::context::Context;
 use crate::machine::Machine;
 use crate::op::applied::{Answer, Reply};
 use crate::op::restore::{
-    ContentHash, EncodedRow, Restore, RestoreEntry, RestoreProgress, RestoreStep, RestoreToken, ShardHeader,
+    ContentHash, EncodedRow, Restore, RestoreEntry, RestoreProgress, RestoreStep, RestoreToken, VhostHeader,
 };
-use crate::op::{Op, SessionOp, ShardOp};
+use crate::op::{Op, SessionOp, VhostOp};
 use crate::op_error::{OpError, RestoreError, refuse_if};
 use crate::paged::RowSource;
 use crate::rows::{self, LoadError, RowKey};
 use crate::sessions::{Session, SessionKind};
-use crate::shard::{Block, Shard};
+use crate::vhost::{Block, VhostState};
 use bytes::Bytes;
 use quorate_types::{Millis, SessionId, simulation};
 
@@ -37,7 +36,7 @@ impl Machine {
     /// Applies one step of a restore. `fragment` is the byte position of the step's payloads in the entry
     /// block.
     pub(crate) fn restore(&mut self, restore: &Restore, fragment: Option<u32>, ctx: &mut Context) -> Reply {
-        if let Some(progress) = self.require_shard()?.restoring {
+        if let Some(progress) = self.require_vhost()?.restoring {
             refuse_if!(progress.token != restore.token, RestoreError::OtherBackup);
             refuse_if!(progress.is_failed, RestoreError::Inconsistent);
             if restore.number < progress.next_step {
@@ -62,13 +61,13 @@ impl Machine {
     }
 
     fn restore_progress(&mut self) -> Result<&mut RestoreProgress, OpError> {
-        Ok(self.require_shard()?.restoring.as_mut().ok_or(RestoreError::NotBegun)?)
+        Ok(self.require_vhost()?.restoring.as_mut().ok_or(RestoreError::NotBegun)?)
     }
 
     fn begin_restore(
         &mut self,
         token: RestoreToken,
-        header: &ShardHeader,
+        header: &VhostHeader,
         ctx: &mut Context,
     ) -> Result<(), OpError> {
         refuse_if!(header.producers > u64::from(ctx.limits.producers_max), RestoreError::TooManyProducers);
@@ -76,16 +75,15 @@ impl Machine {
         codec::check_counters(&numbers).map_err(|_| RestoreError::CounterTooLarge)?;
 
         let last_session_before = self.sessions.last_id;
-        let shard = self.require_shard()?;
-        refuse_if!(!shard.topics.is_empty() || !shard.queues.is_empty(), RestoreError::ShardNotEmpty);
-        refuse_if!(shard.place != header.place, RestoreError::OtherShard);
+        let vhost = self.require_vhost()?;
+        refuse_if!(!vhost.topics.is_empty() || !vhost.queues.is_empty(), RestoreError::VhostNotEmpty);
 
-        shard.last_topic_id = header.last_topic;
-        shard.last_queue_id = header.last_queue;
-        shard.last_binding = header.last_binding;
+        vhost.last_topic_id = header.last_topic;
+        vhost.last_queue_id = header.last_queue;
+        vhost.last_binding = header.last_binding;
 
         let producers = header.producers;
-        shard.restoring =
+        vhost.restoring =
             Some(RestoreProgress { token, last_session_before, producers, ..RestoreProgress::default() });
         self.sessions.last_id = last_session_before.saturating_add(producers);
         self.now = self.now.max(header.now);
@@ -110,7 +108,7 @@ impl Machine {
         };
 
         if load_result.is_err() {
-            // The step may already have loaded some of its rows, so the shard must refuse all further steps.
+            // The step may already have loaded some of its rows, so the virtual host must refuse all further steps.
             self.restore_progress()?.is_failed = true;
             ctx.touch(RowKey::Restore);
         }
@@ -167,7 +165,7 @@ impl Machine {
         Ok(key)
     }
 
-    /// Loads a producer under a new session id of this shard, and keeps it from expiring during the restore.
+    /// Loads a producer under a new session id of this virtual host, and keeps it from expiring during the restore.
     fn restore_producer(&mut self, number: SessionId, value: &[u8], now: Millis) -> Result<RowKey, OpError> {
         let id = self.local_session_id(number)?;
         let key = RowKey::Session(number);
@@ -182,7 +180,7 @@ impl Machine {
         Ok(RowKey::Session(id))
     }
 
-    /// The session id on this shard for the producer with this number in the backup.
+    /// The session id in this virtual host for the producer with this number in the backup.
     fn local_session_id(&mut self, number: SessionId) -> Result<SessionId, OpError> {
         let progress = self.restore_progress()?;
         refuse_if!(!(1..=progress.producers).contains(&number.get()), RestoreError::UndeclaredProducer);
@@ -198,7 +196,7 @@ impl Machine {
         let mut payload_start = fragment.ok_or(RestoreError::FragmentMismatch)?;
         for entry in entries {
             for row in &entry.rows {
-                let hashed_row = self.require_shard()?.restore_block(row, entry, payload_start, ctx)?;
+                let hashed_row = self.require_vhost()?.restore_block(row, entry, payload_start, ctx)?;
                 self.restore_progress()?.hash.add(&row.key, &hashed_row);
             }
             // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
@@ -208,10 +206,10 @@ impl Machine {
     }
 
     fn end_restore(&mut self, ctx: &mut Context) -> Result<(), OpError> {
-        let shard = self.require_shard()?;
-        shard.check_foreign_rows().map_err(|_| RestoreError::Inconsistent)?;
-        shard.finish_loading(|_| false).map_err(|_| RestoreError::Inconsistent)?;
-        shard.renew_all(ctx);
+        let vhost = self.require_vhost()?;
+        vhost.check_foreign_rows().map_err(|_| RestoreError::Inconsistent)?;
+        vhost.finish_loading(|_| false).map_err(|_| RestoreError::Inconsistent)?;
+        vhost.renew_all(ctx);
 
         let restoring = self.restore_progress()?;
         restoring.is_complete = true;
@@ -220,13 +218,13 @@ impl Machine {
         for id in (first..end).map(SessionId::new) {
             self.sessions.renew(id, ctx.now, &mut ctx.dirty);
         }
-        simulation::reached("shard restored");
+        simulation::reached("virtual host restored");
         Ok(())
     }
 }
 
 impl Op {
-    /// Whether a shard accepts this operation while it is being restored.
+    /// Whether a virtual host accepts this operation while it is being restored.
     pub(crate) fn is_allowed_during_restore(&self) -> bool {
         matches!(
             self,
@@ -236,21 +234,21 @@ impl Op {
                     | SessionOp::CloseSession { .. }
                     | SessionOp::ExpireNode { .. }
                     | SessionOp::SetNodeFailure { .. }
-            ) | Self::Shard(ShardOp::OpenShard { .. } | ShardOp::Restore(_))
+            ) | Self::Vhost(VhostOp::Open { .. } | VhostOp::Restore(_))
                 | Self::Tick
                 | Self::RaiseVersion { .. }
         )
     }
 }
 
-impl Shard {
-    /// Whether a restore has started on this shard and is not complete.
+impl VhostState {
+    /// Whether a restore has started in this virtual host and is not complete.
     pub fn is_restoring(&self) -> bool {
         self.restoring.is_some_and(|restoring| !restoring.is_complete)
     }
 
     /// The hash of the rows that the restore `token` loaded. `None` if that restore is incomplete or did not run on
-    /// this shard.
+    /// this virtual host.
     pub fn restored_hash(&self, token: &RestoreToken) -> Option<ContentHash> {
         self.restoring.filter(|r| r.is_complete && r.token == *token).map(|restoring| restoring.hash)
     }

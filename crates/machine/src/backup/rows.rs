@@ -1,31 +1,31 @@
-//! Creates the rows of a backup from a point-in-time copy of a shard's state.
+//! Creates the rows of a backup from a point-in-time copy of a virtual host's state.
 //!
 //! A [`Block`] records where consecutive messages of a topic are in the log. Its row is backed up with the payloads.
 
 use crate::codec::encode_row;
 use crate::context::Context;
 use crate::machine::Machine;
-use crate::op::restore::{ContentHash, EncodedRow, ShardHeader};
+use crate::op::restore::{ContentHash, EncodedRow, VhostHeader};
 use crate::rows::RowKey;
 use crate::rows::dirty::DirtyRows;
 use crate::sessions::{Session, SessionKind};
-use crate::shard::Block;
-use crate::shard::Shard;
 use crate::source_entry::SourceEntry;
+use crate::vhost::Block;
+use crate::vhost::VhostState;
 use bytes::Bytes;
 use quorate_types::{Limits, LogId, Millis, SessionId};
 
 /// Number of blocks that a backup looks up at a time. They take 3 MB.
 const BLOCKS_PER_BATCH: u64 = 16_384;
 
-/// The content of a shard, except for the message payloads. A restore loads `header`, `rows`, the entries and
+/// The content of a virtual host, except for the message payloads. A restore loads `header`, `rows`, the entries and
 /// `trailing_rows`, in this order.
 #[derive(Clone, Debug, Default)]
-pub struct ShardBackup {
+pub struct VhostBackup {
     /// The last log entry that the backup includes.
     pub log_id: LogId,
     /// The data for the first step of a restore.
-    pub header: ShardHeader,
+    pub header: VhostHeader,
     /// The rows of each producer, then the rows of topics and queues and their dependent rows in key order.
     pub rows: Vec<EncodedRow>,
     /// Rows that describe blocks, and so must be restored after them: the key index, cancelled messages, and which blocks
@@ -33,7 +33,7 @@ pub struct ShardBackup {
     pub trailing_rows: Vec<EncodedRow>,
     /// The hash of the rows, and of the blocks in the entries that were returned so far.
     hash: ContentHash,
-    shard: Box<Shard>,
+    vhost: Box<VhostState>,
     /// Entries that were looked up and not yet returned, the next one last.
     batch: Vec<SourceEntry>,
     /// The log index at which the next batch starts.
@@ -41,7 +41,7 @@ pub struct ShardBackup {
 }
 
 impl Machine {
-    /// Converts this shard into a backup. Returns `None` for the system group, during a restore, and before the first
+    /// Converts this virtual host into a backup. Returns `None` for the system group, during a restore, and before the first
     /// log entry.
     ///
     /// Leased messages are requeued and keep their attempt counts. Queues that have an owner are left out, links are paused, and
@@ -50,7 +50,7 @@ impl Machine {
     /// The backup shares the pages of the state. Its time grows with the number of rows, so call this on a state
     /// machine that was loaded from a copy of the rows, not on a live replica.
     #[must_use]
-    pub fn into_backup(mut self) -> Option<ShardBackup> {
+    pub fn into_backup(mut self) -> Option<VhostBackup> {
         let log_id = self.applied()?;
         let now = self.now();
         let producers = self.numbered_producers();
@@ -58,30 +58,29 @@ impl Machine {
         // No tick follows, so the messages of deleted queues must be removed at once.
         let limits = Limits { transitions_max: u32::MAX, ..self.limits().clone() };
         let mut ctx = Context::new(log_id, now, limits, DirtyRows::default());
-        let shard = self.shard_mut().filter(|shard| !shard.is_restoring())?;
-        shard.detach_all_consumers(&mut ctx);
-        shard.end_mqtt_connections(&mut ctx);
-        shard.reset_lifetimes(&mut ctx);
-        shard.pause_links();
+        let vhost = self.vhost_mut().filter(|vhost| !vhost.is_restoring())?;
+        vhost.detach_all_consumers(&mut ctx);
+        vhost.end_mqtt_connections(&mut ctx);
+        vhost.reset_lifetimes(&mut ctx);
+        vhost.pause_links();
 
-        let header = ShardHeader {
-            place: shard.place,
+        let header = VhostHeader {
             now,
-            last_topic: shard.last_topic_id,
-            last_queue: shard.last_queue_id,
-            last_binding: shard.last_binding,
+            last_topic: vhost.last_topic_id,
+            last_queue: vhost.last_queue_id,
+            last_binding: vhost.last_binding,
             producers: producers.len() as u64,
         };
-        let mut backup = ShardBackup { log_id, header, ..ShardBackup::default() };
+        let mut backup = VhostBackup { log_id, header, ..VhostBackup::default() };
         for (number, session) in producers {
             backup.add_producer(number, &session);
         }
 
-        let shard = self.shard_mut()?;
-        for key in shard.row_keys() {
+        let vhost = self.vhost_mut()?;
+        for key in vhost.row_keys() {
             let rows = match key {
                 RowKey::Consumer(_)
-                | RowKey::ShardStatus
+                | RowKey::VhostStatus
                 | RowKey::Restore
                 | RowKey::BlockPage(..)
                 | RowKey::EntryPage(_) => continue,
@@ -90,11 +89,11 @@ impl Machine {
                 }
                 _ => &mut backup.rows,
             };
-            let value = shard.page(key).or_else(|| shard.row(key).map(Bytes::from));
+            let value = vhost.page(key).or_else(|| vhost.row(key).map(Bytes::from));
             rows.extend(value.map(|value| hash_row(&mut backup.hash, key, value)));
         }
 
-        *backup.shard = std::mem::take(shard);
+        *backup.vhost = std::mem::take(vhost);
         Some(backup)
     }
 
@@ -105,13 +104,13 @@ impl Machine {
     }
 }
 
-impl ShardBackup {
+impl VhostBackup {
     /// Returns the next log entry whose payloads are needed, in log order.
     pub fn next_entry(&mut self) -> Option<SourceEntry> {
         while self.batch.is_empty() {
             let mut indexes = Vec::new();
             let mut blocks = 0;
-            for (index, entry) in self.shard.entries.starting_from(self.next_index) {
+            for (index, entry) in self.vhost.entries.starting_from(self.next_index) {
                 indexes.push(index);
                 blocks += entry.blocks;
                 if blocks >= BLOCKS_PER_BATCH {
@@ -120,7 +119,7 @@ impl ShardBackup {
             }
 
             self.next_index = indexes.last()? + 1;
-            self.batch = self.shard.source_entries(&indexes);
+            self.batch = self.vhost.source_entries(&indexes);
             self.batch.reverse();
         }
 
@@ -136,7 +135,7 @@ impl ShardBackup {
         self.hash
     }
 
-    /// Adds the rows of a producer, with `number` in place of its session id. The restored shard assigns a new session
+    /// Adds the rows of a producer, with `number` in place of its session id. The restored virtual host assigns a new session
     /// id.
     fn add_producer(&mut self, number: SessionId, session: &Session) {
         let Some(producer) = session.producer() else { return };

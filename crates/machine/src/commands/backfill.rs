@@ -8,10 +8,10 @@ use crate::context::Context;
 use crate::op::Match;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, OpError};
-use crate::shard::{MessageRange, Shard, are_ordered_within};
+use crate::vhost::{MessageRange, VhostState, are_ordered_within};
 use quorate_types::{QueueId, TopicId};
 
-impl Shard {
+impl VhostState {
     /// Routes the matches of a scan of offsets `from..to`, which used this `version` of the queue's selectors.
     /// Matches beyond the entry's work budget are left for a later operation, which continues at the cursor.
     pub(crate) fn backfill_matches(

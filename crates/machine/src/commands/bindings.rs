@@ -7,14 +7,14 @@ use crate::context::Context;
 use crate::expected::Expected;
 use crate::op::Start;
 use crate::op::applied::{Answer, Reply};
-use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
+use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::{Binding, RemovedBinding, STEPS_PER_BINDING, Shard, Topic};
+use crate::vhost::{Binding, RemovedBinding, STEPS_PER_BINDING, Topic, VhostState};
 use quorate_topology::Declaration;
 use quorate_types::{QueueId, QueueName, Selector, TopicId, TopicName, simulation};
 use std::collections::BTreeSet;
 
-impl Shard {
+impl VhostState {
     /// Binds a queue to a topic, so that matching messages are routed to it, beginning at `start`. Skips
     /// selectors that are already bound. With `create_topic`, a missing topic is created with default settings.
     pub(crate) fn bind(
@@ -194,9 +194,8 @@ impl Shard {
         ctx: &mut Context,
     ) -> Reply {
         let id = self.topic_id(from.as_str())?;
-        let target = self.target_topic(to, Entity::Topic(from.clone()))?;
+        let target = self.topic_id(to.as_str())?;
         let source = self.named_topic(from.as_str())?;
-        self.check_target_on_same_shards((&source.name, &source.config), target)?;
         let bound = source.topic_bindings.get(&target);
         let is_new = |selector: &&Selector| bound.is_none_or(|bound| !bound.contains_key(*selector));
         let new_selectors: BTreeSet<&Selector> = selectors.iter().filter(is_new).collect();

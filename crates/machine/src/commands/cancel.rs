@@ -9,13 +9,13 @@ use crate::message::cause::Cause;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::Removed;
-use crate::shard::{Shard, Topic};
+use crate::vhost::Removed;
+use crate::vhost::{Topic, VhostState};
 use quorate_types::{QueueId, TopicId, TopicName, simulation};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-impl Shard {
+impl VhostState {
     /// Removes the message from every queue in which it is scheduled and has never been delivered. It keeps its
     /// offset, but no read returns it, and no seek or new binding routes it again.
     pub(crate) fn cancel(&mut self, name: &TopicName, offset: u64, ctx: &mut Context) -> Reply {

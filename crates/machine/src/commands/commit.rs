@@ -13,8 +13,8 @@ use crate::op::publishes::Publishes;
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{Commit, CommitSettle, ConsumerToken};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::NewIds;
-use crate::shard::{ClaimedKeys, Projection, RoutingPlan, Shard};
+use crate::vhost::NewIds;
+use crate::vhost::{ClaimedKeys, Projection, RoutingPlan, VhostState};
 use quorate_topology::{Declaration, QueueType};
 use quorate_types::{ConsumerId, Millis, QueueId, QueueName, TopicId, TopicName, simulation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,7 +43,7 @@ enum TargetTopic {
     New(TopicName),
 }
 
-impl Shard {
+impl VhostState {
     /// Applies a commit. `fragment` is the byte position of the first publish's fragment in the entry block;
     /// the other fragments follow it.
     pub(crate) fn commit(&mut self, commit: &Commit, mut fragment: u32, ctx: &mut Context) -> Reply {
@@ -235,7 +235,6 @@ impl Shard {
         let mut admitted = Vec::with_capacity(usize::try_from(publishes.count()).unwrap_or(0));
         for publish in publishes.iter() {
             let checked = publish::validate(&publish, ctx)?;
-            self.check_publish_shard(&publish).map_err(OpError::CommitAcrossShards)?;
             self.check_accepts_publishes(publish.topic)?;
             let mut is_duplicate = self.original_result(publish.topic, checked, ctx)?.is_some();
             if let Some((id, topic, _)) =

@@ -11,11 +11,11 @@ use crate::op::applied::{Answer, Effect, Reply};
 use crate::op::settlement::LeaseRange;
 use crate::op::{ConsumerIdentity, ConsumerMode};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{Consumer, Queue, SendWindow, Shard};
+use crate::vhost::{Consumer, Queue, SendWindow, VhostState};
 use quorate_topology::{QueueKind, QueueType};
 use quorate_types::{ConsumerId, NodeId, QueueId, QueueName, simulation};
 
-/// A consumer that asks to be attached. [`crate::ShardOp::Attach`] describes the fields.
+/// A consumer that asks to be attached. [`crate::VhostOp::Attach`] describes the fields.
 #[derive(Clone, Copy)]
 pub(crate) struct NewConsumer<'a> {
     pub(crate) id: ConsumerId,
@@ -30,7 +30,7 @@ pub(crate) struct NewConsumer<'a> {
     pub(crate) suspended_after: Option<u64>,
 }
 
-impl Shard {
+impl VhostState {
     /// Attaches a consumer to a queue. A refused attach changes nothing; in particular, it takes over no
     /// consumer.
     pub(crate) fn attach(&mut self, new: NewConsumer<'_>, name: &QueueName, ctx: &mut Context) -> Reply {

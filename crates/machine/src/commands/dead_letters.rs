@@ -14,12 +14,12 @@ use crate::message::provenance::{Death, DeathReason};
 use crate::op::applied::{Answer, Reply};
 use crate::op::{DeadLetterAction, DeadLetterRange, DeadLetterSource};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{DeadRun, ReadyRun, Shard};
-use crate::shard::{MoveState, Room};
-use crate::shard::{Queue, Removed};
+use crate::vhost::{DeadRun, ReadyRun, VhostState};
+use crate::vhost::{MoveState, Room};
+use crate::vhost::{Queue, Removed};
 use quorate_types::{QueueId, QueueName, simulation};
 
-impl Shard {
+impl VhostState {
     /// Redrives or discards dead letters. If the operation stops early, the reply says which remain.
     pub(crate) fn resolve_dead_letters(
         &mut self,

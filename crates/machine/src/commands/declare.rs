@@ -5,12 +5,9 @@
 use super::bindings::{check_binding, count_new_bindings};
 use crate::context::Context;
 use crate::op_error::{Entity, Invalid, OpError, refuse_if};
-use crate::shard::{ObjectId, Shard};
+use crate::vhost::{ObjectId, VhostState};
 use crate::{Answer, ConfigureMode, Conflict, Declare, Reply, Start};
-use quorate_topology::Owner;
-use quorate_topology::{
-    AppliedPolicies, Declaration, Family, SettingError, Settings, is_reserved, stream_topic, table,
-};
+use quorate_topology::{AppliedPolicies, Declaration, Settings, is_reserved, stream_topic};
 use quorate_types::{QueueName, TopicName};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +16,7 @@ use std::time::Duration;
 /// dead letters without retention. A week gives an operator time to investigate.
 const DEAD_LETTER_TOPIC_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-impl Shard {
+impl VhostState {
     /// Whether the object of a declaration exists. Applications declare their objects again and again, and this needs no log entry.
     ///
     /// # Errors
@@ -35,10 +32,7 @@ impl Shard {
 
     pub(crate) fn declare(&mut self, declare: &Declare, ctx: &mut Context) -> Reply {
         let Declare { object, declaration, .. } = declare;
-        declaration
-            .check(object.family())
-            .and_then(|()| self.check_shard_count(declaration, object.family(), declare.owner))
-            .map_err(|problem| object.invalid(problem))?;
+        declaration.check(object.family()).map_err(|problem| object.invalid(problem))?;
 
         // An abandoned queue would be deleted right after the answer that it exists.
         if let Entity::Queue(name) = object
@@ -71,14 +65,13 @@ impl Shard {
         ctx: &mut Context,
     ) -> Reply {
         let id = self.find_object(object).ok_or_else(|| match object {
-            Entity::Topic(name) => self.topic_not_found(name.as_str()),
+            Entity::Topic(name) => OpError::TopicNotFound(name.as_str().to_owned()),
             Entity::Queue(name) => OpError::QueueNotFound(name.clone()),
         })?;
 
         let old = self.declarations.get(id);
         let mut new = old.changed_by(object.family(), changes).map_err(|problem| object.invalid(problem))?;
         new.policies = policies.unwrap_or(&old.policies).clone();
-        self.check_shard_count(&new, object.family(), None).map_err(|problem| object.invalid(problem))?;
         self.declarations.check_room(old, &new, &ctx.limits)?;
 
         let deletion = match id {
@@ -110,13 +103,8 @@ impl Shard {
         if is_new {
             self.check_room_for_queue(name, &declare.declaration, &ctx.limits)?;
         }
-        self.check_dead_letter_topic(
-            name,
-            dead_letter_topic.filter(|topic| !new_topics.contains_key(*topic)),
-        )?;
-        for (pending, (topic, declaration)) in new_topics.iter().enumerate() {
+        for (pending, topic) in new_topics.keys().enumerate() {
             self.check_can_add_topic(topic, pending, &ctx.limits)?;
-            self.check_home(topic, &declaration.topic_config())?;
         }
 
         self.check_cost_of_bindings(name, declare, ctx)?;
@@ -180,11 +168,7 @@ impl Shard {
             return topics;
         }
 
-        // The queue exists on every shard, so its dead-letter topic must too.
-        let spread = self.place.shards.is_sharded().then_some(true);
-        let retaining =
-            Settings::new().retention_age(DEAD_LETTER_TOPIC_RETENTION).with(table::SPREAD.key, spread);
-
+        let retaining = Settings::new().retention_age(DEAD_LETTER_TOPIC_RETENTION);
         topics.extend(declare.bindings.keys().map(|topic| (topic.clone(), Declaration::NONE)));
         topics.extend(dead_letter_topic.map(|topic| (topic.clone(), Declaration::new(&retaining))));
         topics.retain(|topic, _| self.find_topic(topic.as_str()).is_none() && !is_reserved(topic.as_str()));
@@ -203,18 +187,5 @@ impl Shard {
             .iter()
             .flat_map(|(topic, selectors)| self.unbound_selectors(topic, name, selectors));
         Ok(self.check_binding_cost(new, ctx)?)
-    }
-
-    fn check_shard_count(
-        &self,
-        declaration: &Declaration,
-        family: Family,
-        owner: Option<Owner>,
-    ) -> Result<(), SettingError> {
-        if self.place.shards.is_sharded() {
-            declaration.check_for_several_shards(family, owner.is_some())
-        } else {
-            Ok(())
-        }
     }
 }

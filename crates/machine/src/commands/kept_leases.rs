@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::expected::Expected;
 use crate::op::settlement::{LeaseRange, Settlement, Verdict};
 use crate::op_error::OpError;
-use crate::shard::{Consumer, Holding, Lease, LeasePart, Queue, QueuedRun, Shard};
+use crate::vhost::{Consumer, Holding, Lease, LeasePart, Queue, QueuedRun, VhostState};
 use quorate_types::ConsumerId;
 
 /// Leases that were taken from a consumer, and belong to nobody until [`KeptLeases::give_to`] is called.
@@ -15,7 +15,7 @@ pub(super) struct KeptLeases {
     holding: Holding,
 }
 
-impl Shard {
+impl VhostState {
     /// Checks the ranges, and limits their work like that of a settle.
     pub(super) fn check_held_ranges(
         &self,

@@ -7,7 +7,8 @@ use crate::context::Context;
 use crate::op_error::refuse_if;
 use crate::rows::{self, RowKey};
 use crate::{
-    Answer, KeyHash, Limit, Link, LinkChange, LinkKey, LinkPause, Links, LoadError, OpError, Reply, Shard,
+    Answer, KeyHash, Limit, Link, LinkChange, LinkKey, LinkPause, Links, LoadError, OpError, Reply,
+    VhostState,
 };
 
 /// Each link is a task of the leader, with up to two connections.
@@ -19,7 +20,7 @@ const LINK_BYTES_MAX: usize = 16 << 10;
 /// All links still fit into one response.
 const TOTAL_BYTES_MAX: usize = 3 << 20;
 
-impl Shard {
+impl VhostState {
     /// The links of the virtual host. A change replaces a shared allocation, so [`Arc::ptr_eq`] with a clone detects it.
     pub fn links(&self) -> &Arc<Links> {
         &self.links
@@ -57,8 +58,8 @@ impl Shard {
         Ok(Answer::Done)
     }
 
-    /// Prepares a copy of the shard, such as a backup or a promoted standby. The original may still run, so the copy must not take
-    /// messages from another broker, or delete its queues.
+    /// Prepares a copy of the virtual host, such as a backup or a promoted standby. The original may still run, so the copy
+    /// must not take messages from another broker, or delete its queues.
     pub(crate) fn pause_links(&mut self) {
         let links = &mut Arc::make_mut(&mut self.links).0;
         links.retain(|_, link| !link.is_deleted);

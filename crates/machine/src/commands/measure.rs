@@ -6,10 +6,10 @@
 use quorate_types::QueueId;
 
 use crate::context::Context;
-use crate::shard::{DelayedRun, Queue, QueuedRun, ReadyRun};
-use crate::{Answer, MeasuredRun, Reply, Shard};
+use crate::vhost::{DelayedRun, Queue, QueuedRun, ReadyRun};
+use crate::{Answer, MeasuredRun, Reply, VhostState};
 
-impl Shard {
+impl VhostState {
     /// Records sizes from the first unmeasured message on, within the entry's budget. The leader proposes the rest again.
     pub(crate) fn measure(&mut self, id: QueueId, sizes: &[MeasuredRun], ctx: &mut Context) -> Reply {
         let Some(queue) = self.queues.get_mut(&id) else { return Ok(Answer::Done) };

@@ -9,9 +9,9 @@ use crate::message::provenance::Death;
 use crate::op::DeadLetterRun;
 use crate::op::applied::{Answer, Reply};
 use crate::op::publishes::{RunView, Runs};
-use crate::shard::{
+use crate::vhost::{
     Admission, Block, Content, DeadRun, Destination, Guarantee, Messages, MoveState, NewIds, Queue, Room,
-    RoutingPlan, Shard, Source,
+    RoutingPlan, Source, VhostState,
 };
 use quorate_topology::QueueType;
 use quorate_types::{QueueId, TopicId, simulation};
@@ -32,7 +32,7 @@ struct Plan {
     steps: u64,
 }
 
-impl Shard {
+impl VhostState {
     /// Moves dead letters within the entry's budget. Skips those whose turn has not come. The leader proposes the rest again.
     pub(crate) fn move_dead_letters(
         &mut self,

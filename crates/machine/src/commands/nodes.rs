@@ -37,7 +37,7 @@ impl System {
         records.keys().for_each(|id| ctx.touch(RowKey::Node(*id)));
         self.nodes = records;
         if let Ok(default) = VhostName::parse(VhostName::DEFAULT) {
-            self.create_vhost(&default, 1, None, &[], ctx)?;
+            self.create_vhost(&default, None, &[], ctx)?;
         }
         Ok(Answer::Done)
     }

@@ -4,10 +4,10 @@
 
 use crate::context::Context;
 use crate::op::applied::{Answer, Reply};
-use crate::shard::{Pause, Shard};
+use crate::vhost::{Pause, VhostState};
 use quorate_types::{QueueName, UserName};
 
-impl Shard {
+impl VhostState {
     /// Pauses or resumes a queue.
     ///
     /// A queue that is already paused keeps the user and the time of its first pause. After a resume, the ready

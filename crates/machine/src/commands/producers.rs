@@ -32,7 +32,7 @@ impl Machine {
         timeout: Duration,
         ctx: &mut Context,
     ) -> Reply {
-        self.require_shard()?;
+        self.require_vhost()?;
         let timeout = timeout.clamp(TIMEOUT_MIN, TIMEOUT_MAX);
         let session = match self.sessions.producer(name) {
             None => {
@@ -87,7 +87,7 @@ impl Machine {
         user: Option<SessionOwner>,
         ctx: &mut Context,
     ) -> Reply {
-        self.require_shard()?;
+        self.require_vhost()?;
         let (session, producer) =
             self.sessions.producer(name).ok_or_else(|| OpError::ProducerNotFound(name.clone()))?;
         refuse_if!(

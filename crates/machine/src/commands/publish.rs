@@ -12,14 +12,14 @@ use crate::message::options::KeyHash;
 use crate::op::applied::{Answer, Appended, Reply};
 use crate::op::publishes::{PublishView, Publishes, RunView};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{
+use crate::vhost::{
     Admission, Block, ClaimedKeys, Content, MessageIdRecord, Messages, NewIds, Projection, RoutingPlan,
-    Shard, Source, Target, Topic,
+    Source, Target, Topic, VhostState,
 };
 use quorate_types::{TopicId, simulation};
 use std::time::Duration;
 
-impl Shard {
+impl VhostState {
     /// Applies the publishes of one operation in order. The initial checks refuse the entire operation. After them, each
     /// publish succeeds or fails independently.
     ///
@@ -49,7 +49,6 @@ impl Shard {
         ctx: &mut Context,
     ) -> Result<Appended, OpError> {
         let checked = validate(publish, ctx)?;
-        self.check_publish_shard(publish)?;
         self.check_accepts_publishes(publish.topic)?;
 
         if let Some(original) = self.drop_if_duplicate(publish.topic, checked, fragment, ctx)? {

@@ -5,10 +5,10 @@ use crate::context::STEPS_PER_LEASE;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::Shard;
+use crate::vhost::VhostState;
 use quorate_types::{ConsumerId, QueueId};
 
-impl Shard {
+impl VhostState {
     pub(super) fn record_poll(&mut self, id: QueueId, ctx: &mut Context) {
         if let Some(queue) = self.queues.get_mut(&id) {
             queue.polled_at = ctx.now;

@@ -9,10 +9,10 @@ use crate::expected::Expected;
 use crate::op::DeleteConditions;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Limit, OpError, refuse_if};
-use crate::shard::messages_for_bytes;
-use crate::shard::{ObjectId, Queue, Shard};
+use crate::vhost::messages_for_bytes;
+use crate::vhost::{ObjectId, Queue, VhostState};
 use quorate_topology::{BacklogLimit, Declaration, QueueConfig, QueueType, Settings};
-use quorate_types::{Limits, QueueId, QueueName, TopicName};
+use quorate_types::{Limits, QueueId, QueueName};
 use std::time::Duration;
 
 /// Steps for each part of a backlog that is measured against a new limit. Its block must be found in a packed page.
@@ -26,8 +26,8 @@ struct CountedPart {
     stored_size: u64,
 }
 
-impl Shard {
-    /// Checks that the shard is open, and within its limits after it has added this queue.
+impl VhostState {
+    /// Checks that the virtual host is open, and within its limits after it has added this queue.
     pub(super) fn check_room_for_queue(
         &self,
         name: &QueueName,
@@ -86,21 +86,6 @@ impl Shard {
         }
         self.renew(id, ctx);
         Ok(Answer::Done)
-    }
-
-    /// The dead-letter topic need not exist. With several shards it must be spread by key, because the queue exists on every shard.
-    pub(super) fn check_dead_letter_topic(
-        &self,
-        name: &QueueName,
-        topic: Option<&TopicName>,
-    ) -> Result<(), OpError> {
-        let Some(topic) = topic else { return Ok(()) };
-        let sender = Entity::Queue(name.clone());
-
-        match self.optional_target_topic(topic, sender.clone())? {
-            Some(id) => self.check_on_every_shard(id, sender),
-            None => Ok(()),
-        }
     }
 
     /// Removes the ready and delayed messages of a queue. Leased messages stay with their consumers, and an MQTT
@@ -180,7 +165,6 @@ impl Shard {
         ctx: &mut Context,
     ) -> Result<Deletion, OpError> {
         let Some(queue) = self.queues.get(&id).expected() else { return Ok(Deletion::default()) };
-        self.check_dead_letter_topic(&queue.name, config.dead_letter_topic.as_ref())?;
         ctx.count_steps(u64::from(queue.binding_count));
 
         let mut deletion = self.beyond_backlog_limit(queue, &config.backlog, ctx);

@@ -1,8 +1,9 @@
-//! Recovers a shard whose group has permanently lost its majority, from one surviving replica.
+//! Recovers a virtual host whose group has permanently lost its majority, from one surviving replica.
 //!
-//! The shard gets a new group. The former voters cannot take part in it, even if they return with their data.
+//! The virtual host gets a new group. The former voters cannot take part in it, even if they return with their data.
 
 use crate::context::Context;
+use crate::expected::Expected;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::rows::RowKey;
@@ -10,7 +11,7 @@ use crate::system::{Placement, RecoverySource, System};
 use quorate_types::GroupId;
 
 impl System {
-    /// Replaces the group of a shard with a new group on the surviving node. That node copies its replica, and
+    /// Replaces the group of a virtual host with a new group on the surviving node. That node copies its replica, and
     /// rebalancing then adds the other replicas. A retry does nothing.
     pub(crate) fn recover_group(&mut self, source: RecoverySource, ctx: &mut Context) -> Reply {
         if self.recovered_as(source.group).is_some() {
@@ -40,8 +41,9 @@ impl System {
         self.placements.insert(group, placement);
         ctx.touch(RowKey::Placement(group));
 
-        let shards = self.vhosts.get_mut(&vhost).into_iter().flat_map(|view| &mut view.groups);
-        shards.filter(|shard| **shard == source.group).for_each(|shard| *shard = group);
+        if let Some(view) = self.vhosts.get_mut(&vhost).expected() {
+            view.group = group;
+        }
         ctx.touch_and_notify(RowKey::Vhost(vhost));
         Ok(Answer::Done)
     }

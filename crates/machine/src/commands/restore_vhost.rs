@@ -6,16 +6,16 @@ use crate::op::restore::RestoreToken;
 use crate::op::restore::VhostRestore;
 
 use crate::op::applied::{Answer, Reply};
-use crate::op_error::{Invalid, OpError, refuse_if};
+use crate::op_error::{OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::system::System;
-use quorate_types::{NodeId, Shards, VhostId, VhostName, simulation};
+use quorate_types::{NodeId, VhostId, VhostName, simulation};
 
 impl System {
     pub(crate) fn restore_vhost(&mut self, restore: &VhostRestore, ctx: &mut Context) -> Reply {
         match restore {
-            VhostRestore::Begin { vhost, shards, token, replaces, silent_nodes } => {
-                self.begin_restore((vhost, *shards), *token, *replaces, silent_nodes, ctx)
+            VhostRestore::Begin { vhost, token, replaces, silent_nodes } => {
+                self.begin_restore(vhost, *token, *replaces, silent_nodes, ctx)
             }
             VhostRestore::Open { id, token } => self.open_restored(*id, token, ctx),
             VhostRestore::Abort { id } => self.abort_restore(*id, ctx),
@@ -24,32 +24,25 @@ impl System {
 
     fn begin_restore(
         &mut self,
-        (name, shards): (&VhostName, u32),
+        name: &VhostName,
         token: RestoreToken,
         replaces: Option<(VhostId, u64)>,
         silent_nodes: &[NodeId],
         ctx: &mut Context,
     ) -> Reply {
-        // Clients rely on the default virtual host having exactly one shard.
-        if name.as_str() == VhostName::DEFAULT && shards != 1 {
-            return Err(Invalid::DefaultVhostShards(shards).into());
-        }
         let replicas = self.vhost(name).and_then(|existing| existing.replicas);
         if let Some(existing) = self.vhost(name) {
-            if self.restoring.get(&existing.id) == Some(&token) && existing.groups.len() == shards as usize {
-                let (id, groups, revision) = (existing.id, existing.groups, existing.revision);
-                return Ok(Answer::VhostCreated { id, groups, revision });
+            if self.restoring.get(&existing.id) == Some(&token) {
+                return Ok(existing.created());
             }
             self.check_not_restoring(name)?;
-            // The existing virtual host can be replaced only if its shards were closed while empty and have not been
-            // opened since.
+            // The existing virtual host can be replaced only if it was closed while empty and has not been opened since.
             if replaces != Some((existing.id, existing.revision)) {
                 return Err(OpError::RestoreTargetExists(name.clone()));
             }
-            Shards::new(shards).map_err(|_| Invalid::ShardCount(shards))?;
             self.remove_vhost(existing.id, ctx);
         }
-        let answer = self.create_vhost(name, shards, replicas, silent_nodes, ctx)?;
+        let answer = self.create_vhost(name, replicas, silent_nodes, ctx)?;
         if let Answer::VhostCreated { id, .. } = answer {
             self.restoring.insert(id, token);
             ctx.touch(RowKey::RestoredVhost(id));
@@ -57,7 +50,7 @@ impl System {
         Ok(answer)
     }
 
-    /// Opens the virtual host to clients. The proposer must have checked that all shards are completely restored.
+    /// Opens the virtual host to clients. The proposer must have checked that it is completely restored.
     fn open_restored(&mut self, id: VhostId, token: &RestoreToken, ctx: &mut Context) -> Reply {
         match self.restoring.get(&id) {
             Some(current_token) if current_token == token => {
@@ -81,7 +74,7 @@ impl System {
             simulation::reached("restore given up");
             // The default virtual host must always exist.
             if let Some(default) = aborted.filter(|view| view.name.as_str() == VhostName::DEFAULT) {
-                self.create_vhost(&default.name, 1, default.replicas, &[], ctx)?;
+                self.create_vhost(&default.name, default.replicas, &[], ctx)?;
             }
             return Ok(Answer::Done);
         }

@@ -8,10 +8,10 @@ use crate::context::Context;
 use crate::op::RetainedRun;
 use crate::op::applied::{Answer, Reply};
 use crate::op::{CompactedBlock, Rewrite};
-use crate::shard::Shard;
+use crate::vhost::VhostState;
 use quorate_types::simulation;
 
-impl Shard {
+impl VhostState {
     /// Applies each rewrite independently. `fragment` is the byte position of the first copy in the entry
     /// block; the other copies follow it.
     ///

@@ -9,11 +9,11 @@ use crate::op::applied::{Answer, Reply};
 use crate::op::{SeekTo, Start};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::{Mark, Queue, ReadyRun, Shard, Topic};
+use crate::vhost::{Mark, Queue, ReadyRun, Topic, VhostState};
 use quorate_types::{MarkName, Millis, QueueName, Selector, TopicId, simulation};
 use std::collections::BTreeMap;
 
-impl Shard {
+impl VhostState {
     /// Moves a queue to another point in its topics: an offset, a time or a mark.
     ///
     /// Starts the backfill of each topic before the queue is purged. The backfill retains the messages from the new

@@ -9,8 +9,8 @@ use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::sessions::owner::SessionOwner;
 use crate::sessions::{NodeSession, Session, SessionKind};
-use crate::shard::Consumer;
-use crate::shard::Departure;
+use crate::vhost::Consumer;
+use crate::vhost::Departure;
 use quorate_types::{BootId, NodeId, SessionId, simulation};
 use std::time::Duration;
 
@@ -97,19 +97,19 @@ impl Machine {
         };
 
         self.sessions.set_node_failure(node, failure, &mut ctx.dirty);
-        let Some(shard) = self.shard_mut() else { return Ok(Answer::Done) };
-        shard.suspend_consumers(session, failure.map(|failure| failure.last_index), ctx);
+        let Some(vhost) = self.vhost_mut() else { return Ok(Answer::Done) };
+        vhost.suspend_consumers(session, failure.map(|failure| failure.last_index), ctx);
 
         if failure.is_some_and(|failure| failure.has_exited) {
             simulation::reached("clients of an exited node removed");
-            shard.close_consumers(
+            vhost.close_consumers(
                 session,
                 Consumer::ends_with_connection,
                 &OpError::NodeExpired(node),
                 Departure::Lost,
                 ctx,
             );
-            shard.abandon_queues_of(session, ctx);
+            vhost.abandon_queues_of(session, ctx);
         }
         Ok(Answer::Done)
     }

@@ -13,10 +13,10 @@ use crate::message::provenance::{DeathCause, DeathReason};
 use crate::op::applied::{Answer, Reply, SettleResult};
 use crate::op::request::Request;
 use crate::op::settlement::{Settlement, Verdict};
-use crate::op::{ConsumerIdentity, ShardOp};
+use crate::op::{ConsumerIdentity, VhostOp};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::Removed;
-use crate::shard::{Consumer, Lease, LeaseEndReason, LeasePart, Queue, QueuedRun, Shard};
+use crate::vhost::Removed;
+use crate::vhost::{Consumer, Lease, LeaseEndReason, LeasePart, Queue, QueuedRun, VhostState};
 use quorate_topology::{Backoff, QueueType};
 use quorate_types::{ConsumerId, Millis, QueueId, simulation};
 use std::ops::Bound::{Excluded, Included};
@@ -27,11 +27,11 @@ use std::time::Duration;
 /// range ends inside it. A consumer that holds more messages settles them in several requests.
 const LEASES_COVERED_MAX: u64 = 80_000;
 
-impl Shard {
+impl VhostState {
     /// Whether no client waits for an operation, so that it can be delayed briefly. That is true of the acks of a consumer that has
     /// unused credit, and whose protocol does not answer acks: MQTT, or one with [`ConsumerIdentity::LAST_EPOCH`].
-    pub fn can_wait(&self, op: &ShardOp) -> bool {
-        let ShardOp::Settle { consumer, settlements } = op else { return false };
+    pub fn can_wait(&self, op: &VhostOp) -> bool {
+        let VhostOp::Settle { consumer, settlements } = op else { return false };
         let Some(consumer) = self.consumers.get(consumer) else { return false };
 
         let is_unanswered =

@@ -19,8 +19,8 @@ impl Machine {
                 self.sessions.end(session, &mut ctx.dirty);
             }
         }
-        if let Some(shard) = self.shard_mut() {
-            shard.tick(ctx);
+        if let Some(vhost) = self.vhost_mut() {
+            vhost.tick(ctx);
         }
         if let Some(system) = self.system_mut() {
             system.tick(ctx);

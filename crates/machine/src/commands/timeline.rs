@@ -1,11 +1,12 @@
-//! Begins a new *timeline*: the history of a shard after it has gone back in time, by a restore, a promotion or a recovery.
+//! Begins a new *timeline*: the history of a virtual host after it has gone back in time, by a restore, a promotion or a
+//! recovery.
 //!
 //! Clients remember numbers from the lost history. None of them may name anything in the new one. The guarantees list these numbers.
 
 use crate::context::Context;
 use crate::rows::RowKey;
-use crate::shard::{Departure, Topic};
-use crate::{Answer, OpError, Reply, Shard, UnknownIds};
+use crate::vhost::{Departure, Topic};
+use crate::{Answer, OpError, Reply, UnknownIds, VhostState};
 use quorate_types::{Millis, simulation};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,25 +18,25 @@ const OFFSETS_PER_MILLISECOND: u64 = 1_000;
 /// The jump if the clock is behind the offsets.
 const FALLBACK_JUMP: u64 = 1 << 32;
 
-/// The time that an operator has for restoring the users of a restored shard.
+/// The time that an operator has for restoring the users of a restored virtual host.
 const USERS_DELAY_MAX: Duration = Duration::from_hours(24);
 
-impl Shard {
-    /// Whether the shard comes from a backup, and is not open to clients yet.
+impl VhostState {
+    /// Whether the virtual host comes from a backup, and is not open to clients yet.
     pub(crate) fn awaits_timeline(&self) -> bool {
         self.restoring.is_some() && self.first_offset == 0
     }
 
-    /// Whether the shard comes from a backup, and a missing user may only not have been restored yet.
+    /// Whether the virtual host comes from a backup, and a missing user may only not have been restored yet.
     pub fn awaits_users(&self, now: Millis) -> bool {
         let opened_at = Millis::new(self.first_offset / OFFSETS_PER_MILLISECOND);
 
         self.awaits_timeline() || (self.restoring.is_some() && now < opened_at.after(USERS_DELAY_MAX))
     }
 
-    /// Applies [`crate::ShardOp::BeginTimeline`].
+    /// Applies [`crate::VhostOp::BeginTimeline`].
     pub(crate) fn begin_timeline(&mut self, at: Millis, is_copy: bool, ctx: &mut Context) -> Reply {
-        if simulation::bug_enabled("a shard goes back in time unnoticed") {
+        if simulation::bug_enabled("a virtual host goes back in time unnoticed") {
             return Ok(Answer::Done);
         }
         ctx.count_steps((self.topics.len() + self.queues.len() + self.consumers.len()) as u64);

@@ -6,12 +6,12 @@ use crate::expected::Expected;
 use crate::names::RETAINED_TOPIC;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
-use crate::shard::Target;
-use crate::shard::{Block, ObjectId, Shard, Topic};
+use crate::vhost::Target;
+use crate::vhost::{Block, ObjectId, Topic, VhostState};
 use quorate_topology::{Declaration, TopicConfig, is_standard_exchange, stream_name};
 use quorate_types::{Limits, Millis, QueueId, TopicId, TopicName};
 
-impl Shard {
+impl VhostState {
     /// Returns the id of the topic. With `create`, a missing topic is created with the default settings.
     pub(super) fn get_or_create_topic(
         &mut self,
@@ -40,8 +40,6 @@ impl Shard {
         validate(name, &config)?;
         self.declarations.check_room(&Declaration::NONE, declaration, &ctx.limits)?;
         self.check_can_add_topic(name, 0, &ctx.limits)?;
-        self.check_home(name, &config)?;
-        self.check_alternate(name, &config)?;
 
         if config.has_delays {
             self.add_delay_queue(name, ctx)?;
@@ -49,7 +47,7 @@ impl Shard {
         Ok(self.insert_topic(name, declaration, ctx))
     }
 
-    /// Checks that the shard is open and has room for this topic, in addition to `pending` other new topics.
+    /// Checks that the virtual host is open and has room for this topic, in addition to `pending` other new topics.
     pub(super) fn check_can_add_topic(
         &self,
         name: &TopicName,
@@ -93,9 +91,6 @@ impl Shard {
     ) -> Result<Deletion, OpError> {
         let Some(topic) = self.topics.get(&id).expected() else { return Ok(Deletion::default()) };
         validate(&topic.name, config)?;
-        if config.alternate_topic != topic.config.alternate_topic {
-            self.check_alternate(&topic.name, config)?;
-        }
 
         // Only a change of the retention needs a visit to every block.
         let retention =

@@ -1,7 +1,7 @@
-//! Creates and deletes virtual hosts in the system group, and opens and closes their shards.
+//! Creates and deletes virtual hosts in the system group, and opens and closes them in their own groups.
 //!
-//! A shard is closed before its virtual host is deleted, and then accepts no new topics or queues.
-//! Creating an existing virtual host raises its [revision](crate::shard::closing), which makes a deletion in
+//! A virtual host is closed before it is deleted, and then accepts no new topics or queues.
+//! Creating an existing virtual host raises its [revision](crate::vhost::closing), which makes a deletion in
 //! progress fail.
 
 use crate::context::Context;
@@ -9,47 +9,46 @@ use crate::op::NodeRecord;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::{Closing, Shard};
 use crate::system::{Placement, ReplicaCount, System, VhostView};
+use crate::vhost::{Closing, VhostState};
 use quorate_topology::STANDARD_EXCHANGES;
-use quorate_types::{GroupId, NodeId, ShardPlace, Shards, VhostId, VhostName};
+use quorate_types::{GroupId, NodeId, VhostId, VhostName};
 
 /// The most virtual hosts in a cluster.
 const VHOSTS_MAX: usize = 2_000;
-/// The revision of a new virtual host. It is above 0, the revision of a new shard, so that the first open takes effect.
+/// The revision of a new virtual host. It is above 0, the revision of a new group, so that the first open takes effect.
 const FIRST_REVISION: u64 = 1;
 
 impl System {
-    /// Creates a virtual host and places its shards on nodes. If it exists with the same number of shards, only its
-    /// revision is raised. Without `replicas`, a new virtual host has the replica count of the cluster.
+    /// Creates a virtual host and places its replicas on nodes. If it exists, only its revision is raised. Without `replicas`,
+    /// a new virtual host has the replica count of the cluster.
     pub(crate) fn create_vhost(
         &mut self,
         name: &VhostName,
-        shards: u32,
         replicas: Option<ReplicaCount>,
         silent_nodes: &[NodeId],
         ctx: &mut Context,
     ) -> Reply {
         self.check_not_restoring(name)?;
         if let Some(existing) = self.names.get(name).and_then(|id| self.vhosts.get_mut(id)) {
-            let (vhost, count) = (name.clone(), existing.groups.len());
-            refuse_if!(count != shards as usize, OpError::VhostExists { vhost, shards: count });
-            return Ok(raise_revision(existing, ctx));
+            existing.revision += 1;
+            ctx.touch(RowKey::Vhost(existing.id));
+            return Ok(existing.created());
         }
-        Shards::new(shards).map_err(|_| Invalid::ShardCount(shards))?;
         refuse_if!(self.nodes.is_empty(), Invalid::NoNodes);
         refuse_if!(self.vhosts.len() >= VHOSTS_MAX, Limit::Vhosts { max: VHOSTS_MAX });
+
         self.last_vhost += 1;
         let id = VhostId::new(self.last_vhost);
         let wanted = replicas.unwrap_or(self.default_replicas());
-        let groups: Vec<GroupId> =
-            (0..shards).map(|_| self.place_new_group(id, wanted, silent_nodes, ctx)).collect();
+        let group = self.place_new_group(id, wanted, silent_nodes, ctx);
+        let view = VhostView { id, name: name.clone(), group, revision: FIRST_REVISION, replicas };
+        let answer = view.created();
+
         self.names.insert(name.clone(), id);
-        let view =
-            VhostView { id, name: name.clone(), groups: groups.clone(), revision: FIRST_REVISION, replicas };
         self.vhosts.insert(id, view);
         ctx.touch_and_notify(RowKey::Vhost(id));
-        Ok(Answer::VhostCreated { id, groups, revision: FIRST_REVISION })
+        Ok(answer)
     }
 
     /// Creates a group on nodes in as many zones as possible, preferring the nodes with the fewest replicas.
@@ -71,10 +70,10 @@ impl System {
         group
     }
 
-    /// Deletes a virtual host whose shards are all closed: they are empty and accept no new topics or queues.
+    /// Deletes a virtual host that is closed: it is empty and accepts no new topics or queues.
     ///
-    /// An unchanged revision proves that the shards are still closed, because the revision is always raised before they
-    /// are opened again.
+    /// An unchanged revision proves that the virtual host is still closed, because the revision is always raised before it
+    /// is opened again.
     pub(crate) fn delete_vhost(
         &mut self,
         name: &VhostName,
@@ -91,10 +90,10 @@ impl System {
         Ok(Answer::Done)
     }
 
-    /// Removes a virtual host and all of its groups, without checks.
+    /// Removes a virtual host and its group, without checks.
     pub(crate) fn remove_vhost(&mut self, id: VhostId, ctx: &mut Context) {
         self.names.retain(|_, other_id| *other_id != id);
-        for group in self.vhosts.remove(&id).map(|view| view.groups).unwrap_or_default() {
+        if let Some(VhostView { group, .. }) = self.vhosts.remove(&id) {
             self.placements.remove(&group);
             ctx.touch(RowKey::Placement(group));
             if self.moves.remove(&group).is_some() {
@@ -103,44 +102,29 @@ impl System {
         }
         ctx.touch_and_notify(RowKey::Vhost(id));
     }
-
-    /// Cancels the deletion of a virtual host that one of its shards refused, by raising the virtual host's revision.
-    ///
-    /// A deletion closes the shards one by one. If a shard refuses, the proposer reopens the closed shards at the new
-    /// revision. That is safe even during a concurrent deletion, which then fails because the revision has changed.
-    pub(crate) fn cancel_vhost_deletion(
-        &mut self,
-        name: &VhostName,
-        id: VhostId,
-        ctx: &mut Context,
-    ) -> Reply {
-        let vhost = self.vhosts.get_mut(&id).filter(|vhost| vhost.name == *name);
-        Ok(raise_revision(vhost.ok_or_else(|| OpError::VhostDeleted(name.clone()))?, ctx))
-    }
 }
 
-impl Shard {
-    /// Opens a shard, because its virtual host was created or its deletion was cancelled.
+impl VhostState {
+    /// Opens a virtual host that was created.
     ///
-    /// A retried or outdated request changes nothing. A shard that was closed at this revision stays closed: the
+    /// A retried or outdated request changes nothing. A virtual host that was closed at this revision stays closed: the
     /// deletion that closed it began after the creation that sent this request, and so takes precedence.
-    pub(crate) fn open(&mut self, revision: u64, place: ShardPlace, ctx: &mut Context) -> Reply {
+    pub(crate) fn open(&mut self, revision: u64, ctx: &mut Context) -> Reply {
         if revision > self.closing.revision {
-            self.set_place(place)?;
             self.closing = Closing { revision, is_closed: false };
-            ctx.touch(RowKey::ShardStatus);
+            ctx.touch(RowKey::VhostStatus);
         }
         let Closing { revision: deleted, is_closed } = self.closing;
         refuse_if!(is_closed, OpError::DeletedDuringCreation { created: revision, deleted });
         Ok(Answer::Done)
     }
 
-    /// Closes an empty shard before its virtual host is deleted. A closed shard accepts no new topics or queues.
+    /// Closes an empty virtual host before it is deleted. It then accepts no new topics or queues.
     ///
-    /// Idempotent. If the shard was opened at a later revision, the request is outdated and the shard stays open.
+    /// Idempotent. If the virtual host was opened at a later revision, the request is outdated and closes nothing.
     pub(crate) fn close(&mut self, revision: u64, ctx: &mut Context) -> Reply {
         self.check_revision(revision)?;
-        refuse_if!(self.vhost.properties.is_protected, OpError::VhostProtected);
+        refuse_if!(self.config.properties.is_protected, OpError::VhostProtected);
 
         let standard: Vec<_> =
             STANDARD_EXCHANGES.iter().filter_map(|(name, _)| self.topic_names.get(name)).collect();
@@ -160,19 +144,19 @@ impl Shard {
             return Err(OpError::VhostCleanupPending);
         }
         self.closing = Closing { revision, is_closed: true };
-        ctx.touch(RowKey::ShardStatus);
+        ctx.touch(RowKey::VhostStatus);
         Ok(Answer::Done)
     }
 
-    /// Closes a shard in which no application has worked yet, before a restore replaces it.
+    /// Closes a virtual host in which no application has worked yet, before a restore replaces it.
     pub(crate) fn close_for_restore(&mut self, revision: u64, dry_run: bool, ctx: &mut Context) -> Reply {
         self.check_revision(revision)?;
-        refuse_if!(self.vhost.properties.is_protected, OpError::VhostProtected);
+        refuse_if!(self.config.properties.is_protected, OpError::VhostProtected);
         refuse_if!(self.holds_messages() || self.has_processed_messages(), OpError::RestoreTargetInUse);
 
         if !dry_run {
             self.closing = Closing { revision, is_closed: true };
-            ctx.touch(RowKey::ShardStatus);
+            ctx.touch(RowKey::VhostStatus);
         }
         Ok(Answer::Done)
     }
@@ -184,9 +168,9 @@ impl Shard {
     }
 }
 
-fn raise_revision(vhost: &mut VhostView, ctx: &mut Context) -> Answer {
-    vhost.revision += 1;
-    ctx.touch(RowKey::Vhost(vhost.id));
-    let VhostView { id, groups, revision, .. } = vhost.clone();
-    Answer::VhostCreated { id, groups, revision }
+impl VhostView {
+    /// The answer to a request to create this virtual host.
+    pub(super) fn created(&self) -> Answer {
+        Answer::VhostCreated { id: self.id, group: self.group, revision: self.revision }
+    }
 }

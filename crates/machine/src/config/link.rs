@@ -1,4 +1,4 @@
-//! Links: named tasks that move messages, and that the shard's leader runs.
+//! Links: named tasks that move messages, and that the leader of the virtual host runs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -124,7 +124,7 @@ pub enum LinkChange {
     Forget(LinkId),
 }
 
-/// The links of a shard. A copy shares the rows.
+/// The links of a virtual host. A copy shares the rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Links(pub(crate) BTreeMap<KeyHash, Arc<Link>>);
 
@@ -144,7 +144,7 @@ impl Links {
         self.0.get(&key.hash())
     }
 
-    /// Whether the shard has no link, and no row of a deleted one.
+    /// Whether the virtual host has no link, and no row of a deleted one.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::KeyHash;
 
-/// The settings of a virtual host with one shard. A copy shares the policies.
+/// The settings of a virtual host. A copy shares the policies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VhostConfig {
     /// The settings other than policies. They share one row.

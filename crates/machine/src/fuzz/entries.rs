@@ -2,7 +2,7 @@
 
 use super::BINCODE_BYTES;
 use crate::codec::{DecodeError, entry};
-use crate::{Batch, Envelope, Op, Publish, Publishes, RenderedReply, ShardOp, block};
+use crate::{Batch, Envelope, Op, Publish, Publishes, RenderedReply, VhostOp, block};
 use bytes::{BufMut, Bytes};
 use quorate_fuzz::{Codec, InputStats, InvalidValue, Source, Target, run};
 use quorate_types::Millis;
@@ -15,8 +15,8 @@ fn publishes(source: &mut Source<'_>) -> Result<Publishes, InvalidValue> {
 fn envelope(source: &mut Source<'_>) -> Result<Envelope, InvalidValue> {
     let mut envelope: Envelope = source.any()?;
     match &mut envelope.op {
-        Op::Shard(ShardOp::Publish(all)) => *all = publishes(source)?,
-        Op::Shard(ShardOp::Commit(commit)) => commit.publishes = publishes(source)?,
+        Op::Vhost(VhostOp::Publish(all)) => *all = publishes(source)?,
+        Op::Vhost(VhostOp::Commit(commit)) => commit.publishes = publishes(source)?,
         _ => {}
     }
     Ok(envelope)

@@ -1,8 +1,8 @@
 //! Fuzz targets for complete sets of rows, as found in a snapshot or in a backup that may have been written by hand.
 
 use super::rows::{any_key, any_value};
-use super::seeds::{self, Driver, SHARD};
-use crate::{EncodedRow, Machine, Op, Origin, Restore, RestoreEntry, RestoreStep, ShardBackup, ShardOp};
+use super::seeds::{self, Driver, GROUP};
+use crate::{EncodedRow, Machine, Op, Origin, Restore, RestoreEntry, RestoreStep, VhostBackup, VhostOp};
 use bytes::Bytes;
 use quorate_fuzz::{InputStats, Source, run};
 use quorate_types::{GroupId, LogId};
@@ -49,20 +49,20 @@ fn load(group: GroupId, mut rows: Rows, source: &mut Source<'_>, seen: &InputSta
 
 #[test]
 fn fuzz_image() {
-    let shard = seeds::shard().machine.image();
+    let vhost = seeds::vhost().machine.image();
     let system = seeds::system().machine.image();
-    assert!(shard.len() > 20 && system.len() > 8, "{} and {} rows", shard.len(), system.len());
+    assert!(vhost.len() > 20 && system.len() > 8, "{} and {} rows", vhost.len(), system.len());
     run!(|source, seen| {
         if source.boolean() {
-            load(SHARD, shard.clone(), source, seen)
+            load(GROUP, vhost.clone(), source, seen)
         } else {
             load(GroupId::SYSTEM, system.clone(), source, seen)
         }
     });
 }
 
-static BACKUP: LazyLock<(ShardBackup, Vec<Bytes>)> = LazyLock::new(|| {
-    let Driver { machine, blocks, .. } = seeds::shard();
+static BACKUP: LazyLock<(VhostBackup, Vec<Bytes>)> = LazyLock::new(|| {
+    let Driver { machine, blocks, .. } = seeds::vhost();
     (machine.into_backup().unwrap(), blocks)
 });
 
@@ -74,7 +74,7 @@ fn pairs(rows: &[EncodedRow]) -> Rows {
     rows.iter().map(|row| (row.key.clone(), row.value.to_vec())).collect()
 }
 
-/// Restores a shard from the sample backup, after damaging it if `corrupt` is set. Returns whether all steps succeeded.
+/// Restores a virtual host from the sample backup, after damaging it if `corrupt` is set. Returns whether all steps succeeded.
 fn restore(source: &mut Source<'_>, driver: &mut Driver, corrupt: bool) -> bool {
     let (backup, blocks) = &*BACKUP;
     let mut head = backup.header.clone();
@@ -118,16 +118,16 @@ fn restore(source: &mut Source<'_>, driver: &mut Driver, corrupt: bool) -> bool 
         (RestoreStep::End, Bytes::new()),
     ];
     (0..).zip(steps).all(|(number, (step, block))| {
-        let op = Op::Shard(ShardOp::Restore(Box::new(Restore { token: [7; 16], number, step })));
+        let op = Op::Vhost(VhostOp::Restore(Box::new(Restore { token: [7; 16], number, step })));
         driver.apply(Origin::Unnumbered, (op, block)).is_ok()
     })
 }
 
 /// The user who restores a backup may have crafted it. No backup may make later operations panic, and one that is
-/// accepted must yield a shard that keeps its invariants.
+/// accepted must yield a virtual host that keeps its invariants.
 #[test]
 fn fuzz_restore() {
-    let empty = Machine::new(SHARD);
+    let empty = Machine::new(GROUP);
     let mut intact = Driver::new(empty.clone());
     assert!(restore(&mut Source::new(&[]), &mut intact, false), "an intact backup must be restored");
     intact.open_node_session(2);
@@ -142,8 +142,8 @@ fn fuzz_restore() {
         let accepted = restore(source, &mut driver, true);
         seen.count_damaged(accepted);
         let image = driver.machine.image();
-        let again = Machine::load(SHARD, image.clone()).map(|machine| machine.image());
-        assert_eq!(again, Ok(image), "the image of a restored shard must load unchanged");
+        let again = Machine::load(GROUP, image.clone()).map(|machine| machine.image());
+        assert_eq!(again, Ok(image), "the image of a restored virtual host must load unchanged");
         driver.open_node_session(2);
         let mut all = seeds::follow_up_ops();
         all.extend(seeds::cleanup_ops());
@@ -152,7 +152,11 @@ fn fuzz_restore() {
             let _ = (driver.attach("s-1"), driver.attach("s-2"), driver.apply_as_leader(Op::Tick));
         }
         if accepted {
-            assert_eq!(driver.machine.violations(), [], "a restored shard must satisfy the invariants");
+            assert_eq!(
+                driver.machine.violations(),
+                [],
+                "a restored virtual host must satisfy the invariants"
+            );
         }
         assert!(driver.machine.applied() > Some(LogId::default()));
     });

@@ -5,7 +5,7 @@ use crate::codec::{DecodeError, decode_row, encode_row};
 use crate::context::Context;
 use crate::paged::{PagedMap, Record, RowSource};
 use crate::rows::{self, RowKey};
-use crate::shard::{Block, DeadRun, DelayedRun, ReadyRun};
+use crate::vhost::{Block, DeadRun, DelayedRun, ReadyRun};
 use quorate_fuzz::{Codec, InputStats, InvalidValue, Source, Target, run};
 use quorate_topology::Declaration;
 use serde::Serialize;
@@ -23,15 +23,15 @@ macro_rules! with_row_type {
             RowKey::ReplyPage(..) => $function::<crate::sessions::reply_cache::ReplyPage>($($argument),*),
             RowKey::Topic(_) => $function::<rows::topic::TopicRow>($($argument),*),
             RowKey::Binding(..) => $function::<rows::topic::BindingRow>($($argument),*),
-            RowKey::Block(..) => $function::<crate::shard::Block>($($argument),*),
-            RowKey::Queue(_) => $function::<crate::shard::Queue>($($argument),*),
+            RowKey::Block(..) => $function::<crate::vhost::Block>($($argument),*),
+            RowKey::Queue(_) => $function::<crate::vhost::Queue>($($argument),*),
             RowKey::Leases(..) => $function::<rows::queue::LeasePage>($($argument),*),
-            RowKey::Consumer(_) => $function::<crate::shard::Consumer>($($argument),*),
+            RowKey::Consumer(_) => $function::<crate::vhost::Consumer>($($argument),*),
             RowKey::Node(_) => $function::<crate::NodeRecord>($($argument),*),
             RowKey::Vhost(_) => $function::<crate::VhostView>($($argument),*),
             RowKey::Placement(_) => $function::<crate::Placement>($($argument),*),
-            RowKey::Backfill(..) => $function::<crate::shard::Backfill>($($argument),*),
-            RowKey::ShardStatus => $function::<(crate::shard::Closing, quorate_types::ShardPlace)>($($argument),*),
+            RowKey::Backfill(..) => $function::<crate::vhost::Backfill>($($argument),*),
+            RowKey::VhostStatus => $function::<crate::vhost::Closing>($($argument),*),
             RowKey::Mark(..) => $function::<rows::queue::MarkRow>($($argument),*),
             RowKey::ExpiredProducers => {
                 $function::<std::collections::BTreeSet<quorate_types::SessionId>>($($argument),*)
@@ -43,9 +43,9 @@ macro_rules! with_row_type {
             RowKey::VhostProperties => $function::<crate::VhostProperties>($($argument),*),
             RowKey::Policy(_) => $function::<quorate_topology::Policy>($($argument),*),
             RowKey::Link(_) => $function::<crate::Link>($($argument),*),
-            RowKey::MqttFilter(..) => $function::<crate::shard::SessionFilter>($($argument),*),
-            RowKey::Will(_) => $function::<crate::shard::StoredWill>($($argument),*),
-            RowKey::Retained(_) => $function::<crate::shard::RetainedMessage>($($argument),*),
+            RowKey::MqttFilter(..) => $function::<crate::vhost::SessionFilter>($($argument),*),
+            RowKey::Will(_) => $function::<crate::vhost::StoredWill>($($argument),*),
+            RowKey::Retained(_) => $function::<crate::vhost::RetainedMessage>($($argument),*),
             RowKey::MessageIds(..) | RowKey::QueueMessageIds(..) => $function::<rows::topic::IdPage>($($argument),*),
             RowKey::KeyIndex(..) => $function::<rows::topic::KeyPage>($($argument),*),
             RowKey::BlockPage(..)

@@ -2,8 +2,8 @@
 
 use crate::{
     Answer, Batch, ConsumerMode, Declare, DeleteConditions, Envelope, Machine, MessageOptions, NodeRecord,
-    Op, Origin, Publish, PublishRun, Reply, SeekTo, SessionOp, SessionOwner, Settlement, ShardOp, Start,
-    SystemOp, Verdict, block,
+    Op, Origin, Publish, PublishRun, Reply, SeekTo, SessionOp, SessionOwner, Settlement, Start, SystemOp,
+    Verdict, VhostOp, block,
 };
 use bytes::Bytes;
 use quorate_topology::{Declaration, Settings};
@@ -13,7 +13,7 @@ use quorate_types::{
 };
 use std::time::Duration;
 
-pub(super) const SHARD: GroupId = GroupId::new(1);
+pub(super) const GROUP: GroupId = GroupId::new(1);
 
 /// Applies operations to a state machine, one per log entry.
 pub(super) struct Driver {
@@ -89,7 +89,7 @@ impl Driver {
         let (credit, priority, identity) = (2, 0, None);
         let queue = queue(to);
         self.apply_in_session((
-            Op::Shard(ShardOp::Attach {
+            Op::Vhost(VhostOp::Attach {
                 consumer,
                 queue,
                 credit,
@@ -109,14 +109,14 @@ impl Driver {
         self.apply(origin, op)
     }
 
-    fn op(&mut self, op: ShardOp) {
+    fn op(&mut self, op: VhostOp) {
         self.apply_in_session((op.into(), Bytes::new())).unwrap();
     }
 }
 
-/// A shard with topics, queues, bindings, blocks, leases, marks and a producer.
-pub(super) fn shard() -> Driver {
-    let mut driver = Driver::new(Machine::new(SHARD));
+/// A virtual host with topics, queues, bindings, blocks, leases, marks and a producer.
+pub(super) fn vhost() -> Driver {
+    let mut driver = Driver::new(Machine::new(GROUP));
     driver.open_node_session(1);
     let compacted = Settings::new().compact(true);
     let deduplicated = Settings::new().deduplication_window(Duration::from_secs(60));
@@ -141,10 +141,10 @@ pub(super) fn shard() -> Driver {
     ] {
         let (topic, queue) = (topic(from), queue(to));
         let selectors = vec![selector.clone()];
-        driver.op(ShardOp::Bind { topic, queue, selectors, start, create_topic: false });
+        driver.op(VhostOp::Bind { topic, queue, selectors, start, create_topic: false });
     }
     let selectors = vec![Filter::parse("#").unwrap().into()];
-    driver.op(ShardOp::BindTopic { from: topic("keys"), to: topic("ids"), selectors });
+    driver.op(VhostOp::BindTopic { from: topic("keys"), to: topic("ids"), selectors });
     let producer = ProducerName::parse("ann").unwrap();
     let timeout = Duration::from_secs(600);
     driver
@@ -162,8 +162,8 @@ pub(super) fn shard() -> Driver {
     }
     let settlements =
         vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack, failure: None }];
-    driver.op(ShardOp::Settle { consumer, settlements });
-    driver.op(ShardOp::Mark { queue: queue("s-1"), mark: MarkName::parse("x.y").unwrap() });
+    driver.op(VhostOp::Settle { consumer, settlements });
+    driver.op(VhostOp::Mark { queue: queue("s-1"), mark: MarkName::parse("x.y").unwrap() });
     driver
 }
 
@@ -178,17 +178,17 @@ pub(super) fn system() -> Driver {
     });
     driver.apply_as_leader(SystemOp::FormCluster { nodes: nodes.collect() }).unwrap();
     let vhost = VhostName::parse("shop").unwrap();
-    driver.apply_as_leader(SystemOp::CreateVhost { vhost, shards: 2, silent_nodes: Vec::new() }).unwrap();
+    driver.apply_as_leader(SystemOp::CreateVhost { vhost, silent_nodes: Vec::new() }).unwrap();
     driver
         .apply_as_leader(SystemOp::BeginDrain { node: NodeId::new(2), duration: Duration::from_secs(60) })
         .unwrap();
     driver
 }
 
-/// Operations that create, seek and publish, to be applied to a restored shard.
+/// Operations that create, seek and publish, to be applied to a restored virtual host.
 pub(super) fn follow_up_ops() -> Vec<(Op, Bytes)> {
     let seek =
-        Op::Shard(ShardOp::Seek { queue: queue("s-1"), to: SeekTo::Start(Start::Time(Millis::new(0))) });
+        Op::Vhost(VhostOp::Seek { queue: queue("s-1"), to: SeekTo::Start(Start::Time(Millis::new(0))) });
     let (topic_9, queue_9) = (topic("t9"), queue("s9"));
     let create_topic = Declare::topic(topic_9.clone(), Declaration::NONE).into();
     let create = Declare::queue(queue_9.clone(), Declaration::NONE).into();
@@ -196,7 +196,7 @@ pub(super) fn follow_up_ops() -> Vec<(Op, Bytes)> {
         vec![Selector { filter: Filter::parse("#").unwrap(), headers: None, arguments: Box::default() }];
     let start = Start::Latest;
     let bind =
-        Op::Shard(ShardOp::Bind { topic: topic_9, queue: queue_9, selectors, start, create_topic: false });
+        Op::Vhost(VhostOp::Bind { topic: topic_9, queue: queue_9, selectors, start, create_topic: false });
     let plain = [create_topic, create, bind, seek].map(|op| (op, Bytes::new()));
     let publishes = ["orders", "keys", "ids", "dead", "t9"].map(|name| publish(name, b"k", 2));
     plain.into_iter().chain(publishes).collect()
@@ -204,10 +204,10 @@ pub(super) fn follow_up_ops() -> Vec<(Op, Bytes)> {
 
 /// Operations that purge and delete, to be applied last.
 pub(super) fn cleanup_ops() -> Vec<(Op, Bytes)> {
-    let purge = Op::Shard(ShardOp::Purge { queue: queue("s-2"), before: None });
+    let purge = Op::Vhost(VhostOp::Purge { queue: queue("s-2"), before: None });
     let (delete_topic, queue) =
-        (Op::Shard(ShardOp::DeleteTopic { topic: topic("keys"), if_unused: false }), queue("s-1"));
-    [purge, delete_topic, Op::Shard(ShardOp::DeleteQueue { queue, conditions: DeleteConditions::default() })]
+        (Op::Vhost(VhostOp::DeleteTopic { topic: topic("keys"), if_unused: false }), queue("s-1"));
+    [purge, delete_topic, Op::Vhost(VhostOp::DeleteQueue { queue, conditions: DeleteConditions::default() })]
         .map(|op| (op, Bytes::new()))
         .into()
 }

@@ -8,7 +8,7 @@ use crate::op::restore::Restore;
 use crate::op::restore::RestoreEntry;
 use crate::op::restore::RestoreProgress;
 use crate::op::restore::RestoreStep;
-use crate::op::restore::ShardHeader;
+use crate::op::restore::VhostHeader;
 use crate::op::restore::VhostRestore;
 use crate::system::definitions::{Fingerprint, KnownFiles};
 use crate::{Link, LinkChange, LinkKey, LinkKind, LinkPause, VhostConfig, VhostProperties, VhostSetting};
@@ -16,7 +16,7 @@ use crate::{SignIn, SigningKey, SigningKeys};
 use quorate_topology::{Policy, PolicyKind, QueueType, SettingValue};
 
 use crate::op::applied::Answer;
-use crate::op::{ShardOp, SystemOp};
+use crate::op::{SystemOp, VhostOp};
 use crate::rows::RowKey;
 use crate::system::quota::{Quota, QuotaTarget};
 use crate::system::users::{
@@ -25,8 +25,7 @@ use crate::system::users::{
 };
 use crate::system::{Drain, NodeStatus, ReplicaCount};
 use quorate_types::{
-    Filter, GroupId, Incarnation, Millis, NamePattern, NodeId, Permission, RoleName, ShardPlace, Shards,
-    UserName, VhostId,
+    Filter, GroupId, Incarnation, Millis, NamePattern, NodeId, Permission, RoleName, UserName, VhostId,
 };
 use std::time::Duration;
 
@@ -81,8 +80,7 @@ fn encoded_row() -> EncodedRow {
 }
 
 fn restore_steps() -> [RestoreStep; 4] {
-    let head = ShardHeader {
-        place: ShardPlace { shard: 2, shards: Shards::new(3).unwrap() },
+    let head = VhostHeader {
         now: Millis::new(1 << 41),
         last_topic: 300,
         last_queue: 301,
@@ -102,7 +100,7 @@ fn vhost_restores() -> [VhostRestore; 3] {
     let id = VhostId::new(300);
     let replaces = Some((VhostId::new(2), 301));
     [
-        VhostRestore::Begin { vhost: vhost(), shards: 3, token: TOKEN, replaces, silent_nodes: Vec::new() },
+        VhostRestore::Begin { vhost: vhost(), token: TOKEN, replaces, silent_nodes: Vec::new() },
         VhostRestore::Open { id, token: TOKEN },
         VhostRestore::Abort { id },
     ]
@@ -135,9 +133,9 @@ fn quota_targets() -> [QuotaTarget; 2] {
     [QuotaTarget::Vhost(vhost()), QuotaTarget::User("ann@example.com".to_owned())]
 }
 
-fn restore_op() -> ShardOp {
+fn restore_op() -> VhostOp {
     let [_, _, blocks, _] = restore_steps();
-    ShardOp::Restore(Box::new(Restore { token: TOKEN, number: 300, step: blocks }))
+    VhostOp::Restore(Box::new(Restore { token: TOKEN, number: 300, step: blocks }))
 }
 
 fn ops() -> Vec<SystemOp> {
@@ -220,7 +218,7 @@ fn rows() -> Vec<Example> {
 
 pub(super) fn examples() -> Vec<Example> {
     let mut all: Vec<Example> = ops().into_iter().map(|op| Example::variant("system_op", op)).collect();
-    all.push(Example::variant("shard_op", restore_op()));
+    all.push(Example::variant("vhost_op", restore_op()));
     let answer = Answer::Restored { next: 300, hash: ContentHash::from_bytes([9; 16]) };
     all.push(Example::variant("answer", answer));
     all.extend(restore_steps().map(|step| Example::variant("restore_step", step)));

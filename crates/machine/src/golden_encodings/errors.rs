@@ -1,7 +1,7 @@
 //! Examples of [`OpError`]: the position of every variant, and complete errors with each kind of argument.
 
 use super::Example;
-use crate::op_error::{Entity, Invalid, InvalidMessage, Limit, OpError, RestoreError, WrongShard};
+use crate::op_error::{Entity, Invalid, InvalidMessage, Limit, OpError, RestoreError};
 use quorate_topology::{Family, Problem, SettingError};
 use quorate_types::{QueueName, TopicName};
 use serde::de::DeserializeOwned;
@@ -22,10 +22,9 @@ pub(super) fn examples() -> Vec<Example> {
     let queue = || QueueName::parse("billing").unwrap();
     let problem =
         SettingError { family: Family::Queue, key: "expires".into(), problem: Problem::OutOfRange(-1) };
-    let errors: [(&str, OpError); 6] = [
+    let errors: [(&str, OpError); 5] = [
         ("invalid", Invalid::Setting { object: Entity::Queue(queue()), problem: Box::new(problem) }.into()),
         ("limit", Limit::Keys { topic: topic(), max: 70_000 }.into()),
-        ("wrong_shard", WrongShard::Key { topic: topic(), shard: 1, home: 2, shards: 4 }.into()),
         ("restore", RestoreError::UnreadableRow(vec![5, 1]).into()),
         ("entity", OpError::VhostClosed(Entity::Queue(queue()))),
         ("stale_lease", OpError::StaleLease { queue: queue(), position: 300, attempt: 2 }),
@@ -37,7 +36,6 @@ pub(super) fn examples() -> Vec<Example> {
         positions::<Problem>("setting_problem"),
         positions::<InvalidMessage>("invalid_message"),
         positions::<Limit>("limit"),
-        positions::<WrongShard>("wrong_shard"),
         positions::<RestoreError>("restore_error"),
         positions::<Entity>("entity"),
     ];

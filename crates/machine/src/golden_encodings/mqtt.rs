@@ -5,9 +5,9 @@ use super::values::consumer;
 use crate::message::mqtt_options::{MqttOptions, RetainedChange};
 use crate::op::{HandshakeStep, MqttConnect, MqttOp, MqttWill};
 use crate::rows::RowKey;
-use crate::shard::mqtt::Author;
-use crate::shard::{RetainedMessage, Session, SessionFilter, StoredWill};
-use crate::{Answer, MessageOptions, Publish, PublishRun, Publishes, ShardOp};
+use crate::vhost::mqtt::Author;
+use crate::vhost::{RetainedMessage, Session, SessionFilter, StoredWill};
+use crate::{Answer, MessageOptions, Publish, PublishRun, Publishes, VhostOp};
 use bytes::Bytes;
 use quorate_types::mqtt::{
     ClientId, Qos, RetainHandling, Subscription, SubscriptionOptions, TopicFilter, TopicPath,
@@ -122,7 +122,7 @@ pub(super) fn examples() -> Vec<Example> {
     };
 
     let mut all = vec![
-        Example::variant("shard_op", ShardOp::from(MqttOp::DeleteRetained { filter: filter() })),
+        Example::variant("vhost_op", VhostOp::from(MqttOp::DeleteRetained { filter: filter() })),
         Example::variant("answer", connected),
         Example::value("mqtt", "Session", session),
     ];

@@ -17,18 +17,18 @@ use crate::sessions::owner::SessionOwner;
 use crate::sessions::producers::{FencedSession, Producer};
 use crate::sessions::reply_cache::{ReplyCache, ReplyPage};
 use crate::sessions::{Session, SessionKind};
-use crate::shard::{
+use crate::system::{Placement, VhostView};
+use crate::vhost::{
     Abandonment, Backfill, Block, Closing, Consumer, Copies, DeadRun, DelayedRun, KeyIndex, LatestEntry,
     Lease, Mark, MarkedOffset, MessageIdRecord, MessageIds, Origin, Pause, Queue, ReadyRun, RetainedEntry,
     SharedCopy, Topic,
 };
-use crate::shard::{Destination, Guarantee};
-use crate::system::{Placement, VhostView};
+use crate::vhost::{Destination, Guarantee};
 use bytes::Bytes;
 use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{
     BootId, GroupId, Incarnation, Limits, LogId, MarkName, Millis, NodeId, ProducerName, QueueId, SessionId,
-    ShardPlace, Shards, TopicId, UserName, VhostId, Voter,
+    TopicId, UserName, VhostId, Voter,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -99,11 +99,8 @@ fn group_rows() -> Vec<Example> {
     });
     let fenced = BTreeMap::from(fenced);
     all.extend(Example::plain_row((RowKey::FencedProducers, ""), fenced));
-    let closing = (
-        Closing { revision: 300, is_closed: true },
-        ShardPlace { shard: 2, shards: Shards::new(3).unwrap() },
-    );
-    all.extend(Example::plain_row((RowKey::ShardStatus, ""), closing));
+    let closing = Closing { revision: 300, is_closed: true };
+    all.extend(Example::plain_row((RowKey::VhostStatus, ""), closing));
     all
 }
 
@@ -281,7 +278,7 @@ fn queue_rows() -> Vec<Example> {
         failure: "out of stock".parse().ok(),
         reason: DeathReason::MaxAttempts,
         dead_lettered_at: Millis::new(1 << 41),
-        state: crate::shard::MoveState::Blocked(QUEUE),
+        state: crate::vhost::MoveState::Blocked(QUEUE),
         destination: Some(Destination {
             address: crate::Address { topic: topic("failed"), routing_key: None },
             guarantee: Guarantee::AtLeastOnce,
@@ -346,7 +343,7 @@ fn system_rows() -> Vec<Example> {
     let view = VhostView {
         id: VhostId::new(2),
         name: vhost(),
-        groups: vec![GroupId::new(3), GroupId::new(300)],
+        group: GroupId::new(300),
         revision: 301,
         replicas: Some(crate::ReplicaCount::Five),
     };

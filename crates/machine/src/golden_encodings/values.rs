@@ -1,4 +1,4 @@
-//! Examples of the operations and answers for sessions, shards and messages, and of the values inside them.
+//! Examples of the operations and answers for sessions, virtual hosts and messages, and of the values inside them.
 
 use super::Example;
 use crate::codec::entry;
@@ -12,14 +12,14 @@ use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{
     Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange,
     DeadLetterSource, DeleteConditions, Match, MovedBlock, MovedFragments, NodeFailure, NodeRecord, Op,
-    Publish, PublishRun, RetainedRun, Rewrite, RunLocation, RunRef, SeekTo, SessionOp, ShardOp, Start,
-    SystemOp,
+    Publish, PublishRun, RetainedRun, Rewrite, RunLocation, RunRef, SeekTo, SessionOp, Start, SystemOp,
+    VhostOp,
 };
 use crate::op_error::OpError;
 use crate::sessions::SessionKind;
 use crate::sessions::owner::SessionOwner;
 use crate::sessions::producers::Producer;
-use crate::shard::{Abandonment, Holding};
+use crate::vhost::{Abandonment, Holding};
 use crate::{Declare, Entity};
 use bytes::Bytes;
 use quorate_topology::{
@@ -30,7 +30,7 @@ use quorate_types::message::{Header, Value};
 use quorate_types::{
     BootId, ConsumerId, Filter, FilterKind, GroupId, HeaderMatch, Incarnation, Kind, LogId, MarkName,
     MatchRule, Millis, NodeId, ProducerName, QueueId, QueueName, Reason, Refusal, RoutingKey, Selector,
-    SessionId, ShardPlace, Shards, TopicId, TopicName, UserName, VhostId, VhostName,
+    SessionId, TopicId, TopicName, UserName, VhostId, VhostName,
 };
 use std::time::Duration;
 
@@ -80,7 +80,6 @@ pub(super) fn topic_config() -> TopicConfig {
         alternate_topic: Some(topic("rest")),
         compacted: true,
         message_id_window: Some(Duration::from_secs(3_600)),
-        spread_by_key: true,
         routing: Routing::Name,
         hash_input: quorate_topology::HashInput::Header("customer".into()),
         delete_when_unused: true,
@@ -220,7 +219,7 @@ fn session_ops() -> Vec<SessionOp> {
     ]
 }
 
-fn metadata_ops() -> Vec<ShardOp> {
+fn metadata_ops() -> Vec<VhostOp> {
     let mark = MarkName::parse("before-the-release").unwrap();
     let filter = Filter::parse("orders.#").unwrap();
     vec![
@@ -231,49 +230,49 @@ fn metadata_ops() -> Vec<ShardOp> {
             ..Declare::queue(queue(), declaration())
         }
         .into(),
-        ShardOp::Configure {
+        VhostOp::Configure {
             object: Entity::Topic(topic("orders")),
             changes: Settings::new().reset(table::TTL),
             policies: Some(Box::new(declaration().policies)),
             mode: ConfigureMode::DryRun,
         },
-        ShardOp::DeleteTopic { topic: topic("orders"), if_unused: true },
-        ShardOp::DeleteQueue {
+        VhostOp::DeleteTopic { topic: topic("orders"), if_unused: true },
+        VhostOp::DeleteQueue {
             queue: queue(),
             conditions: DeleteConditions { if_unused: true, if_empty: false, owner: Some(owner()) },
         },
-        ShardOp::RenewQueue { queue: queue(), is_poll: false },
-        ShardOp::Bind {
+        VhostOp::RenewQueue { queue: queue(), is_poll: false },
+        VhostOp::Bind {
             topic: topic("orders"),
             queue: queue(),
             selectors: vec![selector(), Selector::from(filter.clone())],
             start: Start::Time(Millis::new(1 << 41)),
             create_topic: true,
         },
-        ShardOp::Unbind { topic: topic("orders"), queue: queue(), selector: selector() },
-        ShardOp::BindTopic { from: topic("orders"), to: topic("archive"), selectors: vec![filter.into()] },
-        ShardOp::UnbindTopic { from: topic("orders"), to: topic("archive"), selector: selector() },
-        ShardOp::Purge { queue: queue(), before: Some(70_000) },
-        ShardOp::Cancel { topic: topic("orders"), offset: 70_000 },
-        ShardOp::Seek { queue: queue(), to: SeekTo::Start(Start::Offset(7)) },
-        ShardOp::PreviewSeek { queue: queue(), to: SeekTo::Start(Start::Offset(7)) },
-        ShardOp::Mark { queue: queue(), mark: mark.clone() },
-        ShardOp::DeleteMark { queue: queue(), mark },
-        ShardOp::ResolveDeadLetters {
+        VhostOp::Unbind { topic: topic("orders"), queue: queue(), selector: selector() },
+        VhostOp::BindTopic { from: topic("orders"), to: topic("archive"), selectors: vec![filter.into()] },
+        VhostOp::UnbindTopic { from: topic("orders"), to: topic("archive"), selector: selector() },
+        VhostOp::Purge { queue: queue(), before: Some(70_000) },
+        VhostOp::Cancel { topic: topic("orders"), offset: 70_000 },
+        VhostOp::Seek { queue: queue(), to: SeekTo::Start(Start::Offset(7)) },
+        VhostOp::PreviewSeek { queue: queue(), to: SeekTo::Start(Start::Offset(7)) },
+        VhostOp::Mark { queue: queue(), mark: mark.clone() },
+        VhostOp::DeleteMark { queue: queue(), mark },
+        VhostOp::ResolveDeadLetters {
             queue: queue(),
             source: DeadLetterSource::Queued,
             action: DeadLetterAction::Redrive,
             ranges: vec![DeadLetterRange { first: 300, last: 70_000 }],
         },
-        ShardOp::SetPaused { queue: queue(), paused: true, user: UserName::parse("ann").ok() },
-        ShardOp::CloseShard { revision: 300 },
-        ShardOp::CloseForRestore { revision: 300, dry_run: true },
-        ShardOp::BeginTimeline { at: Millis::new(1 << 41), is_copy: true },
-        ShardOp::OpenShard { revision: 301, place: ShardPlace { shard: 2, shards: Shards::new(3).unwrap() } },
+        VhostOp::SetPaused { queue: queue(), paused: true, user: UserName::parse("ann").ok() },
+        VhostOp::Close { revision: 300 },
+        VhostOp::CloseForRestore { revision: 300, dry_run: true },
+        VhostOp::BeginTimeline { at: Millis::new(1 << 41), is_copy: true },
+        VhostOp::Open { revision: 301 },
     ]
 }
 
-fn message_ops() -> Vec<ShardOp> {
+fn message_ops() -> Vec<VhostOp> {
     let publishes =
         || Publishes::new(&[publish("orders", options()), publish("rest", MessageOptions::default())]);
     let identity = ConsumerIdentity { token: [9; 16], epoch: 1 << 40 };
@@ -284,9 +283,9 @@ fn message_ops() -> Vec<ShardOp> {
         settlements: vec![settlement(Verdict::Ack)],
     };
     vec![
-        ShardOp::Publish(publishes()),
-        ShardOp::Commit(Box::new(Commit { settles: vec![settle], publishes: publishes(), must_store: true })),
-        ShardOp::Attach {
+        VhostOp::Publish(publishes()),
+        VhostOp::Commit(Box::new(Commit { settles: vec![settle], publishes: publishes(), must_store: true })),
+        VhostOp::Attach {
             consumer: consumer(),
             queue: queue(),
             credit: 1_000,
@@ -295,12 +294,12 @@ fn message_ops() -> Vec<ShardOp> {
             mode: ConsumerMode::Exclusive,
             held: vec![crate::LeaseRange { first: 300, last: 70_000, attempt: 2 }],
         },
-        ShardOp::MakePassive { consumer: consumer() },
-        ShardOp::Pull { consumer: consumer() },
-        ShardOp::Detach { consumer: consumer(), written: 70_000, is_lost: false },
-        ShardOp::SetCredit { consumer: consumer(), credit: 10 },
-        ShardOp::ReportSent { consumer: consumer(), sent: 2_000 },
-        ShardOp::Settle {
+        VhostOp::MakePassive { consumer: consumer() },
+        VhostOp::Pull { consumer: consumer() },
+        VhostOp::Detach { consumer: consumer(), written: 70_000, is_lost: false },
+        VhostOp::SetCredit { consumer: consumer(), credit: 10 },
+        VhostOp::ReportSent { consumer: consumer(), sent: 2_000 },
+        VhostOp::Settle {
             consumer: consumer(),
             settlements: vec![
                 settlement(Verdict::Ack),
@@ -308,7 +307,7 @@ fn message_ops() -> Vec<ShardOp> {
                 Settlement { failure: "out of stock".parse().ok(), ..settlement(Verdict::Reject) },
             ],
         },
-        ShardOp::Backfill {
+        VhostOp::Backfill {
             topic: TopicId::new(4),
             queue: QueueId::new(5),
             version: 6,
@@ -316,13 +315,13 @@ fn message_ops() -> Vec<ShardOp> {
             to: 70_000,
             matches: vec![Match { offset: 301, count: 2, options: options() }],
         },
-        ShardOp::ConfigureVhost(super::administration::vhost_settings()),
-        ShardOp::ChangeLink(crate::LinkChange::Put(super::administration::link().into())),
-        ShardOp::Measure {
+        VhostOp::ConfigureVhost(super::administration::vhost_settings()),
+        VhostOp::ChangeLink(crate::LinkChange::Put(super::administration::link().into())),
+        VhostOp::Measure {
             queue: QueueId::new(3),
             runs: vec![crate::MeasuredRun { position: 1, count: 2, payload_bytes: 300 }],
         },
-        ShardOp::MoveDeadLetters {
+        VhostOp::MoveDeadLetters {
             queue: QueueId::new(5),
             runs: vec![crate::DeadLetterRun {
                 content: Some(Bytes::from_static(b"message")),
@@ -333,7 +332,7 @@ fn message_ops() -> Vec<ShardOp> {
                 payload_bytes: Some(300),
             }],
         },
-        ShardOp::Rewrite(vec![
+        VhostOp::Rewrite(vec![
             Rewrite::Compact(CompactedBlock {
                 topic: TopicId::new(4),
                 first: 300,
@@ -355,8 +354,7 @@ fn system_ops() -> Vec<SystemOp> {
     vec![
         SystemOp::FormCluster { nodes: vec![node_record()] },
         SystemOp::RegisterNode { node: node_record() },
-        SystemOp::CreateVhost { vhost: vhost(), shards: 4, silent_nodes: Vec::new() },
-        SystemOp::CancelVhostDeletion { vhost: vhost(), id: VhostId::new(2) },
+        SystemOp::CreateVhost { vhost: vhost(), silent_nodes: Vec::new() },
         SystemOp::DeleteVhost { vhost: vhost(), id: VhostId::new(2), revision: 300 },
     ]
 }
@@ -395,11 +393,7 @@ fn answers() -> Vec<Answer> {
         Answer::Pulled { run: Some(lease_run()), remaining: 300 },
         Answer::Resumed { kept: 300 },
         Answer::Cancelled { queues: 2 },
-        Answer::VhostCreated {
-            id: VhostId::new(2),
-            groups: vec![GroupId::new(3), GroupId::new(300)],
-            revision: 7,
-        },
+        Answer::VhostCreated { id: VhostId::new(2), group: GroupId::new(300), revision: 7 },
         Answer::DeadLetters { messages: 300, remaining: Some(DeadLetterRange { first: 301, last: 70_000 }) },
     ]
 }
@@ -538,7 +532,7 @@ fn containers() -> Vec<Example> {
     let tick = Envelope { origin: Origin::Unnumbered, op: Op::Tick };
     let detach = Envelope {
         origin: session,
-        op: ShardOp::Detach { consumer: consumer(), written: 1, is_lost: false }.into(),
+        op: VhostOp::Detach { consumer: consumer(), written: 1, is_lost: false }.into(),
     };
     let batch = Batch {
         timestamp: Millis::new(1 << 41),
@@ -569,16 +563,16 @@ fn containers() -> Vec<Example> {
 pub(super) fn examples() -> Vec<Example> {
     let ops = [
         SessionOp::CloseSession { session: SessionId::new(300) }.into(),
-        ShardOp::CloseShard { revision: 300 }.into(),
+        VhostOp::Close { revision: 300 }.into(),
         SystemOp::EndDrain { node: NodeId::new(3) }.into(),
         Op::Tick,
         Op::RaiseVersion { to: 2 },
     ];
-    let shard_ops = metadata_ops().into_iter().chain(message_ops());
+    let vhost_ops = metadata_ops().into_iter().chain(message_ops());
 
     let mut all = Vec::from(ops.map(|op| Example::variant("op", op)));
     all.extend(session_ops().into_iter().map(|op| Example::variant("session_op", op)));
-    all.extend(shard_ops.map(|op| Example::variant("shard_op", op)));
+    all.extend(vhost_ops.map(|op| Example::variant("vhost_op", op)));
     all.extend(system_ops().into_iter().map(|op| Example::variant("system_op", op)));
     all.extend(answers().into_iter().map(|answer| Example::variant("answer", answer)));
     all.extend(effects().into_iter().map(|effect| Example::variant("effect", effect)));

@@ -11,14 +11,14 @@ use crate::op::applied::{Answer, Effect};
 use crate::op::batch::Origin;
 use crate::op::settlement::Verdict;
 use crate::op::{
-    ConsumerMode, DeadLetterAction, DeadLetterSource, MqttOp, Op, RunLocation, SeekTo, SessionOp, ShardOp,
-    Start, SystemOp,
+    ConsumerMode, DeadLetterAction, DeadLetterSource, MqttOp, Op, RunLocation, SeekTo, SessionOp, Start,
+    SystemOp, VhostOp,
 };
 use crate::rows::RowKey;
 use crate::sessions::SessionKind;
-use crate::shard::{Abandonment, Holding};
 use crate::system::quota::QuotaTarget;
 use crate::system::users::AccessChange;
+use crate::vhost::{Abandonment, Holding};
 use quorate_types::{FilterKind, Kind, MatchRule, Permission};
 
 /// An enum whose variants are encoded by their position.
@@ -51,25 +51,25 @@ macro_rules! variants {
 }
 
 variants! {
-    "op" Op { Session Shard System Tick RaiseVersion }
+    "op" Op { Session Vhost System Tick RaiseVersion }
     "session_op" SessionOp { OpenNodeSession OpenSession OpenProducer DeleteProducer CloseSession ExpireNode SetNodeFailure }
-    "shard_op" ShardOp {
+    "vhost_op" VhostOp {
         Declare Configure DeleteTopic DeleteQueue RenewQueue Bind Unbind
         BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit ReportSent MakePassive Pull Settle SetPaused Purge Seek PreviewSeek Mark DeleteMark
-        ResolveDeadLetters Backfill Rewrite MoveDeadLetters CloseShard CloseForRestore OpenShard Restore
+        ResolveDeadLetters Backfill Rewrite MoveDeadLetters Close CloseForRestore Open Restore
         ConfigureVhost Measure ChangeLink Mqtt BeginTimeline
     }
     "system_op" SystemOp {
         FormCluster RegisterNode JoinNode RemoveNode ForgetNode KeepOnlyNode BeginDrain EndDrain SetReplicas
         MoveGroup GroupMoved RecoverGroup CreateVhost
-        CancelVhostDeletion DeleteVhost RestoreVhost Access PutQuota DeleteQuota RecordDefinitions OfferSigningKey SignOut
+        DeleteVhost RestoreVhost Access PutQuota DeleteQuota RecordDefinitions OfferSigningKey SignOut
     }
     "answer" Answer {
         Done SessionOpened ProducerOpened Published Committed Settled Purged Cancelled VhostCreated Restored DeadLetters
         Configured Created Pulled Resumed Connected
     }
     "key" RowKey {
-        Meta Limits Session ReplyPage Topic Binding Block Queue Leases Consumer Node Vhost Placement Backfill ShardStatus Mark
+        Meta Limits Session ReplyPage Topic Binding Block Queue Leases Consumer Node Vhost Placement Backfill VhostStatus Mark
         ExpiredProducers TopicBinding MessageIds KeyIndex BlockPage Restore RestoredVhost User Role Quota NodeStatus GroupMove RemovedNode Drain
         FencedProducers Superseded DeadLetters TopicDeclaration QueueDeclaration Cancelled
         ReadyPage DelayedPage EntryPage

@@ -4,10 +4,10 @@ use super::{GroupState, Machine};
 use crate::commands::NewConsumer;
 use crate::context::Context;
 use crate::op::applied::{Answer, Reply};
-use crate::op::{ConsumerMode, MqttOp, Op, SessionOp, ShardOp, SystemOp};
+use crate::op::{ConsumerMode, MqttOp, Op, SessionOp, SystemOp, VhostOp};
 use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::sessions::Sessions;
-use crate::shard::Shard;
+use crate::vhost::VhostState;
 use crate::{Declare, Entity};
 use quorate_topology::Owner;
 use quorate_types::{ConsumerId, NodeId, SessionId};
@@ -28,12 +28,12 @@ impl Machine {
     ) -> Reply {
         match op {
             Op::Session(op) => self.execute_session_op(op, origin, ctx),
-            Op::Shard(op) => {
-                self.require_shard()?;
-                check_shard_origin(op, origin, &self.sessions)?;
+            Op::Vhost(op) => {
+                self.require_vhost()?;
+                check_vhost_origin(op, origin, &self.sessions)?;
                 check_not_exited(origin, &self.sessions)?;
-                self.require_shard()?.check_not_internal(op)?;
-                self.execute_shard_op(op, origin, fragment, ctx)
+                self.require_vhost()?.check_not_internal(op)?;
+                self.execute_vhost_op(op, origin, fragment, ctx)
             }
             Op::System(op) => self.execute_system_op(op, origin, ctx),
             Op::Tick => self.tick(ctx),
@@ -65,99 +65,99 @@ impl Machine {
     }
 
     #[expect(clippy::too_many_lines, reason = "a table with one arm for each operation")]
-    fn execute_shard_op(
+    fn execute_vhost_op(
         &mut self,
-        op: &ShardOp,
+        op: &VhostOp,
         origin: Option<SessionId>,
         fragment: Option<u32>,
         ctx: &mut Context,
     ) -> Reply {
         match op {
-            ShardOp::Declare(declare) => {
+            VhostOp::Declare(declare) => {
                 check_owner(declare, &self.sessions)?;
-                self.require_shard()?.declare(declare, ctx)
+                self.require_vhost()?.declare(declare, ctx)
             }
-            ShardOp::Configure { object, changes, policies, mode } => {
-                self.require_shard()?.configure(object, changes, policies.as_deref(), *mode, ctx)
+            VhostOp::Configure { object, changes, policies, mode } => {
+                self.require_vhost()?.configure(object, changes, policies.as_deref(), *mode, ctx)
             }
-            ShardOp::DeleteTopic { topic, if_unused } => {
-                self.require_shard()?.delete_topic(topic, *if_unused, ctx)
-            }
-
-            ShardOp::DeleteQueue { queue, conditions } => {
-                self.require_shard()?.delete_queue(queue, *conditions, ctx)
-            }
-            ShardOp::RenewQueue { queue, is_poll } => self.require_shard()?.renew_queue(queue, *is_poll, ctx),
-
-            ShardOp::Bind { topic, queue, selectors, start, create_topic } => {
-                self.require_shard()?.bind(topic, queue, selectors, *start, *create_topic, ctx)
-            }
-            ShardOp::Unbind { topic, queue, selector } => {
-                self.require_shard()?.unbind(topic, queue, selector, ctx)
-            }
-            ShardOp::BindTopic { from, to, selectors } => {
-                self.require_shard()?.bind_topic(from, to, selectors, ctx)
-            }
-            ShardOp::UnbindTopic { from, to, selector } => {
-                self.require_shard()?.unbind_topic(from, to, selector, ctx)
+            VhostOp::DeleteTopic { topic, if_unused } => {
+                self.require_vhost()?.delete_topic(topic, *if_unused, ctx)
             }
 
-            ShardOp::Publish(publishes) => self.require_shard()?.publish(publishes, payloads(fragment)?, ctx),
-            ShardOp::Commit(commit) => self.require_shard()?.commit(commit, payloads(fragment)?, ctx),
-            ShardOp::Cancel { topic, offset } => self.require_shard()?.cancel(topic, *offset, ctx),
+            VhostOp::DeleteQueue { queue, conditions } => {
+                self.require_vhost()?.delete_queue(queue, *conditions, ctx)
+            }
+            VhostOp::RenewQueue { queue, is_poll } => self.require_vhost()?.renew_queue(queue, *is_poll, ctx),
 
-            &ShardOp::Attach { consumer: id, ref queue, credit, priority, identity, mode, ref held } => {
+            VhostOp::Bind { topic, queue, selectors, start, create_topic } => {
+                self.require_vhost()?.bind(topic, queue, selectors, *start, *create_topic, ctx)
+            }
+            VhostOp::Unbind { topic, queue, selector } => {
+                self.require_vhost()?.unbind(topic, queue, selector, ctx)
+            }
+            VhostOp::BindTopic { from, to, selectors } => {
+                self.require_vhost()?.bind_topic(from, to, selectors, ctx)
+            }
+            VhostOp::UnbindTopic { from, to, selector } => {
+                self.require_vhost()?.unbind_topic(from, to, selector, ctx)
+            }
+
+            VhostOp::Publish(publishes) => self.require_vhost()?.publish(publishes, payloads(fragment)?, ctx),
+            VhostOp::Commit(commit) => self.require_vhost()?.commit(commit, payloads(fragment)?, ctx),
+            VhostOp::Cancel { topic, offset } => self.require_vhost()?.cancel(topic, *offset, ctx),
+
+            &VhostOp::Attach { consumer: id, ref queue, credit, priority, identity, mode, ref held } => {
                 let new =
                     NewConsumer { priority, identity, mode, held, ..self.new_consumer(id, credit, origin)? };
-                self.require_shard()?.attach(new, queue, ctx)
+                self.require_vhost()?.attach(new, queue, ctx)
             }
-            ShardOp::Detach { consumer, written, is_lost } => {
-                self.require_shard()?.detach_consumer(*consumer, *written, *is_lost, ctx)
+            VhostOp::Detach { consumer, written, is_lost } => {
+                self.require_vhost()?.detach_consumer(*consumer, *written, *is_lost, ctx)
             }
-            ShardOp::SetCredit { consumer, credit } => {
-                self.require_shard()?.set_credit(*consumer, *credit, ctx)
+            VhostOp::SetCredit { consumer, credit } => {
+                self.require_vhost()?.set_credit(*consumer, *credit, ctx)
             }
-            ShardOp::ReportSent { consumer, sent } => {
-                self.require_shard()?.report_sent(*consumer, *sent, ctx)
+            VhostOp::ReportSent { consumer, sent } => {
+                self.require_vhost()?.report_sent(*consumer, *sent, ctx)
             }
-            ShardOp::MakePassive { consumer } => self.require_shard()?.make_passive(*consumer, ctx),
-            ShardOp::Pull { consumer } => self.require_shard()?.pull(*consumer, ctx),
-            ShardOp::Settle { consumer, settlements } => {
-                self.require_shard()?.settle(*consumer, settlements, ctx)
-            }
-
-            ShardOp::SetPaused { queue, paused, user } => {
-                self.require_shard()?.set_paused(queue, *paused, user.as_ref(), ctx)
-            }
-            ShardOp::Purge { queue, before } => self.require_shard()?.purge(queue, *before, ctx),
-            ShardOp::Seek { queue, to } => self.require_shard()?.seek(queue, to, ctx),
-            ShardOp::PreviewSeek { queue, to } => self.require_shard()?.preview_seek(queue, to, ctx),
-            ShardOp::Mark { queue, mark } => self.require_shard()?.mark(queue, mark, ctx),
-            ShardOp::DeleteMark { queue, mark } => self.require_shard()?.delete_mark(queue, mark, ctx),
-            ShardOp::ResolveDeadLetters { queue, source, action, ranges } => {
-                self.require_shard()?.resolve_dead_letters(queue, *source, *action, ranges, ctx)
+            VhostOp::MakePassive { consumer } => self.require_vhost()?.make_passive(*consumer, ctx),
+            VhostOp::Pull { consumer } => self.require_vhost()?.pull(*consumer, ctx),
+            VhostOp::Settle { consumer, settlements } => {
+                self.require_vhost()?.settle(*consumer, settlements, ctx)
             }
 
-            ShardOp::Backfill { topic, queue, version, from, to, matches } => {
-                self.require_shard()?.backfill_matches((*topic, *queue), *version, (*from, *to), matches, ctx)
+            VhostOp::SetPaused { queue, paused, user } => {
+                self.require_vhost()?.set_paused(queue, *paused, user.as_ref(), ctx)
             }
-            ShardOp::Rewrite(rewrites) => self.require_shard()?.rewrite(rewrites, payloads(fragment)?, ctx),
-            ShardOp::MoveDeadLetters { queue, runs } => {
-                self.require_shard()?.move_dead_letters(*queue, runs, ctx)
+            VhostOp::Purge { queue, before } => self.require_vhost()?.purge(queue, *before, ctx),
+            VhostOp::Seek { queue, to } => self.require_vhost()?.seek(queue, to, ctx),
+            VhostOp::PreviewSeek { queue, to } => self.require_vhost()?.preview_seek(queue, to, ctx),
+            VhostOp::Mark { queue, mark } => self.require_vhost()?.mark(queue, mark, ctx),
+            VhostOp::DeleteMark { queue, mark } => self.require_vhost()?.delete_mark(queue, mark, ctx),
+            VhostOp::ResolveDeadLetters { queue, source, action, ranges } => {
+                self.require_vhost()?.resolve_dead_letters(queue, *source, *action, ranges, ctx)
             }
-            ShardOp::CloseShard { revision } => self.require_shard()?.close(*revision, ctx),
-            ShardOp::CloseForRestore { revision, dry_run } => {
-                self.require_shard()?.close_for_restore(*revision, *dry_run, ctx)
+
+            VhostOp::Backfill { topic, queue, version, from, to, matches } => {
+                self.require_vhost()?.backfill_matches((*topic, *queue), *version, (*from, *to), matches, ctx)
             }
-            ShardOp::BeginTimeline { at, is_copy } => {
-                self.require_shard()?.begin_timeline(*at, *is_copy, ctx)
+            VhostOp::Rewrite(rewrites) => self.require_vhost()?.rewrite(rewrites, payloads(fragment)?, ctx),
+            VhostOp::MoveDeadLetters { queue, runs } => {
+                self.require_vhost()?.move_dead_letters(*queue, runs, ctx)
             }
-            ShardOp::OpenShard { revision, place } => self.require_shard()?.open(*revision, *place, ctx),
-            ShardOp::ConfigureVhost(settings) => self.require_shard()?.configure_vhost(settings, ctx),
-            ShardOp::ChangeLink(change) => self.require_shard()?.change_link(change, ctx),
-            ShardOp::Measure { queue, runs } => self.require_shard()?.measure(*queue, runs, ctx),
-            ShardOp::Restore(restore) => self.restore(restore, fragment, ctx),
-            ShardOp::Mqtt(op) => self.execute_mqtt_op(op, origin, fragment, ctx),
+            VhostOp::Close { revision } => self.require_vhost()?.close(*revision, ctx),
+            VhostOp::CloseForRestore { revision, dry_run } => {
+                self.require_vhost()?.close_for_restore(*revision, *dry_run, ctx)
+            }
+            VhostOp::BeginTimeline { at, is_copy } => {
+                self.require_vhost()?.begin_timeline(*at, *is_copy, ctx)
+            }
+            VhostOp::Open { revision } => self.require_vhost()?.open(*revision, ctx),
+            VhostOp::ConfigureVhost(settings) => self.require_vhost()?.configure_vhost(settings, ctx),
+            VhostOp::ChangeLink(change) => self.require_vhost()?.change_link(change, ctx),
+            VhostOp::Measure { queue, runs } => self.require_vhost()?.measure(*queue, runs, ctx),
+            VhostOp::Restore(restore) => self.restore(restore, fragment, ctx),
+            VhostOp::Mqtt(op) => self.execute_mqtt_op(op, origin, fragment, ctx),
         }
     }
 
@@ -171,20 +171,20 @@ impl Machine {
         match op {
             MqttOp::Connect(connect) => {
                 let new = self.new_consumer(connect.consumer, connect.credit, origin)?;
-                self.require_shard()?.connect(connect, new, ctx)
+                self.require_vhost()?.connect(connect, new, ctx)
             }
             MqttOp::Configure { consumer, discards_will, expiry_secs } => {
-                self.require_shard()?.configure_connection(*consumer, *discards_will, *expiry_secs, ctx)
+                self.require_vhost()?.configure_connection(*consumer, *discards_will, *expiry_secs, ctx)
             }
             MqttOp::Subscribe { consumer, subscription } => {
-                self.require_shard()?.subscribe(*consumer, subscription, ctx)
+                self.require_vhost()?.subscribe(*consumer, subscription, ctx)
             }
             MqttOp::Unsubscribe { consumer, filter } => {
-                self.require_shard()?.unsubscribe(*consumer, filter, ctx)
+                self.require_vhost()?.unsubscribe(*consumer, filter, ctx)
             }
             &MqttOp::Publish { consumer, ref publishes, closes_on_refusal } => {
                 let fragment = payloads(fragment)?;
-                self.require_shard()?.publish_from_connection(
+                self.require_vhost()?.publish_from_connection(
                     consumer,
                     publishes,
                     closes_on_refusal,
@@ -192,25 +192,25 @@ impl Machine {
                     ctx,
                 )
             }
-            MqttOp::Handshake { consumer, steps } => self.require_shard()?.handshake(*consumer, steps, ctx),
+            MqttOp::Handshake { consumer, steps } => self.require_vhost()?.handshake(*consumer, steps, ctx),
             MqttOp::PublishWill { number, publishes } => {
                 require_leader(origin)?;
-                self.require_shard()?.publish_will(*number, publishes, payloads(fragment)?, ctx)
+                self.require_vhost()?.publish_will(*number, publishes, payloads(fragment)?, ctx)
             }
             MqttOp::DeleteRetained { filter } => {
                 require_session(origin)?;
-                Ok(Answer::Purged { messages: self.require_shard()?.remove_matching_retained(filter, ctx) })
+                Ok(Answer::Purged { messages: self.require_vhost()?.remove_matching_retained(filter, ctx) })
             }
             MqttOp::RequestFlush { former } => {
                 require_session(origin)?;
-                self.require_shard()?.request_flush(*former, ctx);
+                self.require_vhost()?.request_flush(*former, ctx);
                 Ok(Answer::Done)
             }
-            MqttOp::ConfirmFlush { consumer } => self.require_shard()?.confirm_flush(*consumer, ctx),
-            MqttOp::Reoffer { consumer } => self.require_shard()?.reoffer(*consumer, ctx),
+            MqttOp::ConfirmFlush { consumer } => self.require_vhost()?.confirm_flush(*consumer, ctx),
+            MqttOp::Reoffer { consumer } => self.require_vhost()?.reoffer(*consumer, ctx),
             MqttOp::Screen { queue, unauthorized, screened } => {
                 require_leader(origin)?;
-                self.require_shard()?.screen(*queue, unauthorized, *screened, ctx);
+                self.require_vhost()?.screen(*queue, unauthorized, *screened, ctx);
                 Ok(Answer::Done)
             }
         }
@@ -270,10 +270,9 @@ impl Machine {
             SystemOp::GroupMoved { group, to } => system.group_moved(*group, to, ctx),
 
             SystemOp::RecoverGroup(source) => system.recover_group(*source, ctx),
-            SystemOp::CreateVhost { vhost, shards, silent_nodes } => {
-                system.create_vhost(vhost, *shards, None, silent_nodes, ctx)
+            SystemOp::CreateVhost { vhost, silent_nodes } => {
+                system.create_vhost(vhost, None, silent_nodes, ctx)
             }
-            SystemOp::CancelVhostDeletion { vhost, id } => system.cancel_vhost_deletion(vhost, *id, ctx),
             SystemOp::DeleteVhost { vhost, id, revision } => system.delete_vhost(vhost, *id, *revision, ctx),
             SystemOp::RestoreVhost(restore) => system.restore_vhost(restore, ctx),
 
@@ -288,56 +287,56 @@ impl Machine {
         }
     }
 
-    pub(crate) fn require_shard(&mut self) -> Result<&mut Shard, OpError> {
-        Ok(self.shard_mut().ok_or(Invalid::NeedsShard)?)
+    pub(crate) fn require_vhost(&mut self) -> Result<&mut VhostState, OpError> {
+        Ok(self.vhost_mut().ok_or(Invalid::NeedsVhost)?)
     }
 }
 
 /// Checks that `origin` may send the operation. The match has no wildcard, so that each new operation needs a decision.
-fn check_shard_origin(op: &ShardOp, origin: Option<SessionId>, sessions: &Sessions) -> Result<(), OpError> {
+fn check_vhost_origin(op: &VhostOp, origin: Option<SessionId>, sessions: &Sessions) -> Result<(), OpError> {
     match op {
-        ShardOp::Attach { consumer, .. }
-        | ShardOp::Detach { consumer, .. }
-        | ShardOp::SetCredit { consumer, .. }
-        | ShardOp::ReportSent { consumer, .. }
-        | ShardOp::MakePassive { consumer }
-        | ShardOp::Pull { consumer }
-        | ShardOp::Settle { consumer, .. } => node_of_consumer(*consumer, origin, sessions).map(drop),
-        ShardOp::Mqtt(op) => {
+        VhostOp::Attach { consumer, .. }
+        | VhostOp::Detach { consumer, .. }
+        | VhostOp::SetCredit { consumer, .. }
+        | VhostOp::ReportSent { consumer, .. }
+        | VhostOp::MakePassive { consumer }
+        | VhostOp::Pull { consumer }
+        | VhostOp::Settle { consumer, .. } => node_of_consumer(*consumer, origin, sessions).map(drop),
+        VhostOp::Mqtt(op) => {
             op.consumer().map_or(Ok(()), |id| node_of_consumer(id, origin, sessions).map(drop))
         }
 
-        ShardOp::Publish(_)
-        | ShardOp::Commit(_)
-        | ShardOp::Cancel { .. }
-        | ShardOp::SetPaused { .. }
-        | ShardOp::Purge { .. }
-        | ShardOp::Seek { .. }
-        | ShardOp::Mark { .. }
-        | ShardOp::DeleteMark { .. }
-        | ShardOp::ResolveDeadLetters { .. } => require_session(origin),
+        VhostOp::Publish(_)
+        | VhostOp::Commit(_)
+        | VhostOp::Cancel { .. }
+        | VhostOp::SetPaused { .. }
+        | VhostOp::Purge { .. }
+        | VhostOp::Seek { .. }
+        | VhostOp::Mark { .. }
+        | VhostOp::DeleteMark { .. }
+        | VhostOp::ResolveDeadLetters { .. } => require_session(origin),
 
-        ShardOp::Declare(_)
-        | ShardOp::Configure { .. }
-        | ShardOp::DeleteTopic { .. }
-        | ShardOp::DeleteQueue { .. }
-        | ShardOp::RenewQueue { .. }
-        | ShardOp::Bind { .. }
-        | ShardOp::Unbind { .. }
-        | ShardOp::BindTopic { .. }
-        | ShardOp::UnbindTopic { .. }
-        | ShardOp::PreviewSeek { .. }
-        | ShardOp::Backfill { .. }
-        | ShardOp::Rewrite(_)
-        | ShardOp::MoveDeadLetters { .. }
-        | ShardOp::CloseShard { .. }
-        | ShardOp::CloseForRestore { .. }
-        | ShardOp::OpenShard { .. }
-        | ShardOp::BeginTimeline { .. }
-        | ShardOp::ConfigureVhost(_)
-        | ShardOp::ChangeLink(_)
-        | ShardOp::Measure { .. }
-        | ShardOp::Restore(_) => Ok(()),
+        VhostOp::Declare(_)
+        | VhostOp::Configure { .. }
+        | VhostOp::DeleteTopic { .. }
+        | VhostOp::DeleteQueue { .. }
+        | VhostOp::RenewQueue { .. }
+        | VhostOp::Bind { .. }
+        | VhostOp::Unbind { .. }
+        | VhostOp::BindTopic { .. }
+        | VhostOp::UnbindTopic { .. }
+        | VhostOp::PreviewSeek { .. }
+        | VhostOp::Backfill { .. }
+        | VhostOp::Rewrite(_)
+        | VhostOp::MoveDeadLetters { .. }
+        | VhostOp::Close { .. }
+        | VhostOp::CloseForRestore { .. }
+        | VhostOp::Open { .. }
+        | VhostOp::BeginTimeline { .. }
+        | VhostOp::ConfigureVhost(_)
+        | VhostOp::ChangeLink(_)
+        | VhostOp::Measure { .. }
+        | VhostOp::Restore(_) => Ok(()),
     }
 }
 

@@ -1,11 +1,11 @@
-//! Estimates the memory of a shard, and says which operations can add to it.
+//! Estimates the memory of a virtual host, and says which operations can add to it.
 //!
 //! The estimates differ between replicas, so `apply` never uses them. A node compares them with its own memory before it submits
 //! an operation.
 
 use crate::sessions::Sessions;
-use crate::shard::{BindingCost, Queue, Shard, Topic};
-use crate::{Declare, Entity, Machine, MqttOp, Op, SessionOp, ShardOp, SystemOp, VhostSetting, codec};
+use crate::vhost::{BindingCost, Queue, Topic, VhostState};
+use crate::{Declare, Entity, Machine, MqttOp, Op, SessionOp, SystemOp, VhostOp, VhostSetting, codec};
 use quorate_topology::{Family, QueueType};
 
 use quorate_types::{Selector, TopicName};
@@ -72,35 +72,35 @@ impl Machine {
     /// Takes time for each topic and queue.
     pub fn footprint(&self) -> Footprint {
         let mut footprint = Footprint { message_bytes: self.sessions.memory_bytes(), ..Footprint::default() };
-        let Some(shard) = self.shard() else { return footprint };
+        let Some(vhost) = self.vhost() else { return footprint };
 
         footprint.object_bytes +=
-            2 * shard.declarations.memory_bytes() + shard.vhost.policies.len() as u64 * POLICY_BYTES;
-        footprint.object_bytes += shard.links.0.len() as u64 * LINK_BYTES;
+            2 * vhost.declarations.memory_bytes() + vhost.config.policies.len() as u64 * POLICY_BYTES;
+        footprint.object_bytes += vhost.links.0.len() as u64 * LINK_BYTES;
         footprint.message_bytes +=
-            shard.entries.memory_bytes() + shard.consumers.len() as u64 * CONSUMER_BYTES;
-        footprint.message_bytes += shard.mqtt.retained.memory_bytes() + shard.mqtt.wills.memory_bytes();
+            vhost.entries.memory_bytes() + vhost.consumers.len() as u64 * CONSUMER_BYTES;
+        footprint.message_bytes += vhost.mqtt.retained.memory_bytes() + vhost.mqtt.wills.memory_bytes();
 
-        footprint.moved = shard.removals.of(crate::Cause::Moved);
+        footprint.moved = vhost.removals.of(crate::Cause::Moved);
         footprint.fan_out =
-            shard.most_per_message(|topic| topic.fan_out() + u64::from(!topic.sources.is_empty()));
-        footprint.routing_steps = shard.most_per_message(|topic| {
+            vhost.most_per_message(|topic| topic.fan_out() + u64::from(!topic.sources.is_empty()));
+        footprint.routing_steps = vhost.most_per_message(|topic| {
             topic.steps_per_run_bound() + ROUTING_KEY_WORDS * topic.steps_per_word_bound()
         });
 
-        shard.topics.values().for_each(|topic| footprint.add_topic(topic));
-        shard.queues.values().for_each(|queue| footprint.add_queue(queue));
+        vhost.topics.values().for_each(|topic| footprint.add_topic(topic));
+        vhost.queues.values().for_each(|queue| footprint.add_queue(queue));
         footprint
     }
 
     /// How an operation would add to the state if it were applied now. Declaring an existing object adds nothing.
     pub fn growth(&self, op: &Op) -> Growth {
         match op {
-            Op::Shard(op) => self.shard().map_or(Growth::None, |shard| shard.growth(op)),
+            Op::Vhost(op) => self.vhost().map_or(Growth::None, |vhost| vhost.growth(op)),
             Op::Session(SessionOp::OpenProducer { .. }) => objects(Sessions::BYTES_EACH),
-            Op::System(SystemOp::CreateVhost { vhost, shards, .. }) => {
+            Op::System(SystemOp::CreateVhost { vhost, .. }) => {
                 let is_new = self.system().is_some_and(|system| !system.names.contains_key(vhost));
-                objects(u64::from(is_new) * u64::from(*shards) * REPLICA_BYTES)
+                objects(u64::from(is_new) * REPLICA_BYTES)
             }
 
             // Users, roles, quotas and sessions have fixed limits. An operator needs them to stop a client and to delete its objects.
@@ -123,7 +123,6 @@ impl Machine {
                 | SystemOp::MoveGroup { .. }
                 | SystemOp::GroupMoved { .. }
                 | SystemOp::RecoverGroup(_)
-                | SystemOp::CancelVhostDeletion { .. }
                 | SystemOp::DeleteVhost { .. }
                 | SystemOp::RestoreVhost(_),
             )
@@ -141,7 +140,7 @@ impl Machine {
     }
 }
 
-impl Shard {
+impl VhostState {
     /// The number of runs that wait in a queue. Leasing one takes [`Footprint::LEASE_BYTES`].
     pub fn waiting_runs(&self, queue: &str) -> u64 {
         self.find_queue(queue).map_or(0, |found| (found.ready.len() + found.delayed.len()) as u64)
@@ -165,58 +164,58 @@ impl Shard {
     }
 
     /// The match has no wildcard, so that each new operation needs a decision.
-    fn growth(&self, op: &ShardOp) -> Growth {
+    fn growth(&self, op: &VhostOp) -> Growth {
         match op {
-            ShardOp::Publish(_)
-            | ShardOp::Commit(_)
-            | ShardOp::Restore(_)
-            | ShardOp::Backfill { .. }
-            | ShardOp::MoveDeadLetters { .. } => Growth::Messages,
+            VhostOp::Publish(_)
+            | VhostOp::Commit(_)
+            | VhostOp::Restore(_)
+            | VhostOp::Backfill { .. }
+            | VhostOp::MoveDeadLetters { .. } => Growth::Messages,
 
-            ShardOp::Declare(declare) => self.declaration_growth(declare),
+            VhostOp::Declare(declare) => self.declaration_growth(declare),
             // An operator must be able to set a limit while memory is short.
-            ShardOp::Configure { changes, .. } => objects(2 * changes.annotation_bytes()),
-            ShardOp::Bind { topic, queue, selectors, .. } => {
+            VhostOp::Configure { changes, .. } => objects(2 * changes.annotation_bytes()),
+            VhostOp::Bind { topic, queue, selectors, .. } => {
                 let queue_type = self.find_queue(queue.as_str()).map(|found| found.config.queue_type);
                 bindings(self.unbound_selectors(topic, queue, selectors))
                     .of_queue(queue_type.unwrap_or_default())
             }
-            ShardOp::BindTopic { from, to, selectors } => {
+            VhostOp::BindTopic { from, to, selectors } => {
                 bindings(selectors.iter().filter(|selector| !self.forwards_by(from, to, selector)))
             }
-            ShardOp::Mark { queue, .. } => objects(self.find_queue(queue.as_str()).map_or(0, mark_bytes)),
-            ShardOp::ConfigureVhost(settings) => objects(settings.iter().map(setting_bytes).sum()),
+            VhostOp::Mark { queue, .. } => objects(self.find_queue(queue.as_str()).map_or(0, mark_bytes)),
+            VhostOp::ConfigureVhost(settings) => objects(settings.iter().map(setting_bytes).sum()),
             // Links have a fixed limit, and an operator needs them to move messages away.
-            ShardOp::ChangeLink(_) => Growth::None,
-            ShardOp::Mqtt(op) => self.mqtt_growth(op),
+            VhostOp::ChangeLink(_) => Growth::None,
+            VhostOp::Mqtt(op) => self.mqtt_growth(op),
 
             // A consumer counts against the memory of its connection, and gets less credit instead of a refusal.
             // A seek adds messages only through its backfill.
-            ShardOp::Attach { .. }
-            | ShardOp::Detach { .. }
-            | ShardOp::SetCredit { .. }
-            | ShardOp::ReportSent { .. }
-            | ShardOp::MakePassive { .. }
-            | ShardOp::Pull { .. }
-            | ShardOp::Settle { .. }
-            | ShardOp::Seek { .. }
-            | ShardOp::PreviewSeek { .. }
-            | ShardOp::ResolveDeadLetters { .. }
-            | ShardOp::DeleteTopic { .. }
-            | ShardOp::DeleteQueue { .. }
-            | ShardOp::RenewQueue { .. }
-            | ShardOp::Unbind { .. }
-            | ShardOp::UnbindTopic { .. }
-            | ShardOp::Cancel { .. }
-            | ShardOp::SetPaused { .. }
-            | ShardOp::Purge { .. }
-            | ShardOp::DeleteMark { .. }
-            | ShardOp::Rewrite(_)
-            | ShardOp::Measure { .. }
-            | ShardOp::CloseShard { .. }
-            | ShardOp::CloseForRestore { .. }
-            | ShardOp::OpenShard { .. }
-            | ShardOp::BeginTimeline { .. } => Growth::None,
+            VhostOp::Attach { .. }
+            | VhostOp::Detach { .. }
+            | VhostOp::SetCredit { .. }
+            | VhostOp::ReportSent { .. }
+            | VhostOp::MakePassive { .. }
+            | VhostOp::Pull { .. }
+            | VhostOp::Settle { .. }
+            | VhostOp::Seek { .. }
+            | VhostOp::PreviewSeek { .. }
+            | VhostOp::ResolveDeadLetters { .. }
+            | VhostOp::DeleteTopic { .. }
+            | VhostOp::DeleteQueue { .. }
+            | VhostOp::RenewQueue { .. }
+            | VhostOp::Unbind { .. }
+            | VhostOp::UnbindTopic { .. }
+            | VhostOp::Cancel { .. }
+            | VhostOp::SetPaused { .. }
+            | VhostOp::Purge { .. }
+            | VhostOp::DeleteMark { .. }
+            | VhostOp::Rewrite(_)
+            | VhostOp::Measure { .. }
+            | VhostOp::Close { .. }
+            | VhostOp::CloseForRestore { .. }
+            | VhostOp::Open { .. }
+            | VhostOp::BeginTimeline { .. } => Growth::None,
         }
     }
 

@@ -10,7 +10,7 @@ use crate::rows::dirty::DirtyRows;
 use crate::rows::{self, LoadError, RowKey, group::Meta};
 use crate::sessions::producers::Producers;
 use crate::sessions::reply_cache::ReplyPage;
-use crate::shard::Shard;
+use crate::vhost::VhostState;
 use bytes::Bytes;
 use quorate_types::{GroupId, SessionId, simulation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,8 +28,8 @@ impl Machine {
     /// with thousands of settlements or publishes.
     pub fn take_changes(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         let keys = std::mem::take(&mut self.dirty).into_keys();
-        if let Some(shard) = self.shard_mut() {
-            keys.iter().for_each(|key| _ = shard.pack(*key));
+        if let Some(vhost) = self.vhost_mut() {
+            keys.iter().for_each(|key| _ = vhost.pack(*key));
         }
 
         keys.into_iter().map(|key| (key.encode(), self.row(key))).collect()
@@ -46,7 +46,7 @@ impl Machine {
     /// for each row, and a row has up to 256 messages. The iterator encodes the keys, so a caller can release its lock first.
     pub fn pages(&self) -> impl Iterator<Item = (Vec<u8>, Bytes)> + use<> {
         let mut rows = Vec::new();
-        self.shard().into_iter().flat_map(Shard::pages).for_each(|row| rows.push(row));
+        self.vhost().into_iter().flat_map(VhostState::pages).for_each(|row| rows.push(row));
 
         rows.into_iter().map(|(key, row)| (key.encode(), row))
     }
@@ -98,16 +98,16 @@ impl Machine {
         if let Some(unknown_key) = unknown_key {
             return Err(LoadError::Key(unknown_key));
         }
-        // A shard that is being restored does not have all of its rows yet. The last step of the restore calls
+        // A virtual host that is being restored does not have all of its rows yet. The last step of the restore calls
         // `finish_loading`.
-        if let GroupState::Shard(shard) = &mut machine.state
-            && !shard.is_restoring()
+        if let GroupState::Vhost(vhost) = &mut machine.state
+            && !vhost.is_restoring()
         {
             if source == RowSource::Foreign {
-                shard.check_foreign_rows()?;
-                refuse_if!(!shard.entries_match_blocks(), LoadError::contradiction(RowKey::EntryPage(0)));
+                vhost.check_foreign_rows()?;
+                refuse_if!(!vhost.entries_match_blocks(), LoadError::contradiction(RowKey::EntryPage(0)));
             }
-            shard.finish_loading(|session| machine.sessions.node(session).is_some())?;
+            vhost.finish_loading(|session| machine.sessions.node(session).is_some())?;
         }
         // Without rows the state machine is new, and its first checkpoint must write the initial rows.
         if !sorted.is_empty() {
@@ -118,7 +118,7 @@ impl Machine {
 
     fn keys(&self) -> BTreeSet<RowKey> {
         let mut keys = match &self.state {
-            GroupState::Shard(shard) => shard.row_keys(),
+            GroupState::Vhost(vhost) => vhost.row_keys(),
             GroupState::System(system) => system.keys(),
         };
         keys.extend([RowKey::Meta, RowKey::Limits]);
@@ -144,7 +144,7 @@ impl Machine {
             }
             (RowKey::ExpiredProducers, _) => (!expired.is_empty()).then(|| encode_row(expired)),
             (RowKey::FencedProducers, _) => (!fenced.is_empty()).then(|| encode_row(fenced)),
-            (_, GroupState::Shard(shard)) => shard.row(key),
+            (_, GroupState::Vhost(vhost)) => vhost.row(key),
             (_, GroupState::System(system)) => system.row(key),
         }
     }
@@ -159,7 +159,7 @@ impl Machine {
             ..Meta::default()
         };
         match &self.state {
-            GroupState::Shard(s) => Meta {
+            GroupState::Vhost(s) => Meta {
                 last_topic: s.last_topic_id,
                 last_queue: s.last_queue_id,
                 last_binding: s.last_binding,
@@ -196,10 +196,10 @@ impl Machine {
             RowKey::FencedProducers => self.sessions.producers.fenced = rows::decode(key, bytes)?,
             RowKey::ReplyPage(id, first) => self.load_reply_page(id, first, rows::decode(key, bytes)?)?,
             _ => match &mut self.state {
-                GroupState::Shard(shard) if key.is_packed_page() => {
-                    shard.load_page(key, bytes.clone(), source)?
+                GroupState::Vhost(vhost) if key.is_packed_page() => {
+                    vhost.load_page(key, bytes.clone(), source)?
                 }
-                GroupState::Shard(shard) => shard.load_row(key, bytes)?,
+                GroupState::Vhost(vhost) => vhost.load_row(key, bytes)?,
                 GroupState::System(system) => system.load_row(key, bytes)?,
             },
         }
@@ -214,7 +214,7 @@ impl Machine {
         (self.applied, self.now, self.hash) = (meta.applied, meta.now, meta.hash);
         self.sessions.last_id = meta.last_session;
         match &mut self.state {
-            GroupState::Shard(s) => {
+            GroupState::Vhost(s) => {
                 (s.last_topic_id, s.last_queue_id) = (meta.last_topic, meta.last_queue);
                 s.last_binding = meta.last_binding;
                 s.first_position = meta.first_position;

@@ -1,5 +1,5 @@
 //! [`Machine`], the state machine of one Raft group. It handles what all groups share (sessions, log time, the hash
-//! chain and the version) and passes every other operation to its [`Shard`] or [`System`].
+//! chain and the version) and passes every other operation to its [`VhostState`] or [`System`].
 //!
 //! The payloads of a log entry are in its [entry block](crate::block). The *hash chain* covers all applied
 //! entries and their results, so that replicas can detect divergence.
@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::op::applied::{Answer, Applied, Effect, Reply};
 use crate::op::batch::{Batch, Envelope, Origin};
 use crate::op::request::Request;
-use crate::op::{Commit, Op, ShardOp};
+use crate::op::{Commit, Op, VhostOp};
 use crate::op_error::OpError;
 use crate::rows::RowKey;
 use crate::rows::dirty::DirtyRows;
@@ -17,9 +17,9 @@ use crate::sessions::owner::SessionOwner;
 use crate::sessions::producers::ProducerView;
 use crate::sessions::reply_cache::EncodedReply;
 use crate::sessions::{NodeSession, Sessions};
-use crate::shard::Departure;
-use crate::shard::{Shard, Violation};
 use crate::system::System;
+use crate::vhost::Departure;
+use crate::vhost::{VhostState, Violation};
 use hash_chain::AppliedBatch;
 use quorate_types::{GroupId, Limits, LogId, Millis, ProducerName, SessionId, simulation};
 
@@ -34,7 +34,7 @@ pub use footprint::{Footprint, Growth};
 /// The part of the state that depends on the kind of group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum GroupState {
-    Shard(Box<Shard>),
+    Vhost(Box<VhostState>),
     System(Box<System>),
 }
 
@@ -76,7 +76,7 @@ impl Machine {
         let state = if group == GroupId::SYSTEM {
             GroupState::System(Box::default())
         } else {
-            GroupState::Shard(Box::default())
+            GroupState::Vhost(Box::default())
         };
         let mut dirty = DirtyRows::default();
         dirty.extend([RowKey::Meta, RowKey::Limits]);
@@ -99,15 +99,15 @@ impl Machine {
         self.now = self.now.max(batch.timestamp);
         let mut ctx = Context::new(id, self.now, self.limits.clone(), std::mem::take(&mut self.dirty));
         ctx.block = batch.block.clone();
-        if let Some(shard) = self.shard_mut() {
-            shard.discount_outage(previous_time, &mut ctx);
+        if let Some(vhost) = self.vhost_mut() {
+            vhost.discount_outage(previous_time, &mut ctx);
         }
 
         let mut fragment = fragments_fill_block(batch).then_some(0u32);
         let mut replies = Vec::with_capacity(batch.ops.len());
         for envelope in &batch.ops {
-            if let Some(shard) = self.shard_mut() {
-                shard.update_limited_queues(&mut ctx);
+            if let Some(vhost) = self.vhost_mut() {
+                vhost.update_limited_queues(&mut ctx);
             }
             replies.push(self.apply_operation(envelope, fragment, &mut ctx));
             let bytes = u32::try_from(envelope.op.fragment_bytes()).ok();
@@ -115,7 +115,7 @@ impl Machine {
         }
         let has_block = !batch.block.is_empty();
         match &mut self.state {
-            GroupState::Shard(shard) => shard.finish_entry(has_block, &mut ctx),
+            GroupState::Vhost(vhost) => vhost.finish_entry(has_block, &mut ctx),
             GroupState::System(_) if has_block => ctx.effects.push(Effect::DropBlock { index: id.index }),
             GroupState::System(_) => {}
         }
@@ -172,43 +172,43 @@ impl Machine {
     /// The log time at which a tick next has work to do. Equal to [`Self::now`] if work is due already.
     pub fn next_due(&self) -> Option<Millis> {
         let state_due = self
-            .shard()
-            .map_or_else(|| self.system().and_then(System::next_due), |shard| shard.next_due(self.now));
+            .vhost()
+            .map_or_else(|| self.system().and_then(System::next_due), |vhost| vhost.next_due(self.now));
         [state_due, self.sessions.next_expiry()].into_iter().flatten().min().map(|at| at.max(self.now))
     }
 
     /// Indexes of the log entries whose blocks are still needed, in ascending order.
     pub fn live_blocks(&self) -> Vec<u64> {
-        self.shard().map(Shard::live_blocks).unwrap_or_default()
+        self.vhost().map(VhostState::live_blocks).unwrap_or_default()
     }
 
-    /// The state of the shard; `None` for the system group.
-    pub fn shard(&self) -> Option<&Shard> {
+    /// The state of the virtual host; `None` for the system group.
+    pub fn vhost(&self) -> Option<&VhostState> {
         match &self.state {
-            GroupState::Shard(shard) => Some(shard),
+            GroupState::Vhost(vhost) => Some(vhost),
             GroupState::System(_) => None,
         }
     }
 
-    pub(crate) fn shard_mut(&mut self) -> Option<&mut Shard> {
+    pub(crate) fn vhost_mut(&mut self) -> Option<&mut VhostState> {
         match &mut self.state {
-            GroupState::Shard(shard) => Some(shard),
+            GroupState::Vhost(vhost) => Some(vhost),
             GroupState::System(_) => None,
         }
     }
 
-    /// The state of the system group; `None` for a shard.
+    /// The state of the system group; `None` for a virtual host.
     pub fn system(&self) -> Option<&System> {
         match &self.state {
             GroupState::System(system) => Some(system),
-            GroupState::Shard(_) => None,
+            GroupState::Vhost(_) => None,
         }
     }
 
     pub(crate) fn system_mut(&mut self) -> Option<&mut System> {
         match &mut self.state {
             GroupState::System(system) => Some(system),
-            GroupState::Shard(_) => None,
+            GroupState::Vhost(_) => None,
         }
     }
 
@@ -258,14 +258,14 @@ impl Machine {
         let producers =
             producers.map(|id| Violation(format!("the producer index does not match session {id}")));
         producers
-            .chain(self.shard().map(|shard| shard.check(self.now(), &self.limits)).unwrap_or_default())
+            .chain(self.vhost().map(|vhost| vhost.check(self.now(), &self.limits)).unwrap_or_default())
             .collect()
     }
 
     /// Checks only the invariants that are cheap to check, and returns the violations. [`Self::check`] checks all
     /// invariants.
     pub fn violations(&self) -> Vec<Violation> {
-        self.shard().map(Shard::violations).unwrap_or_default()
+        self.vhost().map(VhostState::violations).unwrap_or_default()
     }
 
     /// Applies one operation unless it is a retry or out of sequence, and caches the reply in its session.
@@ -316,9 +316,9 @@ impl Machine {
         ctx: &mut Context,
     ) -> Reply {
         match op {
-            Op::Shard(ShardOp::Publish(publishes)) if publishes.count() > 1 => {
+            Op::Vhost(VhostOp::Publish(publishes)) if publishes.count() > 1 => {
                 let commit = Commit { settles: Vec::new(), publishes: publishes.clone(), must_store: false };
-                self.execute_if_allowed(&ShardOp::Commit(Box::new(commit)).into(), origin, fragment, ctx)
+                self.execute_if_allowed(&VhostOp::Commit(Box::new(commit)).into(), origin, fragment, ctx)
             }
             _ => self.execute_if_allowed(op, origin, fragment, ctx),
         }
@@ -331,11 +331,11 @@ impl Machine {
         fragment: Option<u32>,
         ctx: &mut Context,
     ) -> Reply {
-        if self.shard().is_some_and(Shard::is_restoring) && !op.is_allowed_during_restore() {
+        if self.vhost().is_some_and(VhostState::is_restoring) && !op.is_allowed_during_restore() {
             return Err(OpError::VhostRestoring);
         }
-        // The shard is about to be replaced, so it must confirm no message.
-        if self.shard().is_some_and(Shard::awaits_restore) && op.fragment_bytes() > 0 {
+        // The virtual host is about to be replaced, so it must confirm no message.
+        if self.vhost().is_some_and(VhostState::awaits_restore) && op.fragment_bytes() > 0 {
             return Err(OpError::VhostRestoring);
         }
 
@@ -355,9 +355,9 @@ impl Machine {
     /// Ends a node's session, detaches its consumers and abandons the queues that it owns.
     pub(crate) fn end_node_session(&mut self, session: SessionId, reason: &OpError, ctx: &mut Context) {
         self.sessions.end(session, &mut ctx.dirty);
-        if let Some(shard) = self.shard_mut() {
-            shard.close_consumers(session, |_| true, reason, Departure::Lost, ctx);
-            shard.abandon_queues_of(session, ctx);
+        if let Some(vhost) = self.vhost_mut() {
+            vhost.close_consumers(session, |_| true, reason, Departure::Lost, ctx);
+            vhost.abandon_queues_of(session, ctx);
         }
     }
 

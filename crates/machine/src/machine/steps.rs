@@ -8,8 +8,10 @@ use super::Machine;
 use crate::context::STEPS_PER_LEASE;
 use crate::op::publishes::PublishView;
 use crate::op::settlement::Settlement;
-use crate::op::{CommitSettle, ConsumerIdentity, MqttOp, Op, ShardOp};
-use crate::shard::{Content, Messages, Queue, STEPS_PER_BINDING, STEPS_PER_CONTENT, STEPS_PER_ROUTE, Shard};
+use crate::op::{CommitSettle, ConsumerIdentity, MqttOp, Op, VhostOp};
+use crate::vhost::{
+    Content, Messages, Queue, STEPS_PER_BINDING, STEPS_PER_CONTENT, STEPS_PER_ROUTE, VhostState,
+};
 use quorate_types::mqtt::Subscription;
 use quorate_types::mqtt::TopicFilter;
 use quorate_types::{ConsumerId, TopicId};
@@ -49,40 +51,40 @@ impl Machine {
     /// The steps of an operation, up to `steps_max`. The estimate itself stops after that much work.
     fn estimate(&self, op: &Op, estimate: Estimate, steps_max: u64) -> u64 {
         let mut steps = self.base_steps(op);
-        let Some(shard) = self.shard() else { return steps };
+        let Some(vhost) = self.vhost() else { return steps };
         let mut add = |steps_of_part: &dyn Fn(u64) -> u64| {
             if steps < steps_max {
                 steps = steps.saturating_add(steps_of_part(steps_max - steps));
             }
         };
         match op {
-            Op::Shard(ShardOp::Settle { consumer, settlements }) => {
-                add(&|_| shard.steps_of_settle(*consumer, settlements));
+            Op::Vhost(VhostOp::Settle { consumer, settlements }) => {
+                add(&|_| vhost.steps_of_settle(*consumer, settlements));
             }
-            Op::Shard(ShardOp::Commit(commit)) => {
+            Op::Vhost(VhostOp::Commit(commit)) => {
                 for CommitSettle { queue, token, settlements, .. } in &commit.settles {
-                    let queue = shard.queue_names.get(queue);
-                    let holder = queue.and_then(|id| shard.consumer_by_token(*id, token));
+                    let queue = vhost.queue_names.get(queue);
+                    let holder = queue.and_then(|id| vhost.consumer_by_token(*id, token));
                     let Some(consumer) = holder else { continue };
-                    add(&|_| shard.steps_of_settle(consumer, settlements));
+                    add(&|_| vhost.steps_of_settle(consumer, settlements));
                 }
             }
-            Op::Shard(ShardOp::MoveDeadLetters { queue, runs }) => {
-                let topic = runs.first().and_then(|run| shard.destination_of(*queue, run.first));
+            Op::Vhost(VhostOp::MoveDeadLetters { queue, runs }) => {
+                let topic = runs.first().and_then(|run| vhost.destination_of(*queue, run.first));
 
                 // Dead letters that are not neighbours in their topic are routed one by one.
                 let count = runs.iter().fold(0, |count: u64, run| count.saturating_add(run.count));
-                add(&|_| topic.map_or(0, |topic| shard.routing_steps_bound(topic, count)));
+                add(&|_| topic.map_or(0, |topic| vhost.routing_steps_bound(topic, count)));
             }
-            Op::Shard(ShardOp::Mqtt(op)) => {
-                add(&|_| shard.steps_of_filter(op, estimate));
+            Op::Vhost(VhostOp::Mqtt(op)) => {
+                add(&|_| vhost.steps_of_filter(op, estimate));
             }
             _ => {}
         }
 
         for publish in op.publishes() {
-            add(&|remaining| match shard.topic_names.get(publish.topic) {
-                Some(topic) => shard.steps_of_routing(topic, &publish, estimate, remaining),
+            add(&|remaining| match vhost.topic_names.get(publish.topic) {
+                Some(topic) => vhost.steps_of_routing(topic, &publish, estimate, remaining),
                 None => STEPS_PER_ROUTE,
             });
         }
@@ -92,41 +94,41 @@ impl Machine {
     /// The steps of an operation apart from its publishes and settlements. An operation that checks forwarding or
     /// removes many bindings counts further steps while it is applied.
     pub(super) fn base_steps(&self, op: &Op) -> u64 {
-        let Some(shard) = self.shard() else { return 1 };
-        let Op::Shard(op) = op else { return 1 };
+        let Some(vhost) = self.vhost() else { return 1 };
+        let Op::Vhost(op) = op else { return 1 };
         match op {
-            ShardOp::Bind { selectors, .. } => 1 + selectors.len() as u64 * STEPS_PER_BINDING,
+            VhostOp::Bind { selectors, .. } => 1 + selectors.len() as u64 * STEPS_PER_BINDING,
             // The leases are granted at the end of the entry.
-            ShardOp::Attach { queue, credit, identity, mode, held, .. } => {
+            VhostOp::Attach { queue, credit, identity, mode, held, .. } => {
                 let credit = if mode.is_passive() { 0 } else { *credit };
-                let queue = shard.find_queue(queue.as_str());
-                let steps = queue.map_or(0, |queue| shard.steps_of_attach(queue, credit, *identity));
+                let queue = vhost.find_queue(queue.as_str());
+                let steps = queue.map_or(0, |queue| vhost.steps_of_attach(queue, credit, *identity));
                 1 + steps + held.len() as u64 * STEPS_PER_LEASE
             }
-            ShardOp::SetCredit { consumer, credit } => {
-                1 + shard.queue_of(*consumer).map_or(0, |queue| steps_of_grants(queue, *credit))
+            VhostOp::SetCredit { consumer, credit } => {
+                1 + vhost.queue_of(*consumer).map_or(0, |queue| steps_of_grants(queue, *credit))
             }
-            ShardOp::ReportSent { consumer, .. } => {
+            VhostOp::ReportSent { consumer, .. } => {
                 let granted_max = self.limits.unsent_messages_max;
-                1 + shard.queue_of(*consumer).map_or(0, |queue| steps_of_grants(queue, granted_max))
+                1 + vhost.queue_of(*consumer).map_or(0, |queue| steps_of_grants(queue, granted_max))
             }
-            ShardOp::SetPaused { queue, paused: false, .. } => {
-                let leases = shard.find_queue(queue.as_str()).map_or(0, |s| {
+            VhostOp::SetPaused { queue, paused: false, .. } => {
+                let leases = vhost.find_queue(queue.as_str()).map_or(0, |s| {
                     // Each new lease takes the rest of a ready run or completes a consumer's share, and needs credit.
                     let consumers = s.consumers.len() as u64;
                     (s.ready.len() as u64 + consumers).min(consumers * u64::from(self.limits.credit_max))
                 });
                 1 + leases * STEPS_PER_LEASE
             }
-            ShardOp::Detach { consumer, .. } => {
-                1 + shard.steps_of_requeue(*consumer) + shard.steps_of_leaving(*consumer)
+            VhostOp::Detach { consumer, .. } => {
+                1 + vhost.steps_of_requeue(*consumer) + vhost.steps_of_leaving(*consumer)
             }
-            ShardOp::MakePassive { consumer } => 1 + shard.steps_of_leaving(*consumer),
-            ShardOp::Pull { .. } => 1 + STEPS_PER_LEASE,
-            ShardOp::DeleteQueue { queue, .. } => {
-                1 + shard.find_queue(queue.as_str()).map_or(0, Queue::deletion_steps)
+            VhostOp::MakePassive { consumer } => 1 + vhost.steps_of_leaving(*consumer),
+            VhostOp::Pull { .. } => 1 + STEPS_PER_LEASE,
+            VhostOp::DeleteQueue { queue, .. } => {
+                1 + vhost.find_queue(queue.as_str()).map_or(0, Queue::deletion_steps)
             }
-            ShardOp::Mqtt(op) => 1 + shard.steps_of_mqtt(op),
+            VhostOp::Mqtt(op) => 1 + vhost.steps_of_mqtt(op),
             _ => 1,
         }
     }
@@ -137,7 +139,7 @@ fn steps_of_grants(queue: &Queue, credit: u32) -> u64 {
     (queue.ready.len() as u64).min(credit.into()) * STEPS_PER_LEASE
 }
 
-impl Shard {
+impl VhostState {
     fn queue_of(&self, consumer: ConsumerId) -> Option<&Queue> {
         self.queues.get(&self.consumers.get(&consumer)?.queue)
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The events of one applied log entry.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryEvents<'a> {
-    /// See [`crate::Shard::timeline`].
+    /// See [`crate::VhostState::timeline`].
     pub timeline: u64,
     /// The index of the entry.
     pub index: u64,
@@ -32,7 +32,7 @@ pub struct MessageEvent {
     pub kind: EventKind,
 }
 
-/// Identifies a message within a shard. A message gets another one in each topic that it enters.
+/// Identifies a message within a virtual host. A message gets another one in each topic that it enters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MessageRef {
     /// The topic.

@@ -159,11 +159,6 @@ impl KeyHash {
         Self::of([self.0, self.1, topic.get()].map(u64::to_le_bytes).as_flattened())
     }
 
-    /// The low 64 bits, which select the key's shard in a topic that is spread by key.
-    pub(crate) fn low(self) -> u64 {
-        self.0
-    }
-
     /// Whether this is the hash of a key, and not [`Self::NONE`].
     #[must_use]
     pub fn is_some(self) -> bool {

@@ -82,13 +82,13 @@ pub enum Answer {
         /// Number of queues that the message was removed from. They count it as purged.
         queues: u32,
     },
-    /// The answer to `CreateVhost`, to `CancelVhostDeletion` and to the start of a restore.
+    /// The answer to `CreateVhost` and to the start of a restore.
     VhostCreated {
         /// The id of the virtual host.
         id: VhostId,
-        /// The Raft group of each shard, in shard order.
-        groups: Vec<GroupId>,
-        /// The current revision of the virtual host, at which the proposer must open its shards.
+        /// The Raft group of the virtual host.
+        group: GroupId,
+        /// The current revision of the virtual host, at which the proposer must open it.
         revision: u64,
     },
     /// The answer to `Restore`.
@@ -133,7 +133,7 @@ pub enum Answer {
         /// Whether the session existed, and continues.
         is_resumed: bool,
 
-        /// Whether the connection must wait for [an earlier will](crate::Shard::has_due_will).
+        /// Whether the connection must wait for [an earlier will](crate::VhostState::has_due_will).
         has_due_will: bool,
         /// The index of the log entry.
         index: u64,

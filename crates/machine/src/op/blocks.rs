@@ -7,7 +7,7 @@ use crate::message::options::MessageOptions;
 use quorate_types::{QueueId, TopicId};
 use serde::{Deserialize, Serialize};
 
-/// One part of [`crate::ShardOp::Rewrite`].
+/// One part of [`crate::VhostOp::Rewrite`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rewrite {
     /// Frees the disk space of the messages that are no longer needed. It has one fragment for each run.

@@ -1,6 +1,6 @@
-//! The hash of a shard's content, which verifies that a restore is complete.
+//! The hash of a virtual host's content, which verifies that a restore is complete.
 //!
-//! It is a sum over rows, so each restore step can add its own rows and no log entry has to read the whole shard.
+//! It is a sum over rows, so each restore step can add its own rows and no log entry has to read the whole virtual host.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The arguments of [`crate::ShardOp::ResolveDeadLetters`] and [`crate::ShardOp::MoveDeadLetters`].
+//! The arguments of [`crate::VhostOp::ResolveDeadLetters`] and [`crate::VhostOp::MoveDeadLetters`].
 
 use crate::message::options::MessageOptions;
 use bytes::Bytes;

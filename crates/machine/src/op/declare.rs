@@ -1,6 +1,6 @@
 //! [`Declare`]: the one operation with which clients create a topic, a queue or a stream.
 
-use super::{Op, ShardOp, Start};
+use super::{Op, Start, VhostOp};
 use crate::{Entity, OpError};
 use quorate_topology::{Declaration, Difference, Owner};
 use quorate_types::{QueueName, Selector, TopicName};
@@ -85,7 +85,7 @@ impl Declare {
     }
 }
 
-impl From<Declare> for ShardOp {
+impl From<Declare> for VhostOp {
     fn from(declare: Declare) -> Self {
         Self::Declare(Box::new(declare))
     }
@@ -93,6 +93,6 @@ impl From<Declare> for ShardOp {
 
 impl From<Declare> for Op {
     fn from(declare: Declare) -> Self {
-        Self::Shard(declare.into())
+        Self::Vhost(declare.into())
     }
 }

@@ -21,10 +21,10 @@ pub(crate) mod request;
 pub(crate) mod restore;
 mod session;
 pub(crate) mod settlement;
-mod shard;
 pub(crate) mod split_publish;
 mod start;
 mod system;
+mod vhost;
 
 pub use blocks::{
     CompactedBlock, Match, MeasuredRun, MovedBlock, MovedFragments, RetainedRun, Rewrite, RunLocation, RunRef,
@@ -37,9 +37,9 @@ pub(crate) use mqtt::{HandshakeStep, MqttConnect, MqttOp, MqttUser, MqttWill};
 pub use node_record::NodeRecord;
 pub use publish::{Commit, CommitSettle, Publish, PublishRun};
 pub use session::{NodeFailure, SessionOp};
-pub use shard::ShardOp;
 pub use start::{SeekTo, Start};
 pub use system::SystemOp;
+pub use vhost::VhostOp;
 
 use crate::codec;
 use publishes::{PublishView, Publishes};
@@ -52,8 +52,8 @@ use settlement::Settlement;
 pub enum Op {
     /// An operation on the sessions of any group.
     Session(SessionOp),
-    /// An operation of a shard.
-    Shard(ShardOp),
+    /// An operation of a virtual host.
+    Vhost(VhostOp),
     /// An operation of the system group.
     System(SystemOp),
     /// Runs the timer tasks that are due at the current log time, within the entry's work budget.
@@ -84,7 +84,7 @@ impl Op {
     /// The publishes in this operation, in order. The entry's block has one fragment for each.
     pub fn publishes(&self) -> impl Iterator<Item = PublishView<'_>> {
         let publishes = match self {
-            Self::Shard(op) => op.publishes(),
+            Self::Vhost(op) => op.publishes(),
             _ => None,
         };
         publishes.into_iter().flat_map(Publishes::iter)
@@ -93,8 +93,8 @@ impl Op {
     /// The publishes, if each has a result of its own. The node may then send them [in parts](crate::SplitPublish).
     pub fn batch(&self) -> Option<&Publishes> {
         match self {
-            Self::Shard(ShardOp::Publish(publishes)) => Some(publishes),
-            Self::Shard(ShardOp::Mqtt(op)) => match &**op {
+            Self::Vhost(VhostOp::Publish(publishes)) => Some(publishes),
+            Self::Vhost(VhostOp::Mqtt(op)) => match &**op {
                 MqttOp::Publish { publishes, .. } => Some(publishes),
                 _ => None,
             },
@@ -105,8 +105,8 @@ impl Op {
     /// Replaces the publishes of a [batch](Self::batch).
     pub fn replace_batch(&mut self, part: Publishes) {
         match self {
-            Self::Shard(ShardOp::Publish(publishes)) => *publishes = part,
-            Self::Shard(ShardOp::Mqtt(op)) => {
+            Self::Vhost(VhostOp::Publish(publishes)) => *publishes = part,
+            Self::Vhost(VhostOp::Mqtt(op)) => {
                 if let MqttOp::Publish { publishes, .. } = &mut **op {
                     *publishes = part;
                 }
@@ -125,11 +125,11 @@ impl Op {
 
     /// Number of bytes of the entry block (see [`crate::block`]) that belong to this operation.
     pub fn fragment_bytes(&self) -> u64 {
-        let Self::Shard(op) = self else { return 0 };
+        let Self::Vhost(op) = self else { return 0 };
 
         match op {
-            ShardOp::Restore(restore) => restore.fragment_bytes(),
-            ShardOp::Rewrite(rewrites) => rewrites.iter().map(Rewrite::fragment_bytes).sum(),
+            VhostOp::Restore(restore) => restore.fragment_bytes(),
+            VhostOp::Rewrite(rewrites) => rewrites.iter().map(Rewrite::fragment_bytes).sum(),
             _ => op.publishes().map_or(0, Publishes::fragment_bytes),
         }
     }
@@ -137,21 +137,21 @@ impl Op {
     /// The approximate heap memory of the operation, in bytes. Used to limit the size of operation queues and log
     /// entries.
     pub fn heap_bytes(&self) -> usize {
-        let Self::Shard(op) = self else { return codec::encoded_len(self) };
+        let Self::Vhost(op) = self else { return codec::encoded_len(self) };
 
         match op {
-            ShardOp::Settle { settlements, .. } => Settlement::total_bytes(settlements),
-            ShardOp::Publish(publishes) => publishes.bytes(),
-            ShardOp::Commit(commit) => {
+            VhostOp::Settle { settlements, .. } => Settlement::total_bytes(settlements),
+            VhostOp::Publish(publishes) => publishes.bytes(),
+            VhostOp::Commit(commit) => {
                 let settle = |s: &CommitSettle| {
                     size_of_val(s) + s.queue.as_str().len() + Settlement::total_bytes(&s.settlements)
                 };
                 let settles: usize = commit.settles.iter().map(settle).sum();
                 size_of::<Commit>() + settles + commit.publishes.bytes()
             }
-            ShardOp::Restore(restore) => restore.heap_bytes(),
-            ShardOp::Backfill { matches, .. } => size_of_val(matches.as_slice()),
-            ShardOp::MoveDeadLetters { runs, .. } => runs
+            VhostOp::Restore(restore) => restore.heap_bytes(),
+            VhostOp::Backfill { matches, .. } => size_of_val(matches.as_slice()),
+            VhostOp::MoveDeadLetters { runs, .. } => runs
                 .iter()
                 .map(|run| {
                     size_of_val(run)
@@ -159,7 +159,7 @@ impl Op {
                         + run.content.as_ref().map_or(0, |content| content.len())
                 })
                 .sum(),
-            ShardOp::Rewrite(rewrites) => rewrites.iter().map(Rewrite::heap_bytes).sum(),
+            VhostOp::Rewrite(rewrites) => rewrites.iter().map(Rewrite::heap_bytes).sum(),
             // The other operations are rare, but some contain long lists or strings, so their encoded length is used.
             _ => codec::encoded_len(self),
         }
@@ -184,7 +184,7 @@ mod tests {
             settlements: vec![settlement],
         };
         let commit = Commit { settles: vec![settle; 100], publishes: Publishes::new(&[]), must_store: true };
-        let op = Op::Shard(ShardOp::Commit(Box::new(commit)));
+        let op = Op::Vhost(VhostOp::Commit(Box::new(commit)));
         let mut encoded = Vec::new();
         codec::append(&mut encoded, &op);
         assert!(op.heap_bytes() >= encoded.len(), "{} < {}", op.heap_bytes(), encoded.len());

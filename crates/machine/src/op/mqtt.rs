@@ -1,7 +1,7 @@
 //! [`MqttOp`]: the operations on MQTT sessions, wills and retained messages.
 
 use super::publishes::Publishes;
-use super::{Op, ShardOp};
+use super::{Op, VhostOp};
 use crate::message::options::MessageOptions;
 use bytes::Bytes;
 use quorate_types::mqtt::{ClientId, Subscription, TopicFilter, TopicPath};
@@ -11,13 +11,13 @@ use std::time::Duration;
 
 /// An operation of MQTT.
 ///
-/// A connection is the only consumer of its session's queue. It acks with [`ShardOp::Settle`], and ends with
-/// [`ShardOp::Detach`]. It *withholds* a message that its user may not read with [`crate::Verdict::Release`]. That message keeps its
+/// A connection is the only consumer of its session's queue. It acks with [`VhostOp::Settle`], and ends with
+/// [`VhostOp::Detach`]. It *withholds* a message that its user may not read with [`crate::Verdict::Release`]. That message keeps its
 /// position, and later messages pass it.
 ///
 /// An operation that names a consumer is refused (`CONSUMER_NOT_FOUND`) after that connection has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(clippy::large_enum_variant, reason = "`ShardOp` already keeps it in a box")]
+#[expect(clippy::large_enum_variant, reason = "`VhostOp` already keeps it in a box")]
 pub enum MqttOp {
     /// Ends the former connection of a session. Resumes, replaces or creates the session, and attaches a consumer.
     ///
@@ -66,7 +66,7 @@ pub enum MqttOp {
         /// At most [`crate::Settlement::PER_OP_MAX`] steps, in order.
         steps: Vec<HandshakeStep>,
     },
-    /// Publishes and removes a will that is [due](crate::Shard::due_wills), whatever the limits of its queues. Does nothing
+    /// Publishes and removes a will that is [due](crate::VhostState::due_wills), whatever the limits of its queues. Does nothing
     /// if the will is gone, or if its client has an earlier one.
     PublishWill {
         /// The number of the will.
@@ -82,7 +82,7 @@ pub enum MqttOp {
     /// Asks a connection to submit the packets that it has received, because its client has connected again. A takeover would
     /// refuse its last messages, and would publish the will although the client has sent `DISCONNECT`.
     ///
-    /// Does nothing if that connection has ended. See [`crate::Shard::awaits_flush`].
+    /// Does nothing if that connection has ended. See [`crate::VhostState::awaits_flush`].
     RequestFlush {
         /// The former connection.
         former: ConsumerId,
@@ -208,7 +208,7 @@ impl MqttOp {
     }
 }
 
-impl From<MqttOp> for ShardOp {
+impl From<MqttOp> for VhostOp {
     fn from(op: MqttOp) -> Self {
         Self::Mqtt(Box::new(op))
     }
@@ -216,6 +216,6 @@ impl From<MqttOp> for ShardOp {
 
 impl From<MqttOp> for Op {
     fn from(op: MqttOp) -> Self {
-        Self::Shard(op.into())
+        Self::Vhost(op.into())
     }
 }

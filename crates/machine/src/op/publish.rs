@@ -2,7 +2,7 @@
 
 use super::publishes::{PublishView, Publishes, PublishesBuilder, RunView, Runs};
 use super::settlement::Settlement;
-use super::{ConsumerToken, Op, ShardOp};
+use super::{ConsumerToken, Op, VhostOp};
 use crate::message::options::MessageOptions;
 use quorate_types::{QueueName, RoutingKey, TopicName};
 use serde::{Deserialize, Serialize};
@@ -82,7 +82,7 @@ impl Publish {
 
 impl From<Publish> for Op {
     fn from(publish: Publish) -> Self {
-        ShardOp::Publish(Publishes::new([&publish])).into()
+        VhostOp::Publish(Publishes::new([&publish])).into()
     }
 }
 

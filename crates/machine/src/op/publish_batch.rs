@@ -133,7 +133,7 @@ impl PublishBatch {
 
 impl BatchedMessage {
     fn can_share_publish(&self, next: &NewMessage<'_>) -> bool {
-        // The shard recognizes a duplicate only if it is alone in its publish.
+        // The virtual host recognizes a duplicate only if it is alone in its publish.
         let has_id = self.options.message_id.is_some() || next.options.message_id.is_some();
 
         next.may_share_outcome && !has_id

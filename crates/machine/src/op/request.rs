@@ -1,7 +1,7 @@
 //! The removals for which a user asks with an operation. The gate allows them only during that operation.
 
 use crate::op::settlement::Verdict;
-use crate::op::{DeadLetterAction, MqttOp, Op, ShardOp};
+use crate::op::{DeadLetterAction, MqttOp, Op, VhostOp};
 
 /// The request that is being applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,12 +23,12 @@ impl Request {
     /// An operation can have many settlements, so each becomes the request only while it is applied.
     pub(crate) fn of(op: &Op) -> Self {
         match op {
-            Op::Shard(ShardOp::Cancel { offset, .. }) => Self::Cancel(*offset),
-            Op::Shard(ShardOp::ResolveDeadLetters { action: DeadLetterAction::Redrive, .. }) => Self::Redrive,
-            Op::Shard(ShardOp::ResolveDeadLetters { action: DeadLetterAction::Discard, .. }) => Self::Discard,
-            Op::Shard(ShardOp::DeleteQueue { .. }) => Self::DeleteQueue,
-            Op::Shard(ShardOp::DeleteTopic { .. }) => Self::DeleteTopic,
-            Op::Shard(ShardOp::Mqtt(op)) if matches!(**op, MqttOp::Screen { .. }) => Self::Screen,
+            Op::Vhost(VhostOp::Cancel { offset, .. }) => Self::Cancel(*offset),
+            Op::Vhost(VhostOp::ResolveDeadLetters { action: DeadLetterAction::Redrive, .. }) => Self::Redrive,
+            Op::Vhost(VhostOp::ResolveDeadLetters { action: DeadLetterAction::Discard, .. }) => Self::Discard,
+            Op::Vhost(VhostOp::DeleteQueue { .. }) => Self::DeleteQueue,
+            Op::Vhost(VhostOp::DeleteTopic { .. }) => Self::DeleteTopic,
+            Op::Vhost(VhostOp::Mqtt(op)) if matches!(**op, MqttOp::Screen { .. }) => Self::Screen,
             _ => Self::None,
         }
     }

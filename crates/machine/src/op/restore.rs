@@ -5,18 +5,18 @@ pub use super::content_hash::ContentHash;
 use crate::Link;
 use crate::rows::{self, RowKey};
 use bytes::Bytes;
-use quorate_types::{Millis, NodeId, ShardPlace, VhostId, VhostName};
+use quorate_types::{Millis, NodeId, VhostId, VhostName};
 use serde::{Deserialize, Serialize};
 
 /// A random id that distinguishes one restore from all others.
 pub type RestoreToken = [u8; 16];
 
-/// One step of a restore on one shard. Answer: [`crate::Answer::Restored`].
+/// One step of the restore of a virtual host. Answer: [`crate::Answer::Restored`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
     /// The restore that this step belongs to.
     pub token: RestoreToken,
-    /// The number of the step on this shard, from 0. A step that was already applied is answered but not applied again.
+    /// The number of the step, from 0. A step that was already applied is answered but not applied again.
     /// A step that skips a number is refused.
     pub number: u64,
     /// The content of the step.
@@ -26,22 +26,20 @@ pub struct Restore {
 /// The content of one restore step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreStep {
-    /// The first step, which starts the restore. The shard must be empty.
-    Begin(ShardHeader),
+    /// The first step, which starts the restore. The virtual host must be empty.
+    Begin(VhostHeader),
     /// Loads rows of any kind except block rows.
     Rows(Vec<EncodedRow>),
     /// Loads block rows. The log entry's block contains their payloads, in the same order.
     Blocks(Vec<RestoreEntry>),
-    /// The last step, which checks the rows and makes the shard operational.
+    /// The last step, which checks the rows and makes the virtual host operational.
     End,
 }
 
-/// The data that a shard needs before it can load the rows of a backup.
+/// The data that a virtual host needs before it can load the rows of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShardHeader {
-    /// The number of the source shard, and the shard count of its virtual host. The restored shard must have the same.
-    pub place: ShardPlace,
-    /// The log time of the backup. The restored shard's log time is advanced to at least this value.
+pub struct VhostHeader {
+    /// The log time of the backup. The restored virtual host's log time is advanced to at least this value.
     pub now: Millis,
     /// The last topic id that was assigned.
     pub last_topic: u64,
@@ -78,20 +76,18 @@ pub enum VhostRestore {
     /// created it. Answer: [`crate::Answer::VhostCreated`].
     ///
     /// If another virtual host has this name, the operation is refused unless `replaces` identifies that virtual host, which
-    /// is then deleted first. The proposer must have closed its shards, as for a deletion.
+    /// is then deleted first. The proposer must have closed it, as for a deletion.
     Begin {
         /// The name of the virtual host.
         vhost: VhostName,
-        /// The number of shards.
-        shards: u32,
         /// The restore that creates the virtual host.
         token: RestoreToken,
-        /// The id of the existing, empty virtual host to replace, and the revision at which its shards were closed.
+        /// The id of the existing, empty virtual host to replace, and the revision at which it was closed.
         replaces: Option<(VhostId, u64)>,
         /// These nodes get replicas only if there are too few others.
         silent_nodes: Vec<NodeId>,
     },
-    /// Opens the virtual host after all of its shards have been restored.
+    /// Opens the virtual host after its content has been restored.
     Open {
         /// The virtual host to open.
         id: VhostId,
@@ -107,7 +103,7 @@ pub enum VhostRestore {
 }
 
 impl Restore {
-    /// The links that this step would store. The shard refuses a step with a row that cannot be decoded.
+    /// The links that this step would store. The virtual host refuses a step with a row that cannot be decoded.
     pub fn links(&self) -> impl Iterator<Item = Link> {
         self.rows().filter_map(|row| {
             let key = RowKey::decode(&row.key).filter(|key| matches!(key, RowKey::Link(_)))?;
@@ -137,7 +133,7 @@ impl Restore {
     }
 }
 
-/// The progress of a restore on one shard.
+/// The progress of the restore of a virtual host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RestoreProgress {
     pub(crate) token: RestoreToken,

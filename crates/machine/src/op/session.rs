@@ -24,7 +24,7 @@ pub enum SessionOp {
         /// The session expires after it has been idle for this long. Clamped to between 1 second and 7 days.
         timeout: Duration,
     },
-    /// Opens a producer: a named session with a shard, which a client can resume after a restart.
+    /// Opens a producer: a named session with a virtual host, which a client can resume after a restart.
     ///
     /// Reopening a producer from another instance creates a new session that inherits the last sequence number and the
     /// reply cache. The previous session is fenced (`PRODUCER_FENCED`). Answer: [`crate::Answer::ProducerOpened`].

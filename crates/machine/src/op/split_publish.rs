@@ -1,8 +1,8 @@
 //! Continues a batch of single messages that one operation could not route.
 //!
-//! A node sizes its batches for the bindings that it knows, but another user can add bindings while a batch is in flight. The shard
-//! then stores the first publishes of the batch, and *interrupts* the node's session, so that no later operation overtakes the others.
-//! The node sends those in smaller parts, and the publisher receives one answer for the whole batch.
+//! A node sizes its batches for the bindings that it knows, but another user can add bindings while a batch is in flight. The
+//! virtual host then stores the first publishes of the batch, and *interrupts* the node's session, so that no later operation
+//! overtakes the others. The node sends those in smaller parts, and the publisher receives one answer for the whole batch.
 
 use super::applied::{Appended, Discarded};
 use super::publishes::{PublishView, Publishes, PublishesBuilder, RunView, Runs};

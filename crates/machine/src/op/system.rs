@@ -11,11 +11,11 @@ use quorate_types::{GroupId, NodeId, VhostId, VhostName, Voter};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// An operation of the system group. A shard refuses it.
+/// An operation of the system group. Every other group refuses it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SystemOp {
     // Nodes.
-    /// Initializes a new cluster: records its nodes, and creates the virtual host `/` with one shard.
+    /// Initializes a new cluster: records its nodes, and creates the virtual host `/`.
     FormCluster {
         /// The initial nodes, each with its own id.
         nodes: Vec<NodeRecord>,
@@ -96,30 +96,19 @@ pub enum SystemOp {
         to: Vec<NodeId>,
     },
 
-    /// Gives a shard whose group has permanently lost its majority a new group, which starts from one surviving replica.
+    /// Gives a virtual host whose group has permanently lost its majority a new group, which starts from one surviving replica.
     RecoverGroup(RecoverySource),
 
     // Virtual hosts.
-    /// Creates a virtual host and places its shards on nodes. If the virtual host already exists with the same number of
-    /// shards, its revision is raised, which makes a concurrent deletion fail. Answer:
-    /// [`crate::Answer::VhostCreated`].
+    /// Creates a virtual host and places its replicas on nodes. If the virtual host already exists, its revision is raised,
+    /// which makes a concurrent deletion fail. Answer: [`crate::Answer::VhostCreated`].
     CreateVhost {
         /// The name of the virtual host.
         vhost: VhostName,
-        /// The number of shards. It cannot be changed later.
-        shards: u32,
         /// These nodes get replicas only if there are too few others.
         silent_nodes: Vec<NodeId>,
     },
-    /// Raises the revision of a virtual host after its deletion was refused, so that the shards which the deletion had
-    /// closed can be opened again. Answer: [`crate::Answer::VhostCreated`].
-    CancelVhostDeletion {
-        /// The name of the virtual host.
-        vhost: VhostName,
-        /// The id of the virtual host. If it has been deleted in the meantime, it is not created again.
-        id: VhostId,
-    },
-    /// Deletes a virtual host. The proposer must have closed all of its shards at this revision.
+    /// Deletes a virtual host. The proposer must have closed it at this revision.
     DeleteVhost {
         /// The name of the virtual host.
         vhost: VhostName,

@@ -3,9 +3,7 @@
 //! Variants are encoded by their position, so add new ones at the end.
 
 use quorate_topology::SettingError;
-use quorate_types::{
-    ConsumerId, GroupId, NodeId, ProducerName, QueueName, SessionId, ShardsError, TopicName,
-};
+use quorate_types::{ConsumerId, GroupId, NodeId, ProducerName, QueueName, SessionId, TopicName};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -15,9 +13,9 @@ use crate::Entity;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum Invalid {
     // Operations that reach the wrong group or have the wrong origin.
-    #[error("group 0 holds no topics: send this operation to a shard of the virtual host")]
-    NeedsShard,
-    #[error("group {0} is a shard: send this operation to group 0")]
+    #[error("group 0 holds no topics: send this operation to the group of a virtual host")]
+    NeedsVhost,
+    #[error("group {0} belongs to a virtual host: send this operation to group 0")]
     NeedsSystemGroup(GroupId),
     #[error("this operation needs a session and a sequence number")]
     NeedsSession,
@@ -37,10 +35,6 @@ pub enum Invalid {
     ExpireClientSession(SessionId),
 
     // Virtual hosts, topics and queues.
-    #[error("{}", ShardsError(*.0))]
-    ShardCount(u32),
-    #[error("the default virtual host has one shard, but the backup has {0}: restore it under another name")]
-    DefaultVhostShards(u32),
     #[error("the cluster has no nodes yet: wait until it has formed")]
     NoNodes,
     #[error("the topic name is invalid: use 1 to 255 bytes without control characters")]
@@ -162,8 +156,6 @@ pub enum Invalid {
     CancelInCompactedTopic(TopicName),
 
     // MQTT.
-    #[error("MQTT needs a virtual host with one shard, and this virtual host has several")]
-    MqttWithShards,
     #[error("a message that is retained or has QoS 1 or 2 must be alone in its publish")]
     MqttPublishInBatch,
 }
@@ -188,11 +180,9 @@ pub enum RestoreError {
     StepOutOfOrder(u64),
     #[error("a step has more than {max} rows")]
     StepTooLarge { max: usize },
-    #[error("the shard is not empty")]
-    ShardNotEmpty,
-    #[error("the backup is of another shard")]
-    OtherShard,
-    #[error("the backup has more producers than a shard allows")]
+    #[error("it is not empty")]
+    VhostNotEmpty,
+    #[error("the backup has more producers than a virtual host allows")]
     TooManyProducers,
     #[error("the backup has more producers than its header declares")]
     UndeclaredProducer,
@@ -204,6 +194,6 @@ pub enum RestoreError {
     UnreadableRow(Vec<u8>),
     #[error("the row with the key {0:02x?} contradicts other rows of the backup")]
     ConflictingRow(Vec<u8>),
-    #[error("the rows of the backup do not form a consistent shard")]
+    #[error("the rows of the backup do not form a consistent virtual host")]
     Inconsistent,
 }

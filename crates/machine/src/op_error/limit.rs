@@ -29,22 +29,24 @@ pub enum Limit {
     )]
     UserSize { max: usize },
 
-    // Limits of a shard.
-    #[error("the shard has reached its limit of {max} sessions: close some, or wait until idle ones expire")]
+    // Limits of a virtual host.
+    #[error(
+        "the virtual host has reached its limit of {max} sessions: close some, or wait until idle ones expire"
+    )]
     Sessions { max: u32 },
     #[error(
-        "this user or address has reached its limit of {max} sessions on the shard: close some, or wait until idle ones expire"
+        "this user or address has reached its limit of {max} sessions in the virtual host: close some, or wait until idle ones expire"
     )]
     SessionsOfOwner { max: u32 },
-    #[error("the shard has reached its limit of {max} producers: delete unused producers")]
+    #[error("the virtual host has reached its limit of {max} producers: delete unused producers")]
     Producers { max: u32 },
     #[error(
-        "producer {producer} was not created, because this user or address has reached its limit of {max} producers on the shard: delete unused producers"
+        "producer {producer} was not created, because this user or address has reached its limit of {max} producers in the virtual host: delete unused producers"
     )]
     ProducersOfOwner { producer: ProducerName, max: u32 },
-    #[error("the shard has reached its limit of {max} topics: delete unused topics")]
+    #[error("the virtual host has reached its limit of {max} topics: delete unused topics")]
     Topics { max: u32 },
-    #[error("the shard has reached its limit of {max} queues: delete unused queues")]
+    #[error("the virtual host has reached its limit of {max} queues: delete unused queues")]
     Queues { max: u32 },
 
     // Limits of a topic or a queue.
@@ -75,8 +77,10 @@ pub enum Limit {
     // Limits of annotations.
     #[error("the annotations would have {bytes} bytes, and the limit is {max}: shorten them, or remove some")]
     Annotations { bytes: u64, max: u64 },
-    #[error("the shard has reached its limit of {max} bytes of annotations: delete unused topics and queues")]
-    ShardAnnotations { max: u32 },
+    #[error(
+        "the virtual host has reached its limit of {max} bytes of annotations: delete unused topics and queues"
+    )]
+    VhostAnnotations { max: u32 },
 
     // Limits of one request.
     #[error("the publish has more than {max} messages: send it in parts")]
@@ -102,7 +106,7 @@ pub enum Limit {
     )]
     PulledMessages { max: u64 },
     #[error(
-        "the patterns with many wildcards would have more than {max} words in this shard: use fewer wildcards, or remove such bindings"
+        "the patterns with many wildcards would have more than {max} words in this virtual host: use fewer wildcards, or remove such bindings"
     )]
     ComplexPatterns { max: u64 },
 

@@ -44,8 +44,6 @@ pub enum OpError {
     Invalid(#[from] Invalid),
     #[error(transparent)]
     Limit(#[from] Limit),
-    #[error(transparent)]
-    WrongShard(#[from] WrongShard),
     #[error("the virtual host cannot be restored: {0}; delete the virtual host before you try again")]
     Restore(#[from] RestoreError),
 
@@ -92,10 +90,6 @@ pub enum OpError {
         "{0} cannot be created, because its virtual host is being deleted: create the virtual host again first"
     )]
     VhostClosed(Entity),
-    #[error(
-        "virtual host {vhost} already exists with a shard count of {shards}, which cannot be changed: choose another name"
-    )]
-    VhostExists { vhost: VhostName, shards: usize },
     #[error("the virtual host is not empty (topics: {topics}, queues: {queues}): delete them first")]
     VhostNotEmpty { topics: usize, queues: usize },
     #[error("the default virtual host cannot be deleted")]
@@ -134,10 +128,6 @@ pub enum OpError {
     UsedAsAlternateTopic { topic: TopicName, of: TopicName },
     #[error("topic {0} was not deleted, because it has bindings: remove them first")]
     TopicHasBindings(TopicName),
-    #[error(
-        "{from} would forward messages to topic {to} on every shard, but topic {to} is on one shard only: use a topic that is spread by key"
-    )]
-    TargetNotSpread { from: Entity, to: TopicName },
     #[error("queue {0} does not exist")]
     QueueNotFound(QueueName),
     #[error("queue {0} was deleted")]
@@ -211,10 +201,6 @@ pub enum OpError {
         "the commit was not applied, because topic {0} already has a message with this id: use another message id, or none"
     )]
     AlreadyPublished(String),
-    #[error(
-        "the commit was not applied, because it involves more than one shard ({0}): use topics with the same home shard, or the same key in topics that are spread by key"
-    )]
-    CommitAcrossShards(WrongShard),
     #[error(
         "the commit was not applied, because the consumer is no longer attached to queue {0}: its messages are delivered again"
     )]
@@ -322,21 +308,6 @@ pub enum OpError {
     MqttFilterNotFound(TopicFilter),
 }
 
-/// A topic or a message that belongs on another shard (`WRONG_SHARD`).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
-pub enum WrongShard {
-    #[error(
-        "topic {topic} is not on shard {shard}; unless it is spread by key, it is on shard {home} of {shards}"
-    )]
-    Topic { topic: String, shard: u32, home: u32, shards: u32 },
-    #[error(
-        "topic {topic} is spread by key, and the key of a message belongs on shard {home} of {shards}, not on shard {shard}"
-    )]
-    Key { topic: TopicName, shard: u32, home: u32, shards: u32 },
-    #[error("the group cannot become shard {shard}, because its topic {topic} belongs on another shard")]
-    ExistingTopic { topic: TopicName, shard: u32 },
-}
-
 /// A topic or a queue, by its name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Entity {
@@ -374,7 +345,6 @@ impl OpError {
         match self {
             Self::Invalid(_) | Self::Restore(_) => Reason::InvalidArgument,
             Self::Limit(_) => Reason::LimitReached,
-            Self::WrongShard(_) => Reason::WrongShard,
             Self::SessionNotFound(_) => Reason::SessionNotFound,
             Self::SequenceGap { .. } => Reason::SequenceGap,
             Self::ReplyEvicted { .. } => Reason::Duplicate,
@@ -390,7 +360,7 @@ impl OpError {
             | Self::VhostDeleted(_)
             | Self::VhostClosed(_)
             | Self::RestoreTargetDeleted => Reason::VhostNotFound,
-            Self::VhostExists { .. } | Self::RestoreTargetExists(_) => Reason::VhostExists,
+            Self::RestoreTargetExists(_) => Reason::VhostExists,
             Self::VhostNotEmpty { .. } | Self::RestoreTargetInUse | Self::DefaultVhost => {
                 Reason::VhostNotEmpty
             }
@@ -403,7 +373,6 @@ impl OpError {
             Self::Differs { object: Entity::Topic(_), .. } => Reason::TopicExists,
             Self::UsedAsDeadLetterTopic { .. } | Self::UsedAsAlternateTopic { .. } => Reason::TopicInUse,
             Self::TopicHasBindings(_) => Reason::TopicHasBindings,
-            Self::TargetNotSpread { .. } | Self::CommitAcrossShards(_) => Reason::CrossShard,
             Self::QueueNotFound(_) | Self::QueueDeleted(_) => Reason::QueueNotFound,
             Self::Differs { object: Entity::Queue(_), .. } => Reason::QueueExists,
             Self::WouldDeleteMessages { .. } => Reason::WouldDeleteMessages,

@@ -15,8 +15,8 @@ pub(crate) struct Meta {
     pub(crate) hash: u64,
     /// The version of the state machine.
     pub(crate) version: u32,
-    /// The last session id that was assigned. Each other `last_` field is the last id of its kind. A shard has no
-    /// virtual hosts or groups, and the system group has no topics, queues or bindings; those fields are 0.
+    /// The last session id that was assigned. Each other `last_` field is the last id of its kind. Only the system group
+    /// has virtual hosts and groups, and it has no topics, queues or bindings. The unused fields are 0.
     pub(crate) last_session: u64,
     pub(crate) last_topic: u64,
     pub(crate) last_queue: u64,

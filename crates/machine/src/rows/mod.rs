@@ -98,9 +98,8 @@ pub(crate) enum RowKey {
     Placement(GroupId),
     /// The progress of a queue's backfill from a topic.
     Backfill(TopicId, QueueId),
-    /// Whether the shard is open or closed, and its place in the virtual host. Absent until the shard is first opened or
-    /// closed.
-    ShardStatus,
+    /// Whether the virtual host is open or closed. Absent until it is first opened or closed.
+    VhostStatus,
     /// A mark of a queue, by its number.
     Mark(QueueId, u64),
     /// The last sessions of expired or deleted producers. Absent without such sessions.
@@ -113,7 +112,7 @@ pub(crate) enum RowKey {
     KeyIndex(TopicId, u64),
     /// A page of the blocks of a topic, by its lowest offset.
     BlockPage(TopicId, u64),
-    /// The progress of the restore that created the shard. Absent if the shard was not restored.
+    /// The progress of the restore that created the virtual host. Absent if it was not restored.
     Restore,
     /// The token of the restore of a virtual host that is not open yet (system group).
     RestoredVhost(VhostId),
@@ -152,7 +151,7 @@ pub(crate) enum RowKey {
     EntryPage(u64),
     /// A page of the message ids in a queue's deduplication window.
     QueueMessageIds(QueueId, u64),
-    /// The limits and the description of a shard's virtual host. Absent if it has none.
+    /// The limits and the description of a virtual host. Absent if it has none.
     VhostProperties,
     /// A policy, by the hash of its kind and name.
     Policy(KeyHash),
@@ -238,7 +237,7 @@ mod tests {
             RowKey::Vhost(VhostId::new(1)),
             RowKey::Placement(GroupId::new(1)),
             RowKey::Backfill(TopicId::new(1), QueueId::new(9)),
-            RowKey::ShardStatus,
+            RowKey::VhostStatus,
             RowKey::Mark(QueueId::new(1), 99),
             RowKey::ExpiredProducers,
             RowKey::TopicBinding(TopicId::new(2), TopicId::new(1), 5),

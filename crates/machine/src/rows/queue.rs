@@ -8,7 +8,7 @@ use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
 use crate::message::counters::MessageCounters;
 use crate::paged::PagedMap;
-use crate::shard::{Lease, Mark, Queue};
+use crate::vhost::{Lease, Mark, Queue};
 use quorate_types::{MarkName, QueueId, simulation};
 
 /// Positions per page. In the worst case each is a separate lease of up to 100 bytes, so the row stays within 64 KiB.
@@ -75,7 +75,7 @@ mod tests {
     use crate::message::options::{KeyHash, Label};
     use crate::message::provenance::DeathReason;
     use crate::op::ConsumerIdentity;
-    use crate::shard::{Consumer, Holding, MarkedOffset, Pause};
+    use crate::vhost::{Consumer, Holding, MarkedOffset, Pause};
     use quorate_topology::{QueueConfig, QueueKind};
     use quorate_types::{ConsumerId, Millis, NodeId, QueueName, SessionId, TopicId, UserName};
     use serde::{Deserialize, Serialize};

@@ -6,8 +6,8 @@
 
 use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
-use crate::shard::UnroutedKey;
-use crate::shard::{KeyIndex, LatestEntry, MessageIdRecord, MessageIds, Topic};
+use crate::vhost::UnroutedKey;
+use crate::vhost::{KeyIndex, LatestEntry, MessageIdRecord, MessageIds, Topic};
 use quorate_topology::TopicConfig;
 use quorate_types::{Selector, TopicId, TopicName, simulation};
 use serde::{Deserialize, Serialize};

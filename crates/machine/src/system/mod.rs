@@ -1,4 +1,4 @@
-//! The state of the system group (Raft group 0): nodes, virtual hosts, users, quotas, and the *placement* of each shard's
+//! The state of the system group (Raft group 0): nodes, virtual hosts, users, quotas, and the *placement* of each group's
 //! replicas on nodes.
 
 mod access;
@@ -29,19 +29,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use users::{RoleRecord, UserRecord};
 
-/// A virtual host and its groups.
+/// A virtual host and its group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VhostView {
     /// The virtual host's ID.
     pub id: VhostId,
     /// The virtual host's name.
     pub name: VhostName,
-    /// The Raft group of each shard, by shard number.
-    pub groups: Vec<GroupId>,
-    /// Incremented by each request to create the virtual host while it exists, and when a deletion is cancelled. A delete
-    /// must name the current revision.
+    /// The virtual host's Raft group.
+    pub group: GroupId,
+    /// Incremented by each request to create the virtual host while it exists. A delete must name the current revision.
     pub revision: u64,
-    /// The replica count of its shards. `None` if it is [that of the cluster](System::default_replicas).
+    /// The replica count of its group. `None` if it is [that of the cluster](System::default_replicas).
     pub replicas: Option<ReplicaCount>,
 }
 
@@ -50,7 +49,7 @@ pub struct VhostView {
 pub struct Placement {
     /// The group's ID.
     pub group: GroupId,
-    /// The virtual host of which the group is a shard.
+    /// The virtual host that the group belongs to.
     pub vhost: VhostId,
     /// The group's initial voters. Empty once the group has moved; a replica without data then waits to receive the
     /// log.
@@ -164,14 +163,14 @@ impl System {
         self.vhosts().into_iter().filter(|vhost| !self.is_restoring(vhost.id)).collect()
     }
 
-    /// The virtual host of which a group is a shard.
+    /// The virtual host that a group belongs to.
     pub fn vhost_of(&self, group: GroupId) -> Option<&VhostView> {
         self.vhosts.get(&self.placements.get(&group)?.vhost)
     }
 
-    /// Whether more than one virtual host has a single shard.
-    pub fn has_several_unsharded_vhosts(&self) -> bool {
-        self.vhosts.values().filter(|vhost| vhost.groups.len() == 1).nth(1).is_some()
+    /// Whether the cluster has more than one virtual host.
+    pub fn has_several_vhosts(&self) -> bool {
+        self.vhosts.len() > 1
     }
 
     /// The placements of all groups except the system group, ordered by group.

@@ -147,7 +147,7 @@ fn is_within_bound(key: &[u8], name: &[u8]) -> bool {
 
 /// Copies the rows of a page that a scan has reached.
 ///
-/// sled evicts from each of its 256 cache shards only at every 64th access, and a scan accesses a tree node only once. So a
+/// sled evicts from each of its 256 cache partitions only at every 64th access, and a scan accesses a tree node only once. So a
 /// scan alone would keep up to 16,384 nodes in memory, whatever the size of the cache. The lookup adds an access for each page.
 fn copy_rows_of(tree: &sled::Tree, name: &[u8], page: &[u8]) -> Result<Vec<Pair>, StoreError> {
     tree.contains_key(name).map_err(broken)?;

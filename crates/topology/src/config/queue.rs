@@ -59,7 +59,7 @@ pub struct QueueConfig {
     /// The deduplication window, at least 1 ms. For this long after the queue has received a published message with an id,
     /// it skips other messages with that id. Dead letters, redrives and replays are never skipped.
     pub message_id_window: Option<Duration>,
-    /// The most message ids to remember, at least 1. `None` means the shard's limit. The oldest is forgotten to make room.
+    /// The most message ids to remember, at least 1. `None` means the virtual host's limit. The oldest is forgotten to make room.
     pub message_ids_max: Option<u32>,
     /// The type with which the queue was created. Cannot be changed.
     pub queue_type: QueueType,

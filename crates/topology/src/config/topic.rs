@@ -37,9 +37,6 @@ pub struct TopicConfig {
     /// with the same id is not stored, and its publish receives the original result. With `None` the topic ignores
     /// message ids.
     pub message_id_window: Option<Duration>,
-    /// Whether the messages are distributed over all shards of the virtual host by their keys. Otherwise the entire topic
-    /// is on one shard, which its name determines. Cannot be changed after creation.
-    pub spread_by_key: bool,
     /// How the topic selects the queues for a message. Cannot be changed after creation.
     pub routing: Routing,
     /// The part of a message that [`Routing::Hash`] uses. It cannot be changed later.
@@ -48,7 +45,7 @@ pub struct TopicConfig {
     /// removed when its destination is deleted. A topic that never had a binding stays.
     pub delete_when_unused: bool,
     /// The most message ids to remember, at least 1. The oldest is forgotten to make room. With `None`, the topic refuses
-    /// publishes at the shard's limit.
+    /// publishes at the virtual host's limit.
     pub message_ids_max: Option<u32>,
     /// Whether the topic refuses publishes. It still receives forwarded messages and dead letters. Cannot be changed.
     pub is_internal: bool,
@@ -143,7 +140,6 @@ impl TopicConfig {
             compacted: values.flag(table::COMPACT),
             ttl: values.time(table::TTL),
             alternate_topic: values.topic(table::ALTERNATE_EXCHANGE),
-            spread_by_key: values.flag(table::SPREAD),
             delete_when_unused: values.flag(table::AUTO_DELETE),
             is_internal: values.flag(table::INTERNAL),
             has_delays,

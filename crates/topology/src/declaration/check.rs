@@ -3,8 +3,8 @@
 use super::Declaration;
 use crate::config::Values;
 use crate::{
-    Backoff, Family, ObjectType, Problem, QueueConfig, QueueType, RetryType, Setting, SettingError,
-    SettingValue, Settings, TopicConfig, table,
+    Backoff, Family, Problem, QueueConfig, RetryType, Setting, SettingError, SettingValue, Settings,
+    TopicConfig, table,
 };
 
 /// Pairs of settings of which at most one may be switched on.
@@ -57,23 +57,6 @@ impl Declaration {
 
         changed.check_combination(family)?;
         Ok(changed)
-    }
-
-    /// Refuses the settings that a virtual host with several shards cannot have.
-    ///
-    /// # Errors
-    /// The first such setting.
-    pub fn check_for_several_shards(&self, family: Family, is_exclusive: bool) -> Result<(), SettingError> {
-        let refused = match self.object_type(family) {
-            ObjectType::Stream => Some(table::QUEUE_TYPE),
-            ObjectType::Topic => self.topic_config().has_delays.then_some(table::TOPIC_TYPE),
-            // A reply queue exists on only one shard.
-            _ if self.queue_type() == QueueType::Reply => None,
-            // Each shard would decide alone, so the queue could remain on some of them.
-            _ if is_exclusive => return Err(family.error("exclusive", Problem::NeedsOneShard)),
-            _ => [table::AUTO_DELETE, table::EXPIRES].into_iter().find(|setting| self.is_on(setting)),
-        };
-        refused.map_or(Ok(()), |setting| Err(family.error(setting.key, Problem::NeedsOneShard)))
     }
 
     /// Policies are left out, because they can change at any time.

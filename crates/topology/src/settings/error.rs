@@ -42,8 +42,6 @@ pub enum Problem {
     Excludes(SmolStr),
     /// Its value is lower than that of the setting with this key.
     Below(SmolStr),
-    /// The virtual host has several shards.
-    NeedsOneShard,
     /// An annotation has the name of a setting's argument, and would become that setting in an export.
     NamesSetting,
 }
@@ -76,7 +74,6 @@ impl fmt::Display for SettingError {
                 write!(f, "{key} cannot be combined with {other}: choose one of the two")
             }
             Problem::Below(other) => write!(f, "{key} must be at least {other}"),
-            Problem::NeedsOneShard => write!(f, "this value of {key} needs a virtual host with one shard"),
             Problem::NamesSetting => write!(f, "{key} has the name of a setting: choose another name"),
         }
     }

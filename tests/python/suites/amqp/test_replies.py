@@ -49,8 +49,8 @@ def test_grpc_service_answers_an_amqp_request(cluster, channel):
     assert [(properties.correlation_id, body) for _, _, properties, body in replies] == [("7", b"42")]
 
 
-def test_request_is_answered_from_each_of_several_shards(cluster):
-    cluster.run("vhost add wide --shards 2")
+def test_request_is_answered_through_each_of_several_topics(cluster):
+    cluster.run("vhost add wide")
     cluster.run("queue create answering --vhost wide --lease-timeout 1m")
 
     for topic in "abcd":

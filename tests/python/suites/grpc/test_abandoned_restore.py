@@ -20,7 +20,7 @@ def test_unavailable_virtual_host_delays_only_its_own_entries(start_cluster, stu
         restart(node, {})
 
         admin = User(cluster)
-        request = messages.BeginRestoreRequest(vhost="shop", shards=1, token=bytes(range(16)))
+        request = messages.BeginRestoreRequest(vhost="shop", token=bytes(range(16)))
         with grpc.insecure_channel(node.addresses["client"]) as channel:
             services.BackupStub(channel).BeginRestore(request, metadata=[("authorization", basic_login(admin.name, admin.password))])
 

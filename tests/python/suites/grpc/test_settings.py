@@ -86,7 +86,7 @@ class Interfaces:
 
     def by_form(self, row, name):
         path = f"/actions/create-{row.noun}"
-        assert row.key == "spread" or f'name="{row.key}"' in self.page(path)
+        assert f'name="{row.key}"' in self.page(path)
         self.submit(path, {"name": name} | settings_with(row, row.text))
 
     def by_grpc(self, row, name):

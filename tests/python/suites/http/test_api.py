@@ -258,17 +258,6 @@ def test_pull_from_a_stream_does_not_claim_that_it_is_missing(api, channel):
     assert_problem(api.post(f"queues/{api.name}/pull"), 400, "INVALID_ARGUMENT", "is a stream")
 
 
-def test_vhost_with_several_shards_is_refused_with_that_reason(cluster, api):
-    cluster.run("vhost add sharded --shards 2")
-
-    def check():
-        response = api.request("POST", "/v1/vhosts/sharded/queues/jobs/pull")
-        assert response.json["reason"] == "WRONG_SHARD", f"the answer is {response.json}"
-        return response
-
-    assert_problem(eventually(check), 409, "WRONG_SHARD", "has several shards")
-
-
 def test_workers_that_fail_at_random_process_each_job_exactly_once(cluster, api):
     api.create_queue("--backoff none")
     cluster.run(f"queue create {api.name}.results {api.name} unused")

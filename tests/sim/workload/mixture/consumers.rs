@@ -26,9 +26,9 @@ const STREAM_SILENCE: Duration = Duration::from_secs(1);
 
 impl Mixture {
     pub(super) fn start_consumers(self: &Rc<Self>, tasks: &mut JoinSet<()>, rng: &mut Rng) {
-        let names = CONSUMED.into_iter().map(|(name, _)| name).chain([FRONT, BACK, LAST]);
+        let names = CONSUMED.into_iter().map(|(name, _)| name).chain([FRONT, BACK, LAST, SINK, SESSION]);
 
-        for name in names.chain([SINK, SESSION].into_iter().filter(|_| self.has_one_shard())) {
+        for name in names {
             let mixture = Rc::clone(self);
             let mut rng = Rng::new(rng.next(), name);
 
@@ -63,9 +63,7 @@ impl Mixture {
         arguments.push("x-stream-offset", Value::String(b"first"));
 
         let mut readings = 0;
-        while self.has_one_shard()
-            && (readings == 0 || (readings < 5 && self.ledger.borrow().check().is_err()))
-        {
+        while readings == 0 || (readings < 5 && self.ledger.borrow().check().is_err()) {
             Connection::run(&self.shared, "reader of the mixture", rng, async |connection, rng| {
                 connection.request(async |client| client.set_prefetch(CHANNEL, 100).await).await?;
                 connection

@@ -8,7 +8,7 @@
 //!                  mix-back ────► mix-c ─► consumer
 //! ```
 //!
-//! With several shards, only gRPC clients take part. [`crate::oracle::fates`] checks the result.
+//! [`crate::oracle::fates`] checks the result.
 
 mod consumers;
 mod operator;
@@ -51,7 +51,6 @@ const DELIVERIES_MAX: u64 = 1_500;
 struct Mixture {
     shared: Rc<Shared>,
     client: Client,
-    vhost: &'static str,
     ledger: RefCell<Ledger>,
     deliveries: Cell<u64>,
 }
@@ -60,14 +59,7 @@ struct Mixture {
 pub(crate) async fn run(shared: Rc<Shared>) {
     let mut rng = Rng::new(shared.seed, "mixture");
     let Some(client) = shared.client(&mut rng, None) else { return };
-    let vhost = if shared.workload.shards > 0 { super::sharded::VHOST } else { "/" };
-    let mixture = Rc::new(Mixture {
-        client: client.vhost(vhost),
-        shared,
-        vhost,
-        ledger: RefCell::default(),
-        deliveries: Cell::new(0),
-    });
+    let mixture = Rc::new(Mixture { shared, client, ledger: RefCell::default(), deliveries: Cell::new(0) });
 
     mixture.set_up(&mut rng).await;
     let mut consumers = JoinSet::new();
@@ -89,10 +81,6 @@ pub(crate) async fn run(shared: Rc<Shared>) {
 }
 
 impl Mixture {
-    fn has_one_shard(&self) -> bool {
-        self.shared.workload.shards == 0
-    }
-
     /// Whether messages are published, and clients misbehave.
     fn has_traffic(&self) -> bool {
         (self.shared.phase.get() == Phase::Faults || self.ledger.borrow().messages.len() < MESSAGES_MIN)
@@ -102,9 +90,7 @@ impl Mixture {
     /// Traces every confirmed message through two nodes.
     async fn check_traces(&self, rng: &mut Rng) {
         self.announce("traces its messages");
-        let clients = Vec::from_iter(
-            (1..=NODES).filter_map(|node| Some(self.shared.client(rng, Some(node))?.vhost(self.vhost))),
-        );
+        let clients = Vec::from_iter((1..=NODES).filter_map(|node| self.shared.client(rng, Some(node))));
         let messages = self.ledger.borrow().messages.clone();
 
         let checks =

@@ -28,13 +28,12 @@ const PROMPT_MAX: Duration = Duration::from_millis(300);
 impl Mixture {
     pub(super) async fn set_up(&self, rng: &mut Rng) {
         self.announce("is being set up");
-        let plain = Settings::new().spread(!self.has_one_shard());
         let witness = Settings::new().dead_letter_expired(true);
 
         // A dead-letter or alternate topic must exist before its user, and the front must accept publishers.
-        let back = self.draw(ObjectType::Topic, &[LAST], rng);
-        let front = self.draw(ObjectType::Topic, &[BACK], rng).reset(table::INTERNAL);
-        for (topic, settings) in [(LAST, plain), (BACK, back), (FRONT, front)] {
+        let back = draw(ObjectType::Topic, &[LAST], rng);
+        let front = draw(ObjectType::Topic, &[BACK], rng).reset(table::INTERNAL);
+        for (topic, settings) in [(LAST, Settings::new()), (BACK, back), (FRONT, front)] {
             self.persist(async || self.client.create_topic(topic, settings.clone()).await).await;
             self.persist(async || {
                 self.client.create_queue(topic, witness.clone(), &[(topic, ROUTING_KEY)]).await
@@ -45,10 +44,10 @@ impl Mixture {
             self.ledger.borrow_mut().topics.insert(topic, TopicRecord { config, witnessed: Vec::new() });
         }
 
-        let others = [(LINKED, FRONT), (STREAM, FRONT)].into_iter().filter(|_| self.has_one_shard());
+        let others = [(LINKED, FRONT), (STREAM, FRONT)];
         let creations = CONSUMED.into_iter().chain(others).map(|(name, topic)| {
             let object = if name == STREAM { ObjectType::Stream } else { ObjectType::ALL[rng.index(3)] };
-            let settings = self.draw(object, GENERATOR.topics, rng);
+            let settings = draw(object, GENERATOR.topics, rng);
 
             self.add_record(name, topic, Declaration::new(&settings));
             self.persist(async move || {
@@ -57,9 +56,7 @@ impl Mixture {
         });
         join_all(creations).await;
 
-        if self.has_one_shard() {
-            self.add_link_and_device(rng).await;
-        }
+        self.add_link_and_device(rng).await;
     }
 
     pub(super) async fn operate(&self, rng: &mut Rng) {
@@ -88,7 +85,7 @@ impl Mixture {
                 _ => {
                     self.record(name, |queue| queue.emptied_at = Duration::MAX);
 
-                    // An interrupted deletion may have reached only some shards.
+                    // Retry until the outcome is known.
                     while self
                         .client
                         .delete_queue(name)
@@ -120,7 +117,7 @@ impl Mixture {
                 }
             }
 
-            // The shards answer at different times, so only two equal answers show that nothing moves.
+            // The queues answer at different times, so only two equal answers show that nothing moves.
             let routed = self.routed_if_drained().await;
             if routed.is_some() && routed == previous {
                 break;
@@ -130,12 +127,11 @@ impl Mixture {
         }
 
         self.announce("deletes its link");
-        while self.has_one_shard()
-            && self
-                .client
-                .delete_link(&link_key())
-                .await
-                .is_err_and(|error| error.refusal().reason != Reason::LinkNotFound)
+        while self
+            .client
+            .delete_link(&link_key())
+            .await
+            .is_err_and(|error| error.refusal().reason != Reason::LinkNotFound)
         {
             sleep(POLL_INTERVAL).await;
         }
@@ -205,14 +201,14 @@ impl Mixture {
     async fn add_user_of_device(&self) {
         let file = json!({
             "users": [{ "name": DEVICE, "password": DEVICE_PASSWORD, "tags": [] }],
-            "permissions": [{ "user": DEVICE, "vhost": self.vhost, "configure": ".*", "write": ".*", "read": ".*" }],
+            "permissions": [{ "user": DEVICE, "vhost": "/", "configure": ".*", "write": ".*", "read": ".*" }],
         });
 
         self.persist(async || self.import(&file).await).await;
     }
 
     async fn let_device_read(&self, may_read: bool) {
-        if !(self.shared.workload.users && self.has_one_shard()) {
+        if !self.shared.workload.users {
             return;
         }
         if !may_read {
@@ -223,7 +219,7 @@ impl Mixture {
         }
 
         let permission = v1::TopicPermission {
-            vhost: self.vhost.to_owned(),
+            vhost: "/".to_owned(),
             topic: mqtt::TOPIC.to_owned(),
             write: String::new(),
             read: if may_read { ".*" } else { "^other$" }.to_owned(),
@@ -236,24 +232,6 @@ impl Mixture {
         let request = v1::ImportDefinitionsRequest { file, allow_deletion: true, ..Default::default() };
 
         self.client.import_definitions(request).await.map(drop)
-    }
-
-    fn draw(&self, object: ObjectType, topics: &[&str], rng: &mut Rng) -> Settings {
-        loop {
-            let mut settings =
-                SettingsGenerator { topics, ..GENERATOR }.declaration(object, &mut |end| rng.index(end));
-            if object == ObjectType::Topic && !self.has_one_shard() {
-                settings = settings.spread(true);
-            }
-
-            if self.has_one_shard()
-                || Declaration::new(&settings).check_for_several_shards(object.family(), false).is_ok()
-            {
-                trace::line(format_args!("the mixture declares {settings:?}"));
-                record_probes(&settings);
-                return settings;
-            }
-        }
     }
 
     fn add_record(&self, name: &'static str, topic: &'static str, declaration: Declaration) {
@@ -286,7 +264,8 @@ impl Mixture {
     async fn set_policy(&self, name: &str, settings: Settings) -> Result<(), CallError> {
         let definition =
             Map::from_iter(settings.iter().map(|(key, value)| (key.to_owned(), value.to_json())));
-        let policy = json!({ "vhost": self.vhost, "name": name, "pattern": format!("^{name}$"), "definition": definition });
+        let policy =
+            json!({ "vhost": "/", "name": name, "pattern": format!("^{name}$"), "definition": definition });
 
         self.record(name, |queue| queue.policies.push(settings.clone()));
         self.import(&json!({ "policies": [policy] })).await?;
@@ -309,6 +288,14 @@ impl Mixture {
             sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+fn draw(object: ObjectType, topics: &[&str], rng: &mut Rng) -> Settings {
+    let settings = SettingsGenerator { topics, ..GENERATOR }.declaration(object, &mut |end| rng.index(end));
+
+    trace::line(format_args!("the mixture declares {settings:?}"));
+    record_probes(&settings);
+    settings
 }
 
 fn link_key() -> v1::LinkKey {

@@ -32,7 +32,7 @@ impl Mixture {
         while self.has_traffic() {
             let batch = Vec::from_iter((0..rng.between(1, 8)).map(|_| self.new_message(rng)));
 
-            if self.has_one_shard() && rng.percent(60) {
+            if rng.percent(60) {
                 Connection::run(&self.shared, "publisher of the mixture", rng, async |connection, rng| {
                     self.publish_over_amqp(connection, &batch, rng).await
                 })

@@ -133,7 +133,7 @@ impl Consumers {
     /// Forgets a consumer, so that a transaction can still settle its messages and publish their results, as in RabbitMQ.
     ///
     /// If the queue can take messages back, another consumer may have processed them. Such a consumer is only retired, so the
-    /// shard refuses the commit.
+    /// virtual host refuses the commit.
     pub(super) fn record_queue_deleted(&mut self, id: ConsumerId, context: &mut Context) {
         if self.by_id.get(&id).is_some_and(|consumer| consumer.may_lose_leases) {
             self.retire(id);

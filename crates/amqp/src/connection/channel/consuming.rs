@@ -81,7 +81,7 @@ impl Channel {
         self.start_call(call, pending.with_no_wait(method.no_wait), context);
     }
 
-    /// Cancels a consumer that the shard has detached. The client may still settle its messages, without an effect.
+    /// Cancels a consumer that the virtual host has detached. The client may still settle its messages, without an effect.
     pub(in crate::connection) fn queue_deleted(&mut self, id: ConsumerId, context: &mut Context) {
         if let Some(Consumer { role: Role::Active { tag, .. }, .. }) = self.open.consumers.get_mut(id)
             && context.client.understands_cancel

@@ -1,6 +1,6 @@
 //! Limits on unacked messages: for each consumer, and for a whole channel.
 //!
-//! The shard knows only the credit of each consumer, which is the lower of the two limits. Together, the
+//! The virtual host knows only the credit of each consumer, which is the lower of the two limits. Together, the
 //! consumers of a channel can therefore be granted more than the channel may send. The node asks for the
 //! [room](Channel::room) before it passes messages on.
 

@@ -19,7 +19,7 @@ use quorate_topology::exchange_name;
 use quorate_types::{DEFAULT_EXCHANGE, Reason, Refusal, RoutingKey, routing_keys};
 use quorate_wire::Activity;
 
-/// The largest body, as in RabbitMQ. The shard's limit for a message leaves room for the largest properties.
+/// The largest body, as in RabbitMQ. The virtual host's limit for a message leaves room for the largest properties.
 const BODY_BYTES_MAX: u64 = 16 << 20;
 
 /// The reply code of `basic.return` for a message that reached no queue.
@@ -40,7 +40,7 @@ pub(super) struct Content {
 /// The confirms of a channel. Its messages are numbered from 1, and are answered in that order.
 #[derive(Debug, Default)]
 pub(super) struct Confirms {
-    /// Number of messages that the shard has answered.
+    /// Number of messages that the virtual host has answered.
     answered: u64,
     /// Number of messages that were confirmed to the client.
     sent: u64,

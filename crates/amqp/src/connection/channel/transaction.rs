@@ -1,6 +1,6 @@
-//! Transactions. The publishes and settlements of one become one `Commit`, which the shard applies atomically.
+//! Transactions. The publishes and settlements of one become one `Commit`, which the virtual host applies atomically.
 //!
-//! The shard refuses a commit if one of its messages is no longer leased to the channel. A worker that acks its input and
+//! The virtual host refuses a commit if one of its messages is no longer leased to the channel. A worker that acks its input and
 //! publishes its results in one transaction therefore processes each message exactly once.
 
 use super::unacked::TagRun;
@@ -114,7 +114,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Closes the channel, because the shard has refused a commit as a whole. A link also learns the code of the reason.
+    /// Closes the channel, because the virtual host has refused a commit as a whole. A link also learns the code of the reason.
     pub(in crate::connection) fn refuse_commit(&mut self, refusal: &Refusal) -> Result<(), Exception> {
         let code = match refusal.reason {
             Reason::TopicNotFound => ReplyCode::NotFound,

@@ -5,7 +5,7 @@ use crate::codec::method::{
 };
 use crate::{AttachedConsumer, Call, Pulled, Reply, Request};
 use quorate_fuzz::count_allocations;
-use quorate_machine::{Settlement, ShardOp, Verdict};
+use quorate_machine::{Settlement, Verdict, VhostOp};
 use quorate_types::ConsumerId;
 use std::time::Duration;
 
@@ -59,12 +59,12 @@ fn delivering_and_acking_do_not_allocate_for_each_message() {
 }
 
 #[test]
-fn large_settle_is_split_at_the_limit_of_the_shard() {
+fn large_settle_is_split_at_the_limit_of_the_vhost() {
     let (mut harness, _) = holding(25_000);
 
     harness.send(1, BasicAck { delivery_tag: 0, multiple: true });
 
-    let expected = [(100, 10_099), (10_100, 20_099), (20_100, 25_099)].map(|(first, last)| ShardOp::Settle {
+    let expected = [(100, 10_099), (10_100, 20_099), (20_100, 25_099)].map(|(first, last)| VhostOp::Settle {
         consumer: consumer(1).id,
         settlements: vec![range(first, last, Verdict::Ack)],
     });
@@ -104,7 +104,7 @@ fn acks_precede_the_detach_of_a_closing_channel() {
     harness.send(1, ChannelClose::default());
 
     let requests = harness.requests();
-    assert!(matches!(requests[0], Request::Submit { op: ShardOp::Settle { .. }, .. }));
+    assert!(matches!(requests[0], Request::Submit { op: VhostOp::Settle { .. }, .. }));
     assert_eq!(requests[1], Request::Call { channel: 1, call: Call::Detach(vec![id]) });
     assert!(harness.output().is_empty());
 

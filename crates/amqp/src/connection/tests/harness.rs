@@ -9,7 +9,7 @@ use crate::codec::{
 use crate::{AttachedConsumer, Call, Connection, Deliveries, PublishTarget, Reply, Request, Settings};
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
-use quorate_machine::{Appended, OpError, Settlement, ShardOp};
+use quorate_machine::{Appended, OpError, Settlement, VhostOp};
 use quorate_topology::PublishRules;
 use quorate_types::{ConsumerId, Entropy, Limits, Parts, SessionId, TopicName};
 use quorate_wire::v1;
@@ -99,7 +99,7 @@ impl Harness {
     }
 
     /// Returns the operations that were requested. Allows all publishes on the way.
-    pub(crate) fn operations(&mut self) -> Vec<ShardOp> {
+    pub(crate) fn operations(&mut self) -> Vec<VhostOp> {
         let mut operations = Vec::new();
 
         while let Some(request) = self.connection.next_request() {
@@ -117,7 +117,7 @@ impl Harness {
     /// Returns the settlements that were requested.
     pub(crate) fn settlements(&mut self) -> Vec<Settlement> {
         let settlements = self.operations().into_iter().flat_map(|op| match op {
-            ShardOp::Settle { settlements, .. } => settlements,
+            VhostOp::Settle { settlements, .. } => settlements,
             other => panic!("unexpected {other:?}"),
         });
         settlements.collect()

@@ -3,7 +3,7 @@ use crate::codec::method::{BasicPublish, BasicQos, ChannelOpen, ConfirmSelect, Q
 use crate::connection::Block;
 use crate::{Call, PublishTarget, Reply, ReplyCode, Request};
 use quorate_fuzz::{count_allocations, peak_bytes};
-use quorate_machine::{Appended, Discarded, ShardOp, block};
+use quorate_machine::{Appended, Discarded, VhostOp, block};
 use quorate_types::{Reason, Refusal};
 use quorate_wire::MessageView;
 
@@ -14,9 +14,9 @@ fn with_confirms() -> Harness {
 }
 
 /// For each operation, the number of messages in each of its publishes.
-fn counts(operations: &[ShardOp]) -> Vec<Vec<u64>> {
+fn counts(operations: &[VhostOp]) -> Vec<Vec<u64>> {
     let counts = operations.iter().map(|op| match op {
-        ShardOp::Publish(publishes) => publishes.iter().map(|publish| publish.count()).collect(),
+        VhostOp::Publish(publishes) => publishes.iter().map(|publish| publish.count()).collect(),
         other => panic!("unexpected {other:?}"),
     });
     counts.collect()

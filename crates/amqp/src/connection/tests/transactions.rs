@@ -1,7 +1,7 @@
 use super::harness::{Harness, consumer, deliveries};
 use crate::codec::method::{BasicAck, BasicConsume, TxCommit, TxRollback, TxSelect};
 use crate::{AttachedConsumer, Block, Call, Reply, Request};
-use quorate_machine::{Appended, Settlement, ShardOp, Verdict};
+use quorate_machine::{Appended, Settlement, Verdict, VhostOp};
 use quorate_types::{Reason, Refusal};
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ fn ack_and_publish_are_one_commit() {
 
     harness.send(1, TxCommit {});
 
-    let [ShardOp::Commit(commit)] = &harness.operations()[..] else { panic!("no commit") };
+    let [VhostOp::Commit(commit)] = &harness.operations()[..] else { panic!("no commit") };
     assert_eq!(commit.publishes.messages(), 1);
     assert_eq!(commit.settles[0].token, consumer(1).token);
     assert_eq!(
@@ -67,7 +67,7 @@ fn rollback_discards_publishes_and_makes_messages_unacked_again() {
 
     harness.send(1, BasicAck { delivery_tag: 1, multiple: false });
     harness.send(1, TxCommit {});
-    let [ShardOp::Commit(commit)] = &harness.operations()[..] else { panic!("no commit") };
+    let [VhostOp::Commit(commit)] = &harness.operations()[..] else { panic!("no commit") };
     assert_eq!(commit.publishes.messages(), 0);
     assert_eq!(commit.settles.len(), 1);
 }
@@ -89,7 +89,7 @@ fn commit_names_the_messages_of_a_deleted_queue_only_if_their_leases_can_time_ou
         harness.send(1, BasicAck { delivery_tag: 1, multiple: false });
         harness.send(1, TxCommit {});
 
-        let Request::Submit { op: ShardOp::Commit(commit), .. } = &harness.requests()[0] else {
+        let Request::Submit { op: VhostOp::Commit(commit), .. } = &harness.requests()[0] else {
             panic!("no commit")
         };
         assert_eq!(commit.settles.len(), usize::from(may_lose_leases));

@@ -1,4 +1,4 @@
-//! `quorate.v1.Backup`: streams the backup of a shard to a client. Restoring is in [`crate::admin::backup::restore`].
+//! `quorate.v1.Backup`: streams the backup of a virtual host to a client. Restoring is in [`crate::admin::backup::restore`].
 //!
 //! A backup is a sequence of *parts*: a header, rows of state, log entries with their payloads, the remaining rows, and
 //! a trailer with a hash of the content.
@@ -12,7 +12,7 @@ use crate::admin::backup::parts::{entries_parts, header_part, rows_parts, traile
 use crate::data::gateway::Gateway;
 use futures::stream::try_unfold;
 use quorate_consensus::{FrozenState, Group};
-use quorate_machine::{ShardBackup, entry};
+use quorate_machine::{VhostBackup, entry};
 use quorate_types::{Reason, Refusal};
 use quorate_wire::v1;
 use quorate_wire::v1::backup_part::Part;
@@ -28,33 +28,33 @@ const BATCH_BYTES: usize = 1 << 20;
 /// entries into one free area after another, so all of its free memory would otherwise become resident again.
 const BYTES_PER_TRIM: usize = 16 << 20;
 
-/// Streams the backup of a shard from its replica on this node.
+/// Streams the backup of a virtual host from its replica on this node.
 pub(crate) async fn export(
     gateway: &Gateway,
-    request: &v1::ExportShardRequest,
+    request: &v1::ExportVhostRequest,
 ) -> Result<Responses<v1::BackupPart>, Refusal> {
-    let location = gateway.shard(&request.vhost, Some(request.shard)).await?;
-    let local_group = gateway.local_group(location.group)?;
+    let group = gateway.group_of(&request.vhost).await?;
+    let local_group = gateway.local_group(group)?;
     if !(request.from_replica && gateway.is_standby()) {
         gateway.check_serving()?;
     }
     if !request.from_replica {
-        gateway.caught_up_replica(location.group, gateway.deadline()).await?;
+        gateway.caught_up_replica(group, gateway.deadline()).await?;
     }
     let frozen = local_group.group.freeze().await.map_err(storage_failed)?;
     let machine = frozen.machine().map_err(storage_failed)?;
-    let mut shard_backup = machine.into_backup().ok_or_else(|| {
-        Refusal::new(Reason::NotReady, "the shard is not open yet, or is being restored: try again")
+    let mut vhost_backup = machine.into_backup().ok_or_else(|| {
+        Refusal::new(Reason::NotReady, "the virtual host is not open yet, or is being restored: try again")
     })?;
-    tracing::info!(group = %location.group, at = %shard_backup.log_id,  "started a backup");
+    tracing::info!(%group, at = %vhost_backup.log_id,  "started a backup");
 
-    let rows = rows_parts(std::mem::take(&mut shard_backup.rows));
+    let rows = rows_parts(std::mem::take(&mut vhost_backup.rows));
     let backup = BackupStream {
         gateway: gateway.clone(),
         group: local_group.group,
         _frozen: frozen,
-        parts: once(header_part(&shard_backup)).chain(rows).collect(),
-        source: Some(shard_backup),
+        parts: once(header_part(&vhost_backup)).chain(rows).collect(),
+        source: Some(vhost_backup),
         bytes_since_trim: 0,
     };
     Ok(Box::pin(try_unfold(backup, |mut backup| async move {
@@ -72,7 +72,7 @@ struct BackupStream {
     /// The parts that are ready to be sent.
     parts: VecDeque<Part>,
     /// Provides the remaining entries and the rows after them. `None` once all of them are in `parts`.
-    source: Option<ShardBackup>,
+    source: Option<VhostBackup>,
     bytes_since_trim: usize,
 }
 
@@ -102,7 +102,7 @@ impl BackupStream {
             if bytes >= BATCH_BYTES {
                 break;
             }
-            let Some(source) = self.source.as_mut().and_then(ShardBackup::next_entry) else { break };
+            let Some(source) = self.source.as_mut().and_then(VhostBackup::next_entry) else { break };
             let index = source.index();
             let read = self.group.entry(index).await.map_err(storage_failed)?;
             // The replica installed a snapshot since the backup began, or the backup took longer than the payloads are

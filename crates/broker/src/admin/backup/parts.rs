@@ -1,12 +1,12 @@
-//! Converts a shard's backup to parts, the protobuf messages in which it is sent and stored in a file, and
+//! Converts a virtual host's backup to parts, the protobuf messages in which it is sent and stored in a file, and
 //! converts parts back to restore steps.
 
 use bytes::Bytes;
 use quorate_machine::{
-    ContentHash, EncodedRow, ExtractedEntry, RestoreEntry, RestoreStep, RestoreToken, ShardBackup,
-    ShardHeader,
+    ContentHash, EncodedRow, ExtractedEntry, RestoreEntry, RestoreStep, RestoreToken, VhostBackup,
+    VhostHeader,
 };
-use quorate_types::{Millis, Parts, Refusal, Rope, ShardPlace, Shards};
+use quorate_types::{Millis, Parts, Refusal, Rope};
 use quorate_wire::v1::{self, backup_part::Part};
 
 /// Target size of a part. A restore writes each part as one log entry, and the part must fit well within the message
@@ -16,11 +16,9 @@ const PART_BYTES: usize = 1 << 20;
 /// entry must be bounded.
 const PART_ROWS: usize = 1_000;
 
-pub(crate) fn header_part(backup: &ShardBackup) -> Part {
+pub(crate) fn header_part(backup: &VhostBackup) -> Part {
     let head = &backup.header;
     Part::Header(v1::BackupHeader {
-        shard: head.place.shard,
-        shards: head.place.shards.count(),
         now_ms: head.now.get(),
         term: backup.log_id.term,
         index: backup.log_id.index,
@@ -83,7 +81,7 @@ fn rows_to_proto(rows: Vec<EncodedRow>) -> Vec<v1::BackupRow> {
 /// `INVALID_ARGUMENT` if the part is invalid.
 pub(crate) fn parse_part(part: v1::BackupPart) -> Result<(RestoreStep, Rope), Refusal> {
     match part.part {
-        Some(Part::Header(head)) => Ok((RestoreStep::Begin(parse_header(&head)?), Rope::new())),
+        Some(Part::Header(head)) => Ok((RestoreStep::Begin(parse_header(&head)), Rope::new())),
         Some(Part::Rows(rows)) => Ok((RestoreStep::Rows(parse_rows(rows.rows)), Rope::new())),
         Some(Part::Entries(entries)) => {
             let mut payload = Parts::default();
@@ -101,19 +99,14 @@ pub(crate) fn parse_part(part: v1::BackupPart) -> Result<(RestoreStep, Rope), Re
     }
 }
 
-fn parse_header(head: &v1::BackupHeader) -> Result<ShardHeader, Refusal> {
-    let shards = Shards::new(head.shards).map_err(|e| invalid_restore(&e.to_string()))?;
-    if head.shard >= shards.count() {
-        return Err(invalid_restore("the shard number is out of range for its virtual host"));
-    }
-    Ok(ShardHeader {
-        place: ShardPlace { shard: head.shard, shards },
+fn parse_header(head: &v1::BackupHeader) -> VhostHeader {
+    VhostHeader {
         now: Millis::new(head.now_ms),
         last_topic: head.last_topic,
         last_queue: head.last_queue,
         last_binding: head.last_binding,
         producers: head.producers,
-    })
+    }
 }
 
 fn parse_rows(rows: Vec<v1::BackupRow>) -> Vec<EncodedRow> {
@@ -166,10 +159,6 @@ mod tests {
     #[test]
     fn invalid_parts_and_tokens_are_refused() {
         assert!(parse_part(v1::BackupPart { part: None }).is_err());
-        for (shard, shards) in [(0, 0), (1, 1), (0, 17), (u32::MAX, 16)] {
-            let head = v1::BackupHeader { shard, shards, ..Default::default() };
-            assert!(parse_part(v1::BackupPart { part: Some(Part::Header(head)) }).is_err());
-        }
         assert!(parse_restore_token(&[1; 15]).is_err() && parse_restore_token(&[1; 16]).is_ok());
     }
 }

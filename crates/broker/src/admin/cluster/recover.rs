@@ -1,4 +1,4 @@
-//! `Cluster.RecoverGroup`: recovers one shard that has lost its majority, while the rest of the cluster keeps running.
+//! `Cluster.RecoverGroup`: recovers one virtual host that has lost its majority, while the rest of the cluster keeps running.
 
 use super::ClusterService;
 use super::reports::{Reports, collect_reports_with_standbys};

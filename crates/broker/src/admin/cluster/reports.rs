@@ -200,13 +200,13 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
 }
 
 fn queues_full_of_dead_letters(machine: &Machine) -> Vec<String> {
-    let Some(shard) = machine.shard() else { return Vec::new() };
-    let full = shard.queues_at_dead_letter_limit(FULL_QUEUES_LISTED_MAX);
+    let Some(state) = machine.vhost() else { return Vec::new() };
+    let full = state.queues_at_dead_letter_limit(FULL_QUEUES_LISTED_MAX);
     full.into_iter().map(ToString::to_string).collect()
 }
 
 fn full_sessions(machine: &Machine) -> Vec<String> {
-    let full = machine.shard().into_iter().flat_map(|shard| shard.full_mqtt_sessions());
+    let full = machine.vhost().into_iter().flat_map(|state| state.full_mqtt_sessions());
 
     full.take(FULL_QUEUES_LISTED_MAX).map(ToString::to_string).collect()
 }
@@ -221,13 +221,13 @@ fn paused_links(reports: Vec<LinkReport>) -> Vec<v1::Backlog> {
 }
 
 fn largest_backlog(machine: &Machine) -> Option<v1::Backlog> {
-    let backlog = machine.shard()?.largest_backlog()?;
+    let backlog = machine.vhost()?.largest_backlog()?;
 
     Some(v1::Backlog { queue: backlog.queue.to_string(), messages: backlog.messages, bytes: backlog.bytes })
 }
 
 fn stalls(machine: &Machine) -> Vec<v1::Stall> {
-    let stalls = machine.shard().into_iter().flat_map(|shard| shard.stalls());
+    let stalls = machine.vhost().into_iter().flat_map(|state| state.stalls());
 
     stalls.take(FULL_QUEUES_LISTED_MAX).map(|(queue, stall)| stall_to_proto(queue, &stall)).collect()
 }

@@ -10,7 +10,7 @@ use crate::observe::sessions::is_mqtt_session;
 use crate::observe::stats::{GroupStats, REPORTED_MAX};
 use futures::future::join_all;
 use prost::Message as _;
-use quorate_machine::{QueueStats, QueueSummary, Shard, TopicStats};
+use quorate_machine::{QueueStats, QueueSummary, TopicStats, VhostState};
 use quorate_types::{GroupId, Millis, Refusal, fair_shares};
 use quorate_wire::{peer, v1};
 use std::cmp::Reverse;
@@ -72,21 +72,21 @@ fn add_leader_stats(status: &NodeStatus, groups: &mut [v1::GroupStats], limit: u
     let queue_shares = fair_shares(led.iter().map(|group| demand(group.queues_total)), limit);
 
     for (index, group) in led.into_iter().enumerate() {
-        let (of_topics, topics, mut summaries) = read_shard(status, group.group, |shard| {
+        let (of_topics, topics, mut summaries) = read_vhost(status, group.group, |state| {
             let of_topics = v1::GroupTotals {
-                published: shard.published(),
-                dead_letters: shard.dead_letters_in_topics(),
+                published: state.published(),
+                dead_letters: state.dead_letters_in_topics(),
                 ..Default::default()
             };
-            (of_topics, shard.oldest_topic_stats(topic_shares[index]), shard.queue_summaries(now))
+            (of_topics, state.oldest_topic_stats(topic_shares[index]), state.queue_summaries(now))
         });
         group.topics = topics.iter().map(topic_to_proto).collect();
         group.totals = Some(totals(of_topics, &summaries, now));
 
         summaries.retain(|summary| !is_mqtt_session(summary.name.as_str()));
         keep_furthest_behind(&mut summaries, queue_shares[index], now);
-        let rows: Vec<QueueStats> = read_shard(status, group.group, |shard| {
-            summaries.iter().filter_map(|summary| shard.queue_stats(&summary.name)).collect()
+        let rows: Vec<QueueStats> = read_vhost(status, group.group, |state| {
+            summaries.iter().filter_map(|summary| state.queue_stats(&summary.name)).collect()
         });
         group.queues = rows.iter().map(queue_to_proto).collect();
 
@@ -97,10 +97,10 @@ fn add_leader_stats(status: &NodeStatus, groups: &mut [v1::GroupStats], limit: u
     }
 }
 
-/// Reads the local replica of a shard. Returns the default for group 0, and for a group that has just left this node.
-fn read_shard<R: Default>(status: &NodeStatus, group: u64, read: impl FnOnce(&Shard) -> R) -> R {
+/// Reads the local replica of a virtual host. Returns the default for group 0, and for a group that has just left this node.
+fn read_vhost<R: Default>(status: &NodeStatus, group: u64, read: impl FnOnce(&VhostState) -> R) -> R {
     let replica = status.registry.group(GroupId::new(group));
-    replica.and_then(|replica| replica.read(|machine| machine.shard().map(read))).unwrap_or_default()
+    replica.and_then(|replica| replica.read(|machine| machine.vhost().map(read))).unwrap_or_default()
 }
 
 /// Adds the queues to the totals of the topics.
@@ -140,7 +140,8 @@ fn rank(summary: &QueueSummary, now: Millis) -> impl Ord {
 }
 
 fn group_to_proto(group: &GroupStats) -> v1::GroupStats {
-    let (status, shard) = (&group.status, &group.shard);
+    let GroupStats { status, stats, .. } = group;
+
     v1::GroupStats {
         group: group.id(),
         vhost: group.vhost.clone(),
@@ -149,11 +150,11 @@ fn group_to_proto(group: &GroupStats) -> v1::GroupStats {
         commit_index: status.committed.map_or(0, |id| id.index),
         applied_index: status.applied.map_or(0, |id| id.index),
         pending_operations: group.pending_operations as u64,
-        topics_total: shard.topics_total as u64,
-        queues_total: shard.queues_total as u64,
+        topics_total: stats.topics_total as u64,
+        queues_total: stats.queues_total as u64,
         mqtt_sessions: group.mqtt.sessions,
-        consumers: shard.consumers as u64,
-        unsettled: shard.unsettled,
+        consumers: stats.consumers as u64,
+        unsettled: stats.unsettled,
         ..Default::default()
     }
 }

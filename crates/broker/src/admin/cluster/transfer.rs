@@ -91,7 +91,7 @@ pub(crate) fn plan_leader_moves(system: &System, reports: &Reports) -> Vec<v1::L
         };
         let candidates: Vec<NodeId> =
             system.voters_of(group).unwrap_or_default().iter().copied().filter(is_candidate).collect();
-        // If the shard has a preferred leader, automatic balancing would undo a transfer to any other node.
+        // If the group has a preferred leader, automatic balancing would undo a transfer to any other node.
         let new_leader = match preferred_leader(system, group) {
             Some(preferred) if candidates.contains(&preferred) => Some(preferred),
             Some(_) => None,

@@ -137,12 +137,7 @@ impl Export {
     async fn add_vhost(&mut self, gateway: &Gateway, view: &VhostView) -> Result<(), Refusal> {
         let vhost = view.name.as_str();
 
-        let mut catalog = Catalog::default();
-        for (shard, _) in (0..).zip(&view.groups) {
-            let part = Catalog::fetch(gateway, vhost, shard, Names::All, Names::All).await?;
-            catalog.topics.extend(part.topics);
-            catalog.queues.extend(part.queues);
-        }
+        let mut catalog = Catalog::fetch(gateway, vhost, Names::All, Names::All).await?;
 
         // No client could use an exclusive or server-named queue after an import. An imported link declares its own queue.
         catalog.queues.retain(|name, queue| {
@@ -153,15 +148,11 @@ impl Export {
         });
 
         let settings = Catalog::fetch_settings(gateway, vhost).await?;
-        if let [group] = view.groups[..] {
-            self.add_host(vhost, &settings);
+        self.add_host(vhost, &settings);
 
-            let links = links::fetch(gateway, group, Secrets::Shown).await?.links;
-            for parameter in links.iter().filter_map(|link| exported_json(vhost, link)) {
-                self.push("parameters", parameter);
-            }
-        } else {
-            self.add_sharded_host(vhost, view.groups.len());
+        let links = links::fetch(gateway, view.group, Secrets::Shown).await?.links;
+        for parameter in links.iter().filter_map(|link| exported_json(vhost, link)) {
+            self.push("parameters", parameter);
         }
 
         self.add_objects(vhost, &catalog).await;
@@ -183,14 +174,6 @@ impl Export {
         }
         for parameter in parameters_json(virtual_host, settings) {
             self.push("parameters", parameter);
-        }
-    }
-
-    fn add_sharded_host(&mut self, vhost: &str, shards: usize) {
-        if self.is_for_one_host {
-            self.file["shards"] = shards.into();
-        } else {
-            self.push("vhosts", json!({ "name": vhost, "shards": shards }));
         }
     }
 

@@ -31,7 +31,8 @@ fn plan(json: &Json) -> Option<usize> {
         let changes = host_plan::plan(name, &part, HostSettings::default().config(), &mut report);
         let settings = HostSettings::default().with(&changes.settings);
 
-        Wanted::new(name, &[], &settings).add_all(&part, &mut report).now_or_never().unwrap();
+        let catalog = Catalog::default();
+        Wanted::new(name, &catalog, &settings).add_all(&part, &mut report).now_or_never().unwrap();
     }
 
     Some(report.into_response(0).objects.len())

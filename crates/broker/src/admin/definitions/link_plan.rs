@@ -4,12 +4,11 @@ use super::fields::Fields;
 use super::file::{File, Part};
 use super::identity::Object;
 use super::steps::{self, Report, Step};
-use super::vhost_plan::shard_count;
 use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
 use crate::admin::outdated_links;
 use crate::auth::{Caller, Requirement};
 use crate::data::gateway::Gateway;
-use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, LinkPause, ShardOp};
+use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, LinkPause, VhostOp};
 use quorate_types::{Permission, Reason, Refusal, UserName};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
@@ -84,20 +83,15 @@ impl LinkImport<'_> {
             return Ok(plan);
         }
 
-        let stored = self.stored_links(vhost, part).await?;
+        let stored = self.stored_links(vhost).await?;
         for (key, fields) in wanted {
             let object = Object::of("parameters", virtual_host, fields);
-            let Some(stored) = &stored else {
-                report.skip(object, "a link needs a virtual host with one shard");
-                continue;
-            };
-
             let existing = stored.links.iter().find(|link| link.key == key);
             if existing.is_some_and(|link| link.definition == fields.0["value"]) {
                 continue;
             }
 
-            let operation = self.operation(vhost, key, fields, stored).await;
+            let operation = self.operation(vhost, key, fields, &stored).await;
             if let Some((op, obstacle)) = report.unless_skipped(&object, operation) {
                 let line = if existing.is_some() {
                     object.changed("new definition")
@@ -110,17 +104,12 @@ impl LinkImport<'_> {
         Ok(plan)
     }
 
-    /// `None` if the virtual host has several shards, or will have.
-    async fn stored_links(&self, vhost: &str, part: &Part<'_>) -> Result<Option<LinkList>, Refusal> {
-        let groups = match self.gateway.vhost(vhost).await {
-            Err(refusal) if refusal.reason == Reason::VhostNotFound => {
-                return Ok((!shard_count(part, &[])?.is_sharded()).then(LinkList::default));
-            }
-            view => view?.groups,
-        };
-        let [group] = groups[..] else { return Ok(None) };
-
-        Ok(Some(links::fetch(self.gateway, group, Secrets::Shown).await?))
+    /// Empty if the virtual host does not exist yet.
+    async fn stored_links(&self, vhost: &str) -> Result<LinkList, Refusal> {
+        match self.gateway.vhost(vhost).await {
+            Err(refusal) if refusal.reason == Reason::VhostNotFound => Ok(LinkList::default()),
+            view => links::fetch(self.gateway, view?.group, Secrets::Shown).await,
+        }
     }
 
     /// Also returns why a paused link could not run, or an empty text.
@@ -130,7 +119,7 @@ impl LinkImport<'_> {
         key: LinkKey,
         fields: Fields<'_>,
         stored: &LinkList,
-    ) -> Result<(ShardOp, String), Refusal> {
+    ) -> Result<(VhostOp, String), Refusal> {
         let existing = stored.links.iter().find(|link| link.key == key);
         let is_paused = match existing {
             Some(link) => link.is_paused,
@@ -160,7 +149,7 @@ impl LinkImport<'_> {
         let pause = if self.pauses && existing.is_none() { LinkPause::Imported } else { row.pause };
         let owner = named.or_else(|| row.owner.clone()).or_else(|| existing?.owner.clone());
         Ok((
-            ShardOp::ChangeLink(LinkChange::Put(Link { owner, pause, ..row }.into())),
+            VhostOp::ChangeLink(LinkChange::Put(Link { owner, pause, ..row }.into())),
             obstacle.unwrap_or_default(),
         ))
     }
@@ -179,7 +168,7 @@ impl LinkPlan {
         }
 
         let view = steps::final_outcome(gateway.vhost(&self.vhost).await)?;
-        let Some(group) = view.ok().and_then(|view| view.groups.first().copied()) else { return Ok(()) };
+        let Ok(group) = view.map(|view| view.group) else { return Ok(()) };
         steps::apply(gateway, group, self.steps, report).await?;
 
         outdated_links::wait_until_stopped(gateway, &self.vhost, group).await;

@@ -7,7 +7,7 @@ use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::auth::NameMatcher;
 use crate::data::gateway::Gateway;
 use crate::data::host_settings::HostSettings;
-use quorate_machine::{Answer, ConfigureMode, Entity, Op, ShardOp};
+use quorate_machine::{Answer, ConfigureMode, Entity, Op, VhostOp};
 use quorate_topology::table::{EXPIRES, MAX_AGE, MAX_LENGTH, MAX_LENGTH_BYTES};
 use quorate_topology::{Policy, PolicyKind, SettingValue, Settings, parse_age};
 use quorate_types::{GroupId, Reason, Refusal};
@@ -112,7 +112,7 @@ fn magnitude(limit: &SettingValue) -> Option<u64> {
 }
 
 /// The operations that the leader proposes for the objects of a catalog if the virtual host has these settings.
-pub(crate) async fn policy_operations(catalog: &Catalog, settings: &HostSettings) -> Vec<ShardOp> {
+pub(crate) async fn policy_operations(catalog: &Catalog, settings: &HostSettings) -> Vec<VhostOp> {
     let mut ops = Vec::new();
 
     for (name, topic) in &catalog.topics {
@@ -139,14 +139,14 @@ pub(crate) struct Preview {
 }
 
 impl Preview {
-    /// Asks a shard what the operations, which configure its objects, would do.
-    pub(crate) async fn new(gateway: &Gateway, group: GroupId, ops: Vec<ShardOp>) -> Result<Self, Refusal> {
+    /// Asks a virtual host what the operations, which configure its objects, would do.
+    pub(crate) async fn new(gateway: &Gateway, group: GroupId, ops: Vec<VhostOp>) -> Result<Self, Refusal> {
         let dry_runs: Vec<Op> = ops.iter().cloned().map(dry_run).collect();
         let replies = call_all(gateway, group, &dry_runs).await?;
 
         let mut preview = Self::default();
         for (op, reply) in ops.iter().zip(replies) {
-            let ShardOp::Configure { object, .. } = op else { continue };
+            let VhostOp::Configure { object, .. } = op else { continue };
             let name = object.name().to_owned();
 
             match reply {
@@ -183,7 +183,7 @@ impl Preview {
             sleep(pause).await;
 
             let started_at = Instant::now();
-            let catalog = Catalog::fetch(gateway, vhost, 0, names(), names()).await?;
+            let catalog = Catalog::fetch(gateway, vhost, names(), names()).await?;
             let left =
                 policy_operations(&catalog, &Catalog::fetch_settings(gateway, vhost).await?).await.len();
             if left == 0 {
@@ -202,8 +202,8 @@ impl Preview {
     }
 }
 
-fn dry_run(mut op: ShardOp) -> Op {
-    if let ShardOp::Configure { mode, .. } = &mut op {
+fn dry_run(mut op: VhostOp) -> Op {
+    if let VhostOp::Configure { mode, .. } = &mut op {
         *mode = ConfigureMode::DryRun;
     }
 

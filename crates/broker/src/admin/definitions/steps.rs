@@ -68,7 +68,7 @@ impl Step {
     }
 }
 
-/// The lines of a report, with the skipped objects last. An object on several shards has one line.
+/// The lines of a report, with the skipped objects last.
 #[derive(Default)]
 pub(super) struct Report {
     lines: BTreeSet<Line>,

@@ -1,4 +1,4 @@
-//! Translates the objects of one virtual host into the topics, queues and routes that a shard should have.
+//! Translates the objects of one virtual host into the topics, queues and routes that it should have.
 
 use super::fields::Fields;
 use super::file::Part;
@@ -32,8 +32,8 @@ pub(super) struct WantedObject {
 /// The contents that the file asks for in one virtual host.
 pub(super) struct Wanted<'a> {
     virtual_host: &'a str,
-    /// The existing objects of each shard.
-    catalogs: &'a [Catalog],
+    /// The existing objects.
+    catalog: &'a Catalog,
     /// The policies after the import.
     settings: &'a HostSettings,
     pub(super) objects: BTreeMap<Entity, WantedObject>,
@@ -42,8 +42,8 @@ pub(super) struct Wanted<'a> {
 }
 
 impl<'a> Wanted<'a> {
-    pub(super) fn new(virtual_host: &'a str, catalogs: &'a [Catalog], settings: &'a HostSettings) -> Self {
-        Self { virtual_host, catalogs, settings, objects: BTreeMap::new(), routes: BTreeMap::new() }
+    pub(super) fn new(virtual_host: &'a str, catalog: &'a Catalog, settings: &'a HostSettings) -> Self {
+        Self { virtual_host, catalog, settings, objects: BTreeMap::new(), routes: BTreeMap::new() }
     }
 
     pub(super) fn add_standard_exchanges(&mut self) {
@@ -105,7 +105,7 @@ impl<'a> Wanted<'a> {
     }
 
     /// The configuration of a topic that exists or will be created.
-    pub(super) fn find_topic(&self, name: &TopicName) -> Result<TopicConfig, Refusal> {
+    fn find_topic(&self, name: &TopicName) -> Result<TopicConfig, Refusal> {
         self.require(&entity_of_topic(name)).map(Declaration::topic_config)
     }
 
@@ -138,11 +138,8 @@ impl<'a> Wanted<'a> {
             WantedObject { object: Some(object), declare, has_settings: fields.get("settings").is_some() };
 
         if let Ok(existing) = self.require(&wanted.declare.object) {
-            let queue = self
-                .catalogs
-                .first()
-                .and_then(|catalog| catalog.queues.get(wanted.declare.object.name()))
-                .filter(|_| family == Family::Queue);
+            let queue =
+                self.catalog.queues.get(wanted.declare.object.name()).filter(|_| family == Family::Queue);
             wanted.check_against(existing, queue.and_then(|queue| queue.config.lifetime.owner))?;
             wanted.has_settings |= wanted.repeats_first_declaration(existing);
         }
@@ -151,8 +148,7 @@ impl<'a> Wanted<'a> {
     }
 
     fn insert(&mut self, mut wanted: WantedObject) {
-        let is_new =
-            self.catalogs.iter().any(|catalog| catalog.declaration(&wanted.declare.object).is_none());
+        let is_new = self.catalog.declaration(&wanted.declare.object).is_none();
         if is_new {
             self.settings.complete(&mut wanted.declare);
         }
@@ -163,7 +159,7 @@ impl<'a> Wanted<'a> {
 
     /// The declaration of an object that exists or will be created.
     fn require(&self, object: &Entity) -> Result<&Declaration, Refusal> {
-        let existing = self.catalogs.iter().find_map(|catalog| catalog.declaration(object));
+        let existing = self.catalog.declaration(object);
         let wanted = self.objects.get(object).map(|wanted| &wanted.declare.declaration);
         let noun = if object.family() == Family::Topic { "exchange" } else { "queue" };
         existing

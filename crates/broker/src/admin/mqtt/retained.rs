@@ -1,13 +1,13 @@
 //! Lists and deletes retained messages.
 
 use super::{current_replica, read};
-use crate::admin::topology::merge::page_size;
+use crate::admin::topology::paging::page_size;
 use crate::auth::Caller;
 use crate::data::delivery::MessageReader;
 use crate::data::gateway::{Gateway, LocalGroup, unexpected_answer};
 use crate::net::Admission;
 use bytes::Bytes;
-use quorate_machine::{Answer, MqttOp, RetainedView, ShardOp};
+use quorate_machine::{Answer, MqttOp, RetainedView, VhostOp};
 use quorate_types::mqtt::{TopicFilter, TopicPath};
 use quorate_types::{Millis, Refusal};
 use quorate_wire::{MessageView, v1};
@@ -71,7 +71,7 @@ async fn find(
 
     while found.len() < count {
         let mut part: Vec<RetainedView> =
-            read(replica, |shard| shard.mqtt_retained(after.as_ref()).take(SCAN_NAMES_MAX).collect());
+            read(replica, |state| state.mqtt_retained(after.as_ref()).take(SCAN_NAMES_MAX).collect());
         let Some(last) = part.last() else { break };
         after = Some(last.name.clone());
 
@@ -87,9 +87,9 @@ pub(crate) async fn delete(
     request: &v1::DeleteRetainedMessagesRequest,
     caller: Caller,
 ) -> Result<v1::DeleteRetainedMessagesResponse, Refusal> {
-    let op = ShardOp::from(MqttOp::DeleteRetained { filter: parse_filter(&request.filter)? });
+    let op = VhostOp::from(MqttOp::DeleteRetained { filter: parse_filter(&request.filter)? });
     caller.authorize(&request.vhost, |rules| rules.operation(&op))?;
-    let group = gateway.shard(&request.vhost, None).await?.group;
+    let group = gateway.group_of(&request.vhost).await?;
 
     match gateway.call(group, op, gateway.deadline()).await? {
         Answer::Purged { messages } => Ok(v1::DeleteRetainedMessagesResponse { messages }),

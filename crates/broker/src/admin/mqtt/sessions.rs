@@ -2,11 +2,11 @@
 
 use super::{current_replica, read};
 use crate::admin::millis;
-use crate::admin::topology::merge::page_size;
+use crate::admin::topology::paging::page_size;
 use crate::auth::Caller;
 use crate::auth::Requirement::AnyOnName;
 use crate::data::gateway::Gateway;
-use quorate_machine::{DeleteConditions, MqttSessionView, ShardOp};
+use quorate_machine::{DeleteConditions, MqttSessionView, VhostOp};
 use quorate_types::mqtt::ClientId;
 use quorate_types::{NodeId, Reason, Refusal};
 use quorate_wire::v1;
@@ -18,7 +18,7 @@ pub(crate) async fn list(
     caller: Caller,
 ) -> Result<v1::ListMqttSessionsResponse, Refusal> {
     let replica = current_replica(gateway, &request.vhost).await?;
-    let all: Vec<MqttSessionView> = read(&replica, |shard| shard.mqtt_sessions(None).collect());
+    let all: Vec<MqttSessionView> = read(&replica, |state| state.mqtt_sessions(None).collect());
 
     let mut visible = Vec::new();
     for session in all {
@@ -39,7 +39,7 @@ pub(crate) async fn describe(
     let replica = current_replica(gateway, &request.vhost).await?;
 
     let found =
-        read(&replica, |shard| Some((shard.mqtt_session(&client_id)?, shard.mqtt_subscriptions(&client_id))));
+        read(&replica, |state| Some((state.mqtt_session(&client_id)?, state.mqtt_subscriptions(&client_id))));
     let (session, filters) = found.ok_or_else(|| not_found(&client_id))?;
 
     let mut subscriptions: Vec<_> = filters
@@ -60,8 +60,8 @@ pub(crate) async fn delete(
     caller: Caller,
 ) -> Result<v1::DeleteMqttSessionResponse, Refusal> {
     let client_id = ClientId::parse(&request.client_id).map_err(Refusal::invalid)?;
-    let group = gateway.shard(&request.vhost, None).await?.group;
-    let op = ShardOp::DeleteQueue { queue: client_id.queue_name(), conditions: DeleteConditions::default() };
+    let group = gateway.group_of(&request.vhost).await?;
+    let op = VhostOp::DeleteQueue { queue: client_id.queue_name(), conditions: DeleteConditions::default() };
     caller.authorize(&request.vhost, |rules| rules.operation(&op))?;
 
     match gateway.call(group, op, gateway.deadline()).await {

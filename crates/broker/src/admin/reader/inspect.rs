@@ -21,16 +21,16 @@ pub(crate) async fn peek(
     let name = wire::queue(&request.queue)?;
     let limit = if request.limit == 0 { PEEK_DEFAULT } else { request.limit.min(PEEK_MAX) };
     let states = parse_states(&request.states)?;
-    let location = gateway.shard(&request.vhost, request.shard).await?;
-    let local_group = Box::pin(replica(gateway, location, request.linearizable)).await?;
+    let group = gateway.group_of(&request.vhost).await?;
+    let local_group = Box::pin(replica(gateway, group, request.linearizable)).await?;
     let peek_replica = || {
-        let peek = |m: &Machine| m.shard().map(|s| s.peek(&name, request.position, limit.into(), states));
+        let peek = |m: &Machine| m.vhost().map(|s| s.peek(&name, request.position, limit.into(), states));
         local_group.group.read(peek).unwrap_or(Ok(PeekPage { runs: Vec::new(), next: None }))
     };
     let PeekPage { runs, next } = match peek_replica() {
         Err(OpError::QueueNotFound(_)) => {
             // This replica may lag behind the one on which the client saw the queue.
-            gateway.caught_up_replica(local_group.group.id(), gateway.deadline()).await?;
+            gateway.caught_up_replica(group, gateway.deadline()).await?;
             peek_replica()?
         }
         result => result?,

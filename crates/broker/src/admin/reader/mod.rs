@@ -9,12 +9,12 @@ pub(crate) mod trace;
 
 use crate::admin::Responses;
 use crate::data::delivery::{MessageReader, MessageRun};
-use crate::data::gateway::{Gateway, LocalGroup, ShardLocation};
+use crate::data::gateway::{Gateway, LocalGroup};
 use crate::net::Admission;
 use bytes::Bytes;
 use futures::stream::try_unfold;
-use quorate_machine::{OpError, Shard, TopicView, WrongShard};
-use quorate_types::{Millis, Reason, Refusal, TopicId, TopicName};
+use quorate_machine::{OpError, TopicView, VhostState};
+use quorate_types::{GroupId, Millis, Reason, Refusal, TopicId, TopicName};
 use quorate_wire::v1::read_request::From;
 use quorate_wire::{self as wire, MessageView, v1};
 use std::sync::Arc;
@@ -32,17 +32,17 @@ const EMPTY_SCANS_MAX: u32 = 16;
 /// replica.
 async fn find_topic(
     gateway: &Gateway,
-    (vhost, shard, topic): (&str, Option<u32>, &str),
+    vhost: &str,
+    topic: &str,
     linearizable: bool,
     is_ahead: impl Fn(&TopicView) -> bool,
 ) -> Result<(LocalGroup, TopicView), Refusal> {
     let topic = wire::topic(topic)?;
-    let shards = gateway.shards(vhost).await?;
-    let location = gateway.shard_of_topic(&shards, shard, &topic).await?;
+    let group = gateway.group_of(vhost).await?;
     // Boxed, because the futures nest too deeply for the compiler to compute their size.
-    let local_group = Box::pin(replica(gateway, location, linearizable)).await?;
-    let ShardLocation { group, place } = location;
-    let lookup = || local_group.group.read(|m| m.shard().and_then(|s| s.topic(&topic)));
+    let local_group = Box::pin(replica(gateway, group, linearizable)).await?;
+
+    let lookup = || local_group.group.read(|m| m.vhost().and_then(|s| s.topic(&topic)));
     let mut view = lookup().filter(|view| !is_ahead(view));
     if view.is_none() {
         // Catch up before refusing an unknown topic or offset. This replica may lag behind the one on which the
@@ -50,31 +50,16 @@ async fn find_topic(
         gateway.caught_up_replica(group, gateway.deadline()).await?;
         view = lookup();
     }
-    match view {
-        Some(view) if view.config.spread_by_key && shard.is_none() && place.shards.is_sharded() => {
-            let text = format!("topic {topic} is spread over all shards: name a shard");
-            Err(Refusal::new(Reason::WrongShard, text))
-        }
-        Some(view) => Ok((local_group, view)),
-        None if place.is_home_of(topic.as_str()) => Err(OpError::TopicNotFound(topic.to_string()).into()),
-        None => {
-            let (home, shards) = (place.shards.home_shard(topic.as_str()), place.shards.count());
-            let wrong_shard =
-                WrongShard::Topic { topic: topic.to_string(), shard: place.shard, home, shards };
-            Err(OpError::from(wrong_shard).into())
-        }
-    }
+
+    let view = view.ok_or_else(|| OpError::TopicNotFound(topic.to_string()))?;
+    Ok((local_group, view))
 }
 
-/// The local replica of a shard. If `linearizable` is set, first waits for it to apply all confirmed entries.
-async fn replica(
-    gateway: &Gateway,
-    location: ShardLocation,
-    linearizable: bool,
-) -> Result<LocalGroup, Refusal> {
-    let local_group = gateway.serving_group(location.group)?;
+/// The local replica of a virtual host. If `linearizable` is set, first waits for it to apply all confirmed entries.
+async fn replica(gateway: &Gateway, group: GroupId, linearizable: bool) -> Result<LocalGroup, Refusal> {
+    let local_group = gateway.serving_group(group)?;
     if linearizable {
-        gateway.caught_up_replica(location.group, gateway.deadline()).await?;
+        gateway.caught_up_replica(group, gateway.deadline()).await?;
     }
     Ok(local_group)
 }
@@ -88,8 +73,8 @@ pub(crate) async fn read(
 ) -> Result<Responses<v1::ReadResponse>, Refusal> {
     let is_ahead =
         |view: &TopicView| matches!(request.from, Some(From::Offset(offset)) if offset > view.next_offset);
-    let names = (request.vhost.as_str(), request.shard, request.topic.as_str());
-    let (local_group, view) = Box::pin(find_topic(gateway, names, request.linearizable, is_ahead)).await?;
+    let (local_group, view) =
+        Box::pin(find_topic(gateway, &request.vhost, &request.topic, request.linearizable, is_ahead)).await?;
     let cursor = ReadCursor {
         next: start(&local_group, &view, request.from)?,
         reader: MessageReader::new(local_group.delivery.replica()).for_client(admission),
@@ -120,15 +105,15 @@ fn beyond_end(offset: u64, topic: &TopicView) -> Refusal {
 
 /// The first offset to read.
 fn start(local_group: &LocalGroup, topic: &TopicView, from: Option<From>) -> Result<u64, Refusal> {
-    let find = |offset: &dyn Fn(&Shard) -> u64| {
-        local_group.group.read(|machine| machine.shard().map_or(topic.next_offset, offset))
+    let find = |offset: &dyn Fn(&VhostState) -> u64| {
+        local_group.group.read(|machine| machine.vhost().map_or(topic.next_offset, offset))
     };
     match from {
         None => Ok(topic.first_offset),
         Some(From::Offset(offset)) if offset > topic.next_offset => Err(beyond_end(offset, topic)),
         Some(From::Offset(offset)) => Ok(offset.max(topic.first_offset)),
-        Some(From::TimeMs(time)) => Ok(find(&|shard| shard.offset_at(topic.id, Millis::new(time)))),
-        Some(From::Newest(count)) => Ok(find(&|shard| shard.offset_of_newest(topic.id, count))),
+        Some(From::TimeMs(time)) => Ok(find(&|state| state.offset_at(topic.id, Millis::new(time)))),
+        Some(From::Newest(count)) => Ok(find(&|state| state.offset_of_newest(topic.id, count))),
     }
 }
 
@@ -166,7 +151,7 @@ impl ReadCursor {
     /// replaced by one beyond the old end, and the read would then miss that key entirely.
     fn include_replacements(&mut self) {
         let Some(compacted) = &mut self.compacted else { return };
-        let view = self.local_group.group.read(|machine| machine.shard()?.topic(&compacted.name));
+        let view = self.local_group.group.read(|machine| machine.vhost()?.topic(&compacted.name));
         if let Some(view) = view.filter(|view| view.id == self.topic && removed(view) != compacted.removed) {
             (self.end, compacted.removed) = (view.next_offset, removed(&view));
         }
@@ -174,8 +159,8 @@ impl ReadCursor {
 
     /// Removes the cancelled messages from the runs of a scan that has ended at `end`.
     fn without_cancelled(&self, runs: Vec<MessageRun>, end: u64) -> Vec<MessageRun> {
-        let find = |shard: &Shard| shard.cancelled_offsets(self.topic, self.next..end);
-        let cancelled = self.local_group.group.read(|machine| machine.shard().map(find)).unwrap_or_default();
+        let find = |state: &VhostState| state.cancelled_offsets(self.topic, self.next..end);
+        let cancelled = self.local_group.group.read(|machine| machine.vhost().map(find)).unwrap_or_default();
         if cancelled.is_empty() {
             return runs;
         }
@@ -203,7 +188,7 @@ impl ReadCursor {
                 let stored = self
                     .local_group
                     .group
-                    .read(|machine| machine.shard()?.next_stored_offset(self.topic, self.next));
+                    .read(|machine| machine.vhost()?.next_stored_offset(self.topic, self.next));
                 self.next = stored.unwrap_or(self.end).min(self.end);
                 // Yield, so that a long gap does not starve other tasks.
                 tokio::task::yield_now().await;

@@ -6,7 +6,7 @@ use crate::auth::Requirement::OnName;
 use crate::auth::{Caller, VisibleNames};
 use quorate_consensus::Group;
 use quorate_journal::{Step, Story};
-use quorate_machine::{Cause, EventKind, MessageRef, PeekedState, Shard, delayed_topic};
+use quorate_machine::{Cause, EventKind, MessageRef, PeekedState, VhostState, delayed_topic};
 use quorate_types::Permission::{Consume, Observe};
 use quorate_types::{ConsumerId, Refusal};
 use quorate_wire::v1::{self, TraceEventKind as Kind};
@@ -29,7 +29,7 @@ impl Present {
             if all.len() <= PRESENT_MAX {
                 all.extend(
                     replica
-                        .read(|machine| machine.shard().map(|shard| Self::in_shard(shard, *copy)))
+                        .read(|machine| machine.vhost().map(|state| Self::in_vhost(state, *copy)))
                         .unwrap_or_default(),
                 );
                 tokio::task::yield_now().await;
@@ -38,8 +38,8 @@ impl Present {
         all
     }
 
-    fn in_shard(shard: &Shard, message: MessageRef) -> Vec<Self> {
-        let topic = shard.topic_name(message.topic).map(ToString::to_string).unwrap_or_default();
+    fn in_vhost(state: &VhostState, message: MessageRef) -> Vec<Self> {
+        let topic = state.topic_name(message.topic).map(ToString::to_string).unwrap_or_default();
         let new = |kind: Kind, queue: &str| Self {
             event: v1::TraceEvent {
                 kind: kind.into(),
@@ -50,9 +50,9 @@ impl Present {
             },
             holder: None,
         };
-        let mut all = Vec::from_iter(shard.is_retained(message).then(|| new(Kind::Retained, "")));
+        let mut all = Vec::from_iter(state.is_retained(message).then(|| new(Kind::Retained, "")));
 
-        for route in shard.trace(message) {
+        for route in state.trace(message) {
             let queue = route.queue.as_str();
             all.extend(route.awaits_backfill.then(|| new(Kind::NotReached, queue)));
             all.extend((!route.is_complete).then(|| new(Kind::Unknown, queue)));
@@ -79,7 +79,6 @@ pub(super) struct StoryView<'a> {
     caller: &'a Caller,
     visible: VisibleNames,
     request: &'a v1::TraceRequest,
-    shard: u32,
     consumer_names: &'a BTreeMap<ConsumerId, String>,
 }
 
@@ -87,14 +86,12 @@ impl<'a> StoryView<'a> {
     pub(super) fn new(
         caller: &'a Caller,
         request: &'a v1::TraceRequest,
-        shard: u32,
         consumer_names: &'a BTreeMap<ConsumerId, String>,
     ) -> Result<Self, Refusal> {
         Ok(Self {
             caller,
             visible: VisibleNames::new(caller, caller.grants()?, &request.vhost),
             request,
-            shard,
             consumer_names,
         })
     }
@@ -123,7 +120,7 @@ impl<'a> StoryView<'a> {
         }
 
         let omitted_events = story.omitted_steps + present.len().saturating_sub(PRESENT_MAX) as u64;
-        is_permitted.then_some(v1::MessageStory { events, omitted_events, shard: self.shard })
+        is_permitted.then_some(v1::MessageStory { events, omitted_events })
     }
 
     fn with_consumer(&self, event: v1::TraceEvent, consumer: Option<ConsumerId>) -> v1::TraceEvent {

@@ -1,4 +1,4 @@
-//! `Reader.Trace`: searches the journal of a shard. Where this node has a gap, another replica continues the search.
+//! `Reader.Trace`: searches the journal of a virtual host. Where this node has a gap, another replica continues the search.
 
 use super::story::{Present, StoryView};
 use super::{beyond_end, find_topic};
@@ -6,9 +6,9 @@ use crate::admin::node_status::NodeStatus;
 use crate::auth::Caller;
 use quorate_consensus::Group;
 use quorate_journal::{Gap, Position, Search, Target};
-use quorate_machine::{MessageRef, NodeRecord, Shard, TopicView};
+use quorate_machine::{MessageRef, NodeRecord, TopicView, VhostState};
 use quorate_types::{Millis, Refusal};
-use quorate_wire::{self as wire, peer, v1};
+use quorate_wire::{peer, v1};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -38,20 +38,14 @@ pub(crate) async fn trace(
     caller: Caller,
 ) -> Result<v1::TraceResponse, Refusal> {
     let gateway = &local.gateway;
-    let all = gateway.shards(&request.vhost).await?;
-    let location = if request.id.is_empty() {
-        gateway.shard_of_topic(&all, request.shard, &wire::topic(&request.topic)?).await?
-    } else {
-        gateway.shard(&request.vhost, request.shard).await?
-    };
-    let shards = location.place.shards.count();
-    let replica = gateway.serving_group(location.group)?.group;
+    let group = gateway.group_of(&request.vhost).await?;
+    let replica = gateway.serving_group(group)?.group;
     let is_stale = request.linearizable
-        && gateway.caught_up_replica(location.group, Instant::now() + PEER_TIMEOUT).await.is_err();
+        && gateway.caught_up_replica(group, Instant::now() + PEER_TIMEOUT).await.is_err();
 
     let mut tracer = Tracer::new(local, replica, request).await?;
     if let Some(cursor) = tracer.read(CALL_BYTES).await {
-        return Ok(v1::TraceResponse { next: Some(cursor), shards, ..Default::default() });
+        return Ok(v1::TraceResponse { next: Some(cursor), ..Default::default() });
     }
     let present = tracer.read_present().await;
     tracer.find_names(&present).await;
@@ -61,17 +55,11 @@ pub(crate) async fn trace(
         search.add_gap(Gap { from: search.end.at, until: local.wall_clock() });
     }
 
-    let view = StoryView::new(&caller, request, location.place.shard, &search.consumer_names)?;
+    let view = StoryView::new(&caller, request, &search.consumer_names)?;
     let stories = Vec::from_iter(
         search.stories.iter().zip(&present).filter_map(|(story, present)| view.show(story, present)),
     );
-    Ok(v1::TraceResponse {
-        has_more: search.has_more,
-        stories,
-        gaps: gaps_to_proto(&search),
-        next: None,
-        shards,
-    })
+    Ok(v1::TraceResponse { has_more: search.has_more, stories, gaps: gaps_to_proto(&search), next: None })
 }
 
 /// Serves `Peers.SearchJournal`.
@@ -97,23 +85,18 @@ impl<'a> Tracer<'a> {
 
         if request.id.is_empty() {
             let is_ahead = |view: &TopicView| request.offset >= view.next_offset;
-            let (_, topic) = Box::pin(find_topic(
-                &local.gateway,
-                (&request.vhost, request.shard, &request.topic),
-                false,
-                is_ahead,
-            ))
-            .await?;
+            let (_, topic) =
+                Box::pin(find_topic(&local.gateway, &request.vhost, &request.topic, false, is_ahead)).await?;
             if is_ahead(&topic) {
                 return Err(beyond_end(request.offset, &topic));
             }
 
             target = Target::Message(MessageRef { topic: topic.id, offset: request.offset });
-            let stored = replica.read(|machine| machine.shard()?.locate(topic.id, request.offset, 1).pop());
+            let stored = replica.read(|machine| machine.vhost()?.locate(topic.id, request.offset, 1).pop());
             since = stored.map_or(since, |slice| slice.timestamp);
         }
 
-        let timeline = replica.read(|machine| machine.shard().map_or(0, Shard::timeline));
+        let timeline = replica.read(|machine| machine.vhost().map_or(0, VhostState::timeline));
         let mut search = Search::new(replica.id(), timeline, target, since);
         search.until = request.until_ms.map(Millis::new);
         if let Some(cursor) = &request.cursor {

@@ -1,20 +1,17 @@
-//! Applies changes of topics, queues and bindings to the affected shards of a virtual host.
-//!
-//! A change of several shards is not atomic: if one shard fails, the earlier ones keep the change.
+//! Authorizes changes of topics, queues and bindings, and applies them to a virtual host.
 
 use super::listing::catalog::{Catalog, Names};
-use crate::admin::topology::operations::{ChangeContext, ShardChange};
+use crate::admin::topology::operations::{ChangeContext, VhostChange};
 use crate::auth::Requirement;
 use crate::auth::{Caller, hide_in_refusal};
-use crate::data::gateway::{Gateway, ShardLocation, VhostShards};
+use crate::data::gateway::Gateway;
 use crate::data::session;
-use futures::future::try_join_all;
 use quorate_machine::Entity;
-use quorate_machine::{Declare, Envelope, Op, OpError, Origin, SeekTo, ShardOp, Start};
+use quorate_machine::{Declare, Envelope, Op, OpError, Origin, SeekTo, Start, VhostOp};
 use quorate_topology::{Reach, Route, Routing, is_reserved};
-use quorate_types::{Permission, QueueName, Reason, Refusal, TopicName, UserName};
+use quorate_types::{GroupId, Permission, QueueName, Reason, Refusal, TopicName, UserName};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
-use quorate_wire::{Scope, change_shards, v1};
+use quorate_wire::v1;
 
 pub(crate) async fn delete_topic(
     gateway: &Gateway,
@@ -27,8 +24,8 @@ pub(crate) async fn delete_topic(
     })
 }
 
-/// Applies a change to the shard that the request names, or to all affected shards if it names none.
-pub(crate) async fn change<Q: ShardChange>(
+/// Applies a change to the virtual host that the request names.
+pub(crate) async fn change<Q: VhostChange>(
     gateway: &Gateway,
     request: &Q,
     caller: Caller,
@@ -38,9 +35,9 @@ pub(crate) async fn change<Q: ShardChange>(
         user: caller.user().and_then(|name| UserName::parse(name).ok()),
         is_administrator: is_administrator(&caller, request.vhost()),
     };
-    // Validate the request before contacting any shard.
+    // Validate the request before contacting the virtual host.
     let op = request.operation(context)?;
-    if let Op::Shard(op) = &op {
+    if let Op::Vhost(op) = &op {
         caller.authorize(request.vhost(), |rules| rules.operation(op))?;
         Box::pin(check_redirect(gateway, &caller, request.vhost(), op)).await?;
         Box::pin(check_hash_bindings(gateway, &caller, request.vhost(), op)).await?;
@@ -49,44 +46,42 @@ pub(crate) async fn change<Q: ShardChange>(
     if let Some(name) = changed_queue(&op) {
         check_unowned(gateway, &caller, request.vhost(), name.as_str()).await?;
     }
-    let vhost = gateway.shards(request.vhost()).await?;
-    let result = change_in(gateway, &vhost, request, context).await;
+
+    let group = gateway.group_of(request.vhost()).await?;
+    let result = change_in(gateway, group, request, context).await;
     if !result.as_ref().is_err_and(|refusal| refusal.reason == Reason::VhostNotFound) {
         return result;
     }
-    // The virtual host was deleted. It may have been recreated since, with other shards than the ones that this node
-    // knew.
-    let current = gateway.current_shards(request.vhost()).await?;
-    if current == vhost { result } else { change_in(gateway, &current, request, context).await }
+
+    // The virtual host was deleted. It may have been recreated since, with another group than the one that this node knew.
+    let current = gateway.vhost(request.vhost()).await?.group;
+    if current == group { result } else { change_in(gateway, current, request, context).await }
 }
 
 /// A seek into the past reads the bound topics, also from the time before their bindings.
-async fn check_replay(gateway: &Gateway, caller: &Caller, vhost: &str, op: &ShardOp) -> Result<(), Refusal> {
-    let ShardOp::Seek { queue, to } = op else { return Ok(()) };
+async fn check_replay(gateway: &Gateway, caller: &Caller, vhost: &str, op: &VhostOp) -> Result<(), Refusal> {
+    let VhostOp::Seek { queue, to } = op else { return Ok(()) };
     let reads_all = caller.may(Requirement::OnAllNames(Permission::Consume, vhost))
         && caller.may(Requirement::Unrestricted(vhost));
     if reads_all || *to == SeekTo::Start(Start::Latest) {
         return Ok(());
     }
 
-    for location in gateway.shards(vhost).await?.all() {
-        let catalog = Catalog::fetch(gateway, vhost, location.place.shard, Names::All, Names::NONE).await?;
+    let catalog = Catalog::fetch(gateway, vhost, Names::All, Names::NONE).await?;
+    for (topic, entry) in catalog.topics {
+        let selectors = Vec::from_iter(entry.routes.into_iter().filter_map(|route| match route {
+            Route::ToQueue(name, selector) => (name == *queue).then_some(selector),
+            Route::ToTopic(..) => None,
+        }));
 
-        for (topic, entry) in catalog.topics {
-            let selectors = Vec::from_iter(entry.routes.into_iter().filter_map(|route| match route {
-                Route::ToQueue(name, selector) => (name == *queue).then_some(selector),
-                Route::ToTopic(..) => None,
-            }));
-
-            // The original refusal would name a topic that the caller may not see.
-            if !selectors.is_empty()
-                && caller.authorize(vhost, |rules| rules.select(topic.as_str(), &selectors)).is_err()
-            {
-                return Err(Refusal::new(
-                    Reason::PermissionDenied,
-                    "a seek into the past needs consume for each bound topic",
-                ));
-            }
+        // The original refusal would name a topic that the caller may not see.
+        if !selectors.is_empty()
+            && caller.authorize(vhost, |rules| rules.select(topic.as_str(), &selectors)).is_err()
+        {
+            return Err(Refusal::new(
+                Reason::PermissionDenied,
+                "a seek into the past needs consume for each bound topic",
+            ));
         }
     }
     Ok(())
@@ -97,11 +92,11 @@ async fn check_hash_bindings(
     gateway: &Gateway,
     caller: &Caller,
     vhost: &str,
-    op: &ShardOp,
+    op: &VhostOp,
 ) -> Result<(), Refusal> {
     let sources = match op {
-        ShardOp::Bind { topic, .. } | ShardOp::BindTopic { from: topic, .. } => vec![topic],
-        ShardOp::Declare(declare) => declare.bindings.keys().collect(),
+        VhostOp::Bind { topic, .. } | VhostOp::BindTopic { from: topic, .. } => vec![topic],
+        VhostOp::Declare(declare) => declare.bindings.keys().collect(),
         _ => return Ok(()),
     };
 
@@ -111,8 +106,7 @@ async fn check_hash_bindings(
         else {
             continue;
         };
-        let home = gateway.shards(vhost).await?.shards().home_shard(topic.as_str());
-        let catalog = Catalog::fetch(gateway, vhost, home, Names::of([topic.as_str()]), Names::NONE).await?;
+        let catalog = Catalog::fetch(gateway, vhost, Names::of([topic.as_str()]), Names::NONE).await?;
 
         if catalog.topics.get(topic).is_some_and(|entry| entry.config.routing == Routing::Hash) {
             return Err(refusal);
@@ -121,114 +115,72 @@ async fn check_hash_bindings(
     Ok(())
 }
 
-async fn change_in<Q: ShardChange>(
+async fn change_in<Q: VhostChange>(
     gateway: &Gateway,
-    vhost: &VhostShards,
+    group: GroupId,
     request: &Q,
     context: &ChangeContext,
 ) -> Result<Q::Response, Refusal> {
-    let is_sharded = vhost.shards().is_sharded();
-    let single_shard = match request.shard() {
-        None if is_sharded => None,
-        shard => Some(vhost.given_or_only(shard)?),
-    };
-    if single_shard.is_none() && request.request_id().is_some() {
-        let text =
-            "sequence numbers are counted per shard: name a shard, and use a separate session for each shard";
-        return Err(Refusal::new(Reason::WrongShard, text));
-    }
-    if let Scope::DeleteTopic(topic) = request.scope() {
-        check_unreferenced(gateway, vhost, topic).await?;
-    }
-    if let Some(location) = single_shard {
-        return change_shard(gateway, location, request, context).await;
-    }
-    let is_spread = |topic: String| async move { query_spread(gateway, vhost, &topic).await };
-    let change_one = |shard, request: Q| async move {
-        change_shard(gateway, vhost.by_number(shard)?, &request, context).await
-    };
-    change_shards(request, vhost.shards(), is_spread, change_one).await
-}
-
-async fn change_shard<Q: ShardChange>(
-    gateway: &Gateway,
-    location: ShardLocation,
-    request: &Q,
-    context: &ChangeContext,
-) -> Result<Q::Response, Refusal> {
-    if let Scope::CreateTopic { name, spread: false } = request.scope()
-        && !location.place.is_home_of(name)
-    {
-        let text = format!("shard {} is not the home shard of topic {name}", location.place.shard);
-        return Err(Refusal::new(Reason::WrongShard, text));
-    }
     let op = request.operation(context)?;
-    if let Op::Shard(op) = &op {
-        prepare(gateway, location, op).await?;
+    if let Op::Vhost(op) = &op {
+        prepare(gateway, group, op).await?;
     }
 
     let origin = match request.request_id() {
         // The client sent no sequence number, so the gateway numbers the operation in this node's session.
         None => Origin::Unnumbered,
-        Some(v1::RequestId { session, sequence }) => Origin::Session {
-            session: session::from_client(gateway.cluster(), location.group, session)?,
-            sequence,
-        },
+        Some(v1::RequestId { session, sequence }) => {
+            Origin::Session { session: session::from_client(gateway.cluster(), group, session)?, sequence }
+        }
     };
     if let (Origin::Session { session, .. }, Some(user)) = (&origin, &context.user) {
-        gateway.check_session_user(location.group, *session, session::owner_of_user(user.as_str())).await?;
+        gateway.check_session_user(group, *session, session::owner_of_user(user.as_str())).await?;
     }
 
-    Q::response(&gateway.call_with_origin(location.group, Envelope { origin, op }, gateway.deadline()).await?)
+    Q::response(&gateway.call_with_origin(group, Envelope { origin, op }, gateway.deadline()).await?)
 }
 
-/// Creates the standard exchanges that an operation names, and makes the checks that the shard leaves to its callers.
-async fn prepare(gateway: &Gateway, location: ShardLocation, op: &ShardOp) -> Result<(), Refusal> {
+/// Creates the standard exchanges that an operation names, and makes the checks that the state machine leaves to its callers.
+async fn prepare(gateway: &Gateway, group: GroupId, op: &VhostOp) -> Result<(), Refusal> {
     let (object, settings, creates_target) = match op {
-        ShardOp::Cancel { topic, offset } => {
-            return check_backfills_passed(gateway, location, topic, *offset).await;
+        VhostOp::DeleteTopic { topic, .. } => return check_unreferenced(gateway, group, topic).await,
+        VhostOp::Cancel { topic, offset } => {
+            return check_backfills_passed(gateway, group, topic, *offset).await;
         }
-        ShardOp::Bind { topic, .. } | ShardOp::BindTopic { from: topic, .. } => {
-            return create_if_standard(gateway, location, topic).await;
+        VhostOp::Bind { topic, .. } | VhostOp::BindTopic { from: topic, .. } => {
+            return create_if_standard(gateway, group, topic).await;
         }
-        ShardOp::Declare(declare) => {
+        VhostOp::Declare(declare) => {
             for topic in declare.bindings.keys() {
-                create_if_standard(gateway, location, topic).await?;
+                create_if_standard(gateway, group, topic).await?;
             }
             (&declare.object, &declare.declaration.current, declare.create_topics)
         }
-        ShardOp::Configure { object, changes, .. } => (object, changes, false),
+        VhostOp::Configure { object, changes, .. } => (object, changes, false),
         _ => return Ok(()),
     };
 
     if let Entity::Topic(topic) = object {
-        create_if_standard(gateway, location, topic).await?;
+        create_if_standard(gateway, group, topic).await?;
     }
 
     let Some(target) = settings.target().filter(|target| *object != Entity::Topic(target.clone())) else {
         return Ok(());
     };
-    create_if_standard(gateway, location, &target).await?;
+    create_if_standard(gateway, group, &target).await?;
     if creates_target && !is_reserved(target.as_str()) {
         Ok(())
     } else {
-        check_target_exists(gateway, location, &target).await
+        check_target_exists(gateway, group, &target).await
     }
 }
 
 /// Creates a standard exchange in a virtual host that no AMQP client has opened yet. A binding would otherwise create it as an
 /// ordinary topic, or fail.
-async fn create_if_standard(
-    gateway: &Gateway,
-    location: ShardLocation,
-    topic: &TopicName,
-) -> Result<(), Refusal> {
+async fn create_if_standard(gateway: &Gateway, group: GroupId, topic: &TopicName) -> Result<(), Refusal> {
     let Some(create) = Declare::standard_exchange(topic.as_str()) else { return Ok(()) };
-    if !location.place.is_home_of(topic.as_str()) {
-        return Ok(());
-    }
 
-    match gateway.call(location.group, create, gateway.deadline()).await {
+    match gateway.call(group, create, gateway.deadline()).await {
         Err(refusal) if refusal.reason != Reason::TopicExists => Err(refusal),
         _ => Ok(()),
     }
@@ -239,9 +191,9 @@ async fn check_redirect(
     gateway: &Gateway,
     caller: &Caller,
     vhost: &str,
-    op: &ShardOp,
+    op: &VhostOp,
 ) -> Result<(), Refusal> {
-    let ShardOp::Configure { object: object @ Entity::Queue(queue), changes, mode, .. } = op else {
+    let VhostOp::Configure { object: object @ Entity::Queue(queue), changes, mode, .. } = op else {
         return Ok(());
     };
     let mut changed = changes.iter().filter_map(|(key, _)| object.family().setting(key));
@@ -249,13 +201,13 @@ async fn check_redirect(
         return Ok(());
     }
 
-    let catalog = Catalog::fetch(gateway, vhost, 0, Names::NONE, Names::of([queue.as_str()])).await?;
+    let catalog = Catalog::fetch(gateway, vhost, Names::NONE, Names::of([queue.as_str()])).await?;
     let changed =
         catalog.declaration(object).map(|old| old.changed_by(object.family(), changes)).transpose()?;
     let Some(topic) = changed.and_then(|new| new.queue_config().dead_letter_topic) else { return Ok(()) };
 
     let changes = changes.clone().dead_letter_exchange(topic.as_str());
-    let explicit = ShardOp::Configure { object: object.clone(), changes, policies: None, mode: *mode };
+    let explicit = VhostOp::Configure { object: object.clone(), changes, policies: None, mode: *mode };
     caller.authorize(vhost, |rules| rules.operation(&explicit))
 }
 
@@ -271,7 +223,7 @@ pub(crate) async fn check_unowned(
     }
 
     let name = quorate_wire::queue(queue)?;
-    let catalog = Catalog::fetch(gateway, vhost, 0, Names::NONE, Names::of([queue])).await?;
+    let catalog = Catalog::fetch(gateway, vhost, Names::NONE, Names::of([queue])).await?;
     match catalog.queues.get(&name) {
         Some(queue) if queue.config.lifetime.owner.is_some() => Err(OpError::WrongOwner(name).into()),
         _ => Ok(()),
@@ -284,58 +236,35 @@ fn is_administrator(caller: &Caller, vhost: &str) -> bool {
 
 fn changed_queue(op: &Op) -> Option<&QueueName> {
     match op {
-        Op::Shard(
-            ShardOp::Configure { object: Entity::Queue(queue), .. }
-            | ShardOp::DeleteQueue { queue, .. }
-            | ShardOp::Bind { queue, .. }
-            | ShardOp::Unbind { queue, .. }
-            | ShardOp::SetPaused { queue, .. }
-            | ShardOp::Purge { queue, .. }
-            | ShardOp::Seek { queue, .. }
-            | ShardOp::Mark { queue, .. }
-            | ShardOp::DeleteMark { queue, .. }
-            | ShardOp::ResolveDeadLetters { queue, .. },
+        Op::Vhost(
+            VhostOp::Configure { object: Entity::Queue(queue), .. }
+            | VhostOp::DeleteQueue { queue, .. }
+            | VhostOp::Bind { queue, .. }
+            | VhostOp::Unbind { queue, .. }
+            | VhostOp::SetPaused { queue, .. }
+            | VhostOp::Purge { queue, .. }
+            | VhostOp::Seek { queue, .. }
+            | VhostOp::Mark { queue, .. }
+            | VhostOp::DeleteMark { queue, .. }
+            | VhostOp::ResolveDeadLetters { queue, .. },
         ) => Some(queue),
         _ => None,
     }
 }
 
-/// Whether a topic is spread over all shards. `None` if the topic does not exist on its home shard. Queries the
-/// home shard instead of a cache, because a change must not miss a shard.
-pub(crate) async fn query_spread(
-    gateway: &Gateway,
-    vhost: &VhostShards,
-    topic: &str,
-) -> Result<Option<bool>, Refusal> {
-    let home = vhost.by_number(vhost.shards().home_shard(topic))?.group;
-    Ok(gateway.query(home, Target::Topic(topic.to_owned()), gateway.deadline()).await?.spread)
-}
-
 /// Refuses an alternate or dead-letter topic that does not exist, because its name is most likely mistyped. The state
 /// machine accepts it for AMQP applications, which declare their topics in any order.
-async fn check_target_exists(
-    gateway: &Gateway,
-    location: ShardLocation,
-    target: &TopicName,
-) -> Result<(), Refusal> {
-    // On other shards, the state machine refuses a missing topic with `CROSS_SHARD`.
-    if !location.place.is_home_of(target.as_str()) {
-        return Ok(());
-    }
-
-    let topic = gateway.query(location.group, Target::Topic(target.to_string()), gateway.deadline()).await?;
-    if topic.spread.is_none() {
+async fn check_target_exists(gateway: &Gateway, group: GroupId, target: &TopicName) -> Result<(), Refusal> {
+    let topic = gateway.query(group, Target::Topic(target.to_string()), gateway.deadline()).await?;
+    if !topic.topic_exists {
         return Err(OpError::TopicNotFound(target.to_string()).into());
     }
     Ok(())
 }
 
-/// Refuses to delete a topic while it is an alternate or dead-letter topic on any shard.
-async fn check_unreferenced(gateway: &Gateway, vhost: &VhostShards, topic: &str) -> Result<(), Refusal> {
-    let deadline = gateway.deadline();
-    let queries =
-        vhost.all().map(|location| gateway.query(location.group, Target::Topic(topic.to_owned()), deadline));
-    match try_join_all(queries).await?.into_iter().find_map(|response| response.in_use_reason) {
+/// Refuses to delete a topic while it is an alternate or dead-letter topic.
+async fn check_unreferenced(gateway: &Gateway, group: GroupId, topic: &TopicName) -> Result<(), Refusal> {
+    match gateway.query(group, Target::Topic(topic.to_string()), gateway.deadline()).await?.in_use_reason {
         Some(text) => Err(Refusal::new(Reason::TopicInUse, text)),
         None => Ok(()),
     }
@@ -345,12 +274,12 @@ async fn check_unreferenced(gateway: &Gateway, vhost: &VhostShards, topic: &str)
 /// not reached yet, because that queue would still receive the message later.
 async fn check_backfills_passed(
     gateway: &Gateway,
-    location: ShardLocation,
+    group: GroupId,
     topic: &TopicName,
     offset: u64,
 ) -> Result<(), Refusal> {
     let target = Target::Message(StoredMessage { topic: topic.to_string(), offset });
-    match gateway.query(location.group, target, gateway.deadline()).await?.not_ready_reason {
+    match gateway.query(group, target, gateway.deadline()).await?.not_ready_reason {
         Some(text) => Err(Refusal::new(Reason::NotReady, text)),
         None => Ok(()),
     }

@@ -2,7 +2,6 @@
 
 use crate::admin::millis;
 use crate::admin::stalls::stall_to_proto;
-use crate::data::gateway::ShardLocation;
 use crate::data::session;
 use crate::observe::sessions::is_mqtt_session;
 use bytes::Bytes;
@@ -18,22 +17,17 @@ use quorate_types::{
 use quorate_wire::v1;
 
 /// Length of `Queue.first_bindings`: enough for a row of a list to show where messages come from.
-pub(super) const FIRST_BINDINGS_MAX: usize = 4;
+const FIRST_BINDINGS_MAX: usize = 4;
 
-pub(crate) fn producer_to_proto(
-    cluster: ClusterId,
-    location: ShardLocation,
-    producer: &ProducerView,
-) -> v1::Producer {
+pub(crate) fn producer_to_proto(cluster: ClusterId, group: GroupId, producer: &ProducerView) -> v1::Producer {
     v1::Producer {
         name: producer.name.to_string(),
         epoch: producer.epoch,
         last_sequence: producer.last_sequence,
         last_seen_ms: producer.last_active.get(),
         timeout_ms: millis(producer.timeout),
-        session: session::for_client(cluster, location.group, producer.session),
-        group: location.group.get(),
-        shard: location.place.shard,
+        session: session::for_client(cluster, group, producer.session),
+        group: group.get(),
     }
 }
 
@@ -69,9 +63,8 @@ pub(crate) fn topic_binding_to_proto(
     v1::Binding { topic: from.to_string(), ..selector_to_proto(selector) }.into_topic_binding(to.as_str())
 }
 
-pub(crate) fn vhost_to_proto(name: &str, id: VhostId, groups: &[GroupId]) -> v1::Vhost {
-    let groups = groups.iter().map(|g| g.get()).collect();
-    v1::Vhost { name: name.to_owned(), id: id.get(), groups, ..v1::Vhost::default() }
+pub(crate) fn vhost_to_proto(name: &str, id: VhostId, group: GroupId) -> v1::Vhost {
+    v1::Vhost { name: name.to_owned(), id: id.get(), group: group.get(), ..v1::Vhost::default() }
 }
 
 pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView, declaration: &Declaration) -> v1::Topic {
@@ -101,7 +94,6 @@ pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView, declaration: &De
         unacked: topic.unacked,
         bound_queues: u32::try_from(queues).unwrap_or(u32::MAX),
         bound_topics: u32::try_from(topics).unwrap_or(u32::MAX),
-        shards: Vec::new(),
     }
 }
 
@@ -124,7 +116,7 @@ pub(super) fn selector_to_proto(selector: &Selector) -> v1::Binding {
     }
 }
 
-/// Describes a topic and its bindings on one shard.
+/// Describes a topic and its bindings.
 pub(crate) fn topic_details(
     group: GroupId,
     topic: &TopicView,
@@ -148,15 +140,14 @@ pub(crate) fn topic_details(
     }
 }
 
-/// Describes a queue and its bindings, consumers and marks on one shard.
+/// Describes a queue and its bindings, consumers and marks.
 pub(crate) fn queue_details(
-    location: ShardLocation,
+    group: GroupId,
     view: &QueueView,
     declaration: &Declaration,
     consumers: &[ConsumerView],
     owner: Option<v1::QueueOwner>,
 ) -> v1::DescribeQueueResponse {
-    let shard = location.place.shard;
     let consumer = |consumer: &ConsumerView| v1::AttachedConsumer {
         consumer: consumer.consumer.to_string(),
         node: consumer.node.get(),
@@ -164,26 +155,23 @@ pub(crate) fn queue_details(
         outstanding: consumer.outstanding,
         priority: consumer.priority,
         active: view.active == Some(consumer.consumer),
-        shard,
     };
     let backfill = |backfill: &BackfillView| v1::Backfill {
         paused: backfill.is_paused,
         topic: backfill.topic.to_string(),
         offset: backfill.offset,
         next_offset: backfill.next_offset,
-        shard,
     };
     let mark = |mark: &MarkView| {
-        let topics = mark.offsets.iter().map(|(topic, offset)| v1::MarkedTopic {
-            topic: topic.to_string(),
-            offset: *offset,
-            shard,
-        });
+        let topics = mark
+            .offsets
+            .iter()
+            .map(|(topic, offset)| v1::MarkedTopic { topic: topic.to_string(), offset: *offset });
         v1::Mark { name: mark.name.to_string(), at_ms: mark.at.get(), topics: topics.collect() }
     };
     v1::DescribeQueueResponse {
         owner,
-        queue: Some(queue_to_proto(location.group, view, declaration)),
+        queue: Some(queue_to_proto(group, view, declaration)),
         bindings: sorted_bindings(view).map(binding_to_proto).collect(),
         consumers: consumers.iter().map(consumer).collect(),
         backfills: view.backfills.iter().map(backfill).collect(),
@@ -292,8 +280,8 @@ pub(crate) fn queue_to_proto(group: GroupId, view: &QueueView, declaration: &Dec
         policies: declaration.policies.names(),
         can_replay: view.can_replay,
         credit: view.credit,
-        next_position: Some(view.next_position),
-        next_dead_letter: Some(view.next_dead_letter),
+        next_position: view.next_position,
+        next_dead_letter: view.next_dead_letter,
         first_bindings: sorted_bindings(view).take(FIRST_BINDINGS_MAX).map(binding_to_proto).collect(),
         backlog_bytes: view.backlog_bytes,
         dead_letters: Some(v1::DeadLetterStats {
@@ -303,6 +291,5 @@ pub(crate) fn queue_to_proto(group: GroupId, view: &QueueView, declaration: &Dec
             stall: view.dead_letters.stall.as_ref().map_or(0, |stall| stall_to_proto(&view.name, stall).kind),
         }),
         group: group.get(),
-        shards: Vec::new(),
     }
 }

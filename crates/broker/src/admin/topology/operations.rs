@@ -6,7 +6,7 @@ use crate::data::session::owner_of_user;
 use quorate_machine::Declare;
 use quorate_machine::{
     Answer, ConfigureMode, DeadLetterAction, DeadLetterRange, DeadLetterSource, DeleteConditions, Deletion,
-    Entity, Op, SessionOp, ShardOp,
+    Entity, Op, SessionOp, VhostOp,
 };
 use quorate_topology::{Declaration, Family, QueueType, Settings, is_reserved, is_standard_exchange};
 use quorate_types::{Refusal, UserName};
@@ -23,15 +23,15 @@ pub(crate) struct ChangeContext {
     pub(super) is_administrator: bool,
 }
 
-/// An admin request that can be translated into an operation on a shard.
-pub(crate) trait ShardChange: ChangeRequest {
-    /// The operation that makes the change on one shard.
+/// An admin request that can be translated into an operation on a virtual host.
+pub(crate) trait VhostChange: ChangeRequest {
+    /// The operation that makes the change.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if a field of the request is not valid.
     fn operation(&self, context: &ChangeContext) -> Result<Op, Refusal>;
 
-    /// Builds a shard's response from its answer.
+    /// Builds the response from the state machine's answer.
     ///
     /// # Errors
     /// `NOT_READY` if the answer has an unexpected type, which means that the leader runs an incompatible version.
@@ -40,11 +40,11 @@ pub(crate) trait ShardChange: ChangeRequest {
     }
 }
 
-/// Implements [`ShardChange`] for requests that need no context. Each entry has the form
+/// Implements [`VhostChange`] for requests that need no context. Each entry has the form
 /// `Request: |request| operation;`. If the response has fields, `, |answer| response` follows the operation.
 macro_rules! plain_changes {
     ($($request:ident: |$this:ident| $op:expr $(, |$answer:ident| $response:expr)?;)*) => {$(
-        impl ShardChange for v1::$request {
+        impl VhostChange for v1::$request {
             fn operation(&self, _: &ChangeContext) -> Result<Op, Refusal> {
                 let $this = self;
                 Ok($op.into())
@@ -62,17 +62,17 @@ plain_changes! {
         let settings = Settings::from_texts(Family::Topic, &r.settings, &[]);
         checked(Declare::topic(topic(&r.topic)?, Declaration::new(&settings)))?
     };
-    DeleteTopicRequest: |r| ShardOp::DeleteTopic { topic: topic(&r.topic)?, if_unused: r.if_unused };
-    DeleteQueueRequest: |r| ShardOp::DeleteQueue {
+    DeleteTopicRequest: |r| VhostOp::DeleteTopic { topic: topic(&r.topic)?, if_unused: r.if_unused };
+    DeleteQueueRequest: |r| VhostOp::DeleteQueue {
         queue: queue(&r.queue)?,
         conditions: DeleteConditions { if_unused: r.if_unused, if_empty: r.if_empty, owner: None },
     };
-    ResumeQueueRequest: |r| ShardOp::SetPaused { queue: queue(&r.queue)?, paused: false, user: None };
-    MarkQueueRequest: |r| ShardOp::Mark { queue: queue(&r.queue)?, mark: mark(&r.mark)? };
-    DeleteMarkRequest: |r| ShardOp::DeleteMark { queue: queue(&r.queue)?, mark: mark(&r.mark)? };
+    ResumeQueueRequest: |r| VhostOp::SetPaused { queue: queue(&r.queue)?, paused: false, user: None };
+    MarkQueueRequest: |r| VhostOp::Mark { queue: queue(&r.queue)?, mark: mark(&r.mark)? };
+    DeleteMarkRequest: |r| VhostOp::DeleteMark { queue: queue(&r.queue)?, mark: mark(&r.mark)? };
 
     ConfigureTopicRequest:
-        |r| ShardOp::Configure {
+        |r| VhostOp::Configure {
         object: Entity::Topic(topic(&r.topic)?),
         changes: Settings::from_texts(Family::of_topic(&r.topic), &r.settings, &r.reset),
         policies: None,
@@ -80,7 +80,7 @@ plain_changes! {
     },
         |answer| v1::ConfigureTopicResponse { deleted: Some(deletion(answer)?) };
     ConfigureQueueRequest:
-        |r| ShardOp::Configure {
+        |r| VhostOp::Configure {
         object: Entity::Queue(queue(&r.queue)?),
         changes: Settings::from_texts(Family::Queue, &r.settings, &r.reset),
         policies: None,
@@ -88,17 +88,17 @@ plain_changes! {
     },
         |answer| v1::ConfigureQueueResponse { deleted: Some(deletion(answer)?) };
     PurgeQueueRequest:
-        |r| ShardOp::Purge { queue: queue(&r.queue)?, before: r.before_position },
+        |r| VhostOp::Purge { queue: queue(&r.queue)?, before: r.before_position },
         |answer| v1::PurgeQueueResponse { messages: purged_messages(answer)? };
     SeekQueueRequest:
         |r| {
             let queue = queue(&r.queue)?;
             let to = parse_seek(r.to.as_ref())?;
-            if r.dry_run { ShardOp::PreviewSeek { queue, to } } else { ShardOp::Seek { queue, to } }
+            if r.dry_run { VhostOp::PreviewSeek { queue, to } } else { VhostOp::Seek { queue, to } }
         },
         |answer| v1::SeekQueueResponse { messages: purged_messages(answer)? };
     RedriveDeadLettersRequest:
-        |r| ShardOp::ResolveDeadLetters {
+        |r| VhostOp::ResolveDeadLetters {
             queue: queue(&r.queue)?,
             source: if r.to_origin { DeadLetterSource::Queued } else { DeadLetterSource::Retained },
             action: DeadLetterAction::Redrive,
@@ -109,7 +109,7 @@ plain_changes! {
             v1::RedriveDeadLettersResponse { messages, remaining }
         };
     DiscardDeadLettersRequest:
-        |r| ShardOp::ResolveDeadLetters {
+        |r| VhostOp::ResolveDeadLetters {
             queue: queue(&r.queue)?,
             source: if r.queued { DeadLetterSource::Queued } else { DeadLetterSource::Retained },
             action: DeadLetterAction::Discard,
@@ -120,7 +120,7 @@ plain_changes! {
             v1::DiscardDeadLettersResponse { messages, remaining }
         };
     CancelScheduledRequest:
-        |r| ShardOp::Cancel { topic: topic(&r.topic)?, offset: r.offset },
+        |r| VhostOp::Cancel { topic: topic(&r.topic)?, offset: r.offset },
         |answer| match *answer {
             Answer::Cancelled { queues } => v1::CancelScheduledResponse { queues },
             _ => return Err(unexpected_answer(answer)),
@@ -129,19 +129,19 @@ plain_changes! {
     UnbindRequest: |r| {
         let binding = r.binding.clone().unwrap_or_default();
         let (topic, queue) = (topic(&binding.topic)?, queue(&binding.queue)?);
-        ShardOp::Unbind { topic, queue, selector: parse_selector(&binding)? }
+        VhostOp::Unbind { topic, queue, selector: parse_selector(&binding)? }
     };
     BindTopicRequest: |r| {
         let binding = r.binding.clone().unwrap_or_default();
-        ShardOp::BindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, selectors: vec![parse_topic_selector(&binding)?] }
+        VhostOp::BindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, selectors: vec![parse_topic_selector(&binding)?] }
     };
     UnbindTopicRequest: |r| {
         let binding = r.binding.clone().unwrap_or_default();
-        ShardOp::UnbindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, selector: parse_topic_selector(&binding)? }
+        VhostOp::UnbindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, selector: parse_topic_selector(&binding)? }
     };
 }
 
-impl ShardChange for v1::CreateQueueRequest {
+impl VhostChange for v1::CreateQueueRequest {
     fn operation(&self, context: &ChangeContext) -> Result<Op, Refusal> {
         let settings = Settings::from_texts(Family::Queue, &self.settings, &[]);
         let declaration = Declaration::new(&settings).or_type(QueueType::Standard.name());
@@ -164,10 +164,10 @@ impl ShardChange for v1::CreateQueueRequest {
     }
 }
 
-impl ShardChange for v1::BindRequest {
+impl VhostChange for v1::BindRequest {
     fn operation(&self, context: &ChangeContext) -> Result<Op, Refusal> {
         let binding = self.binding.clone().unwrap_or_default();
-        Ok(Op::Shard(ShardOp::Bind {
+        Ok(Op::Vhost(VhostOp::Bind {
             topic: topic(&binding.topic)?,
             queue: queue(&binding.queue)?,
             selectors: vec![parse_selector(&binding)?],
@@ -177,7 +177,7 @@ impl ShardChange for v1::BindRequest {
     }
 }
 
-impl ShardChange for v1::DeleteProducerRequest {
+impl VhostChange for v1::DeleteProducerRequest {
     fn operation(&self, context: &ChangeContext) -> Result<Op, Refusal> {
         let user = context
             .user
@@ -189,10 +189,10 @@ impl ShardChange for v1::DeleteProducerRequest {
     }
 }
 
-impl ShardChange for v1::PauseQueueRequest {
+impl VhostChange for v1::PauseQueueRequest {
     fn operation(&self, context: &ChangeContext) -> Result<Op, Refusal> {
         let queue = queue(&self.queue)?;
-        Ok(ShardOp::SetPaused { queue, paused: true, user: context.user.clone() }.into())
+        Ok(VhostOp::SetPaused { queue, paused: true, user: context.user.clone() }.into())
     }
 }
 

@@ -32,7 +32,7 @@ calls! {
     }
 
     // A backup contains the messages of all topics, whatever their names.
-    export_shard(v1::ExportShardRequest) -> Responses<v1::BackupPart> {
+    export_vhost(v1::ExportVhostRequest) -> Responses<v1::BackupPart> {
         needs: [Global(Administer)],
         audit: Some(request.vhost.clone()),
         works_alone: request.from_replica,
@@ -42,7 +42,7 @@ calls! {
 
 async fn export_while_permitted(
     admin: &Admin,
-    request: &v1::ExportShardRequest,
+    request: &v1::ExportVhostRequest,
 ) -> Result<Responses<v1::BackupPart>, Refusal> {
     let parts = export(admin.gateway(), request).await?;
     Ok(while_permitted(parts, admin.caller(), |caller| caller.check(Global(Administer))))

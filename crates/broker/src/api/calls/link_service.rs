@@ -10,7 +10,7 @@ use quorate_types::Permission::Administer;
 use quorate_types::Refusal;
 use quorate_wire::v1;
 
-/// The shard stores much less. This limit bounds the memory of the parsed text.
+/// The virtual host stores much less. This limit bounds the memory of the parsed text.
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
 
 calls! {
@@ -74,12 +74,12 @@ async fn put(admin: &Admin, request: &v1::PutLinkRequest) -> Result<v1::PutLinkR
         return Ok(v1::PutLinkResponse::default());
     }
 
-    let host = admin.require_virtual_host(&request.vhost).await?;
+    let host = admin.virtual_host(&request.vhost).await?;
     Ok(v1::PutLinkResponse { is_new: admin.put_link(&host, link).await? })
 }
 
 async fn list(admin: &Admin, request: &v1::ListLinksRequest) -> Result<v1::ListLinksResponse, Refusal> {
-    let host = admin.require_virtual_host(&request.vhost).await?;
+    let host = admin.virtual_host(&request.vhost).await?;
     let LinkList { links: rows, others } = fetch(admin, &host, Secrets::Hidden).await?;
     let sees_all = sees_all_links(admin, &host);
     let wanted_queue = request.source_queue.as_deref();
@@ -109,7 +109,7 @@ async fn describe(
     admin: &Admin,
     request: &v1::DescribeLinkRequest,
 ) -> Result<v1::DescribeLinkResponse, Refusal> {
-    let host = admin.require_virtual_host(&request.vhost).await?;
+    let host = admin.virtual_host(&request.vhost).await?;
     let key = parse_key(request.key.as_ref())?;
     let secrets = if request.with_secrets { Secrets::Shown } else { Secrets::Hidden };
     let list = fetch(admin, &host, secrets).await?;
@@ -154,7 +154,7 @@ async fn delete(admin: &Admin, request: &v1::DeleteLinkRequest) -> Result<v1::De
 
 /// Applies a change if the caller may change all links, or has started the move `key`.
 async fn change(admin: &Admin, vhost: &str, key: &LinkKey, change: LinkChange) -> Result<(), Refusal> {
-    let host = admin.require_virtual_host(vhost).await?;
+    let host = admin.virtual_host(vhost).await?;
     let gateway = admin.gateway();
 
     if let Err(refusal) = admin.check([ChangePolicies(vhost)]) {

@@ -4,7 +4,7 @@ use super::{Admin, VirtualHost};
 use crate::admin::links::{self, LinkList, NewLink, Secrets};
 use crate::admin::topology::listing::catalog::Names;
 use crate::auth::Requirement::{ChangePolicies, OnAllNames};
-use quorate_machine::{Answer, LinkChange, LinkKey, LinkKind, LinkPause, OpError, ShardOp};
+use quorate_machine::{Answer, LinkChange, LinkKey, LinkKind, LinkPause, OpError, VhostOp};
 use quorate_topology::Upstreams;
 use quorate_types::Permission::Administer;
 use quorate_types::Refusal;
@@ -109,7 +109,7 @@ impl Admin {
     async fn change_link(&self, host: &VirtualHost, change: LinkChange) -> Result<Answer, Refusal> {
         self.client
             .caller
-            .authorize(host.name.as_str(), |rules| rules.operation(&ShardOp::ChangeLink(change.clone())))?;
+            .authorize(host.name.as_str(), |rules| rules.operation(&VhostOp::ChangeLink(change.clone())))?;
 
         links::change(self.gateway(), host.name.as_str(), host.group, change).await
     }

@@ -8,7 +8,7 @@ use crate::admin::links::{self, Secrets};
 use crate::admin::topology::listing::catalog::{Catalog, Names, QueueEntry};
 use crate::auth::Requirement::{self, AllRoutingKeys, Impersonate, OnAllNames, OnName};
 use crate::auth::vhost_or_default;
-use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, OpError, ShardOp};
+use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, OpError, VhostOp};
 use quorate_topology::{QueueKind, QueueType, Route, stream_topic};
 use quorate_types::Permission::{Administer, Consume, Publish};
 use quorate_types::{DEFAULT_EXCHANGE, QueueName, Refusal, TopicName};
@@ -56,7 +56,7 @@ pub(super) async fn start(
     admin: &Admin,
     request: &v1::StartMoveRequest,
 ) -> Result<v1::StartMoveResponse, Refusal> {
-    let host = admin.require_virtual_host(&request.vhost).await?;
+    let host = admin.virtual_host(&request.vhost).await?;
     let source = wire::queue(&request.queue)?;
     let target = request.destination.as_ref().map(|to| Target::parse(to, &source)).transpose()?;
     if request.credit > CREDIT_MAX {
@@ -91,7 +91,7 @@ pub(super) async fn start(
 
     let gateway = admin.gateway();
     let link = Link::new(key, gateway.links().new_id(), admin.user(), definition.to_string());
-    gateway.call(host.group, ShardOp::ChangeLink(LinkChange::Put(link.into())), gateway.deadline()).await?;
+    gateway.call(host.group, VhostOp::ChangeLink(LinkChange::Put(link.into())), gateway.deadline()).await?;
 
     Ok(v1::StartMoveResponse { count })
 }

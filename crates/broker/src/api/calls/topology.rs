@@ -1,6 +1,6 @@
 //! The calls for virtual hosts, topics, queues, bindings and producers.
 //!
-//! A change becomes an operation of a shard, and [`crate::Rules`] says what that requires.
+//! A change becomes an operation of a virtual host, and [`crate::Rules`] says what that requires.
 
 use super::calls;
 use crate::admin::topology::{changes, listing, queries, vhosts};

@@ -68,13 +68,10 @@ async fn put(admin: &Admin, request: &v1::CreateVhostRequest) -> Result<v1::Crea
     let metadata =
         json!({ "description": request.description, "default_queue_type": request.default_queue_type });
     let changes = metadata_changes(Fields(&metadata))?;
-    if request.shards > 1 && !changes.is_empty() {
-        return Err(Refusal::invalid("a description and a default queue type need a single shard"));
-    }
 
-    let created = admin.create_virtual_host(&wire::vhost(&request.vhost)?, request.shards).await?;
+    let created = admin.create_virtual_host(&wire::vhost(&request.vhost)?).await?;
     if !changes.is_empty() {
-        admin.configure_virtual_host(&admin.require_virtual_host(&request.vhost).await?, changes).await?;
+        admin.configure_virtual_host(&admin.virtual_host(&request.vhost).await?, changes).await?;
     }
     Ok(created)
 }
@@ -83,7 +80,7 @@ async fn describe(
     admin: &Admin,
     request: &v1::GetVhostSettingsRequest,
 ) -> Result<v1::GetVhostSettingsResponse, Refusal> {
-    let host = admin.require_virtual_host(&request.vhost).await?;
+    let host = admin.virtual_host(&request.vhost).await?;
     let settings = admin.host_settings(&host).await?;
     let properties = settings.properties();
 
@@ -114,7 +111,7 @@ fn policy_to_proto(policy: &Policy) -> v1::Policy {
 
 async fn delete(admin: &Admin, request: &v1::DeleteVhostRequest) -> Result<v1::DeleteVhostResponse, Refusal> {
     let (view, is_restoring) = admin.gateway().vhost_including_restoring(&request.vhost).await?;
-    if !request.with_contents || is_restoring || view.groups.len() > 1 {
+    if !request.with_contents || is_restoring {
         if !request.dry_run {
             close_and_delete_vhost(admin.gateway(), view.name.clone()).await?;
 
@@ -126,7 +123,7 @@ async fn delete(admin: &Admin, request: &v1::DeleteVhostRequest) -> Result<v1::D
         return Ok(v1::DeleteVhostResponse::default());
     }
 
-    let host = admin.require_virtual_host(&request.vhost).await?;
+    let host = admin.virtual_host(&request.vhost).await?;
     admin.check_may_delete(&host).await?;
 
     let contents = count_contents(&admin.catalog(&host, Names::All, Names::All).await?);
@@ -169,7 +166,7 @@ async fn change_policy(
     let kind = if given.is_operator { PolicyKind::Operator } else { PolicyKind::User };
     admin.check_may_change_policies(&request.vhost, kind)?;
 
-    let host = admin.require_virtual_host(&request.vhost).await?;
+    let host = admin.virtual_host(&request.vhost).await?;
     let policy = if request.delete {
         if admin.host_settings(&host).await?.config().policy(kind, &given.name).is_none() {
             return Err(Refusal::invalid(format_args!("virtual host {} has no such policy", host.name)));

@@ -13,8 +13,8 @@ use crate::auth::Requirement::{AnyInVhost, ChangePolicies, OnAllNames};
 use crate::auth::VisibleNames;
 use crate::data::host_settings::HostSettings;
 use quorate_machine::{
-    AccessChange, ConfigureMode, DeleteConditions, LinkChange, Op, OpError, ShardOp, System, SystemOp,
-    TopicPermissionChange, UserChange, VhostSetting, VhostView,
+    AccessChange, ConfigureMode, DeleteConditions, LinkChange, Op, OpError, System, SystemOp,
+    TopicPermissionChange, UserChange, VhostOp, VhostSetting, VhostView,
 };
 use quorate_topology::{Policy, PolicyKind, Upstreams};
 use quorate_types::Permission::Administer;
@@ -27,16 +27,16 @@ use tokio::time::{Instant, sleep};
 /// How long the deletion of a virtual host waits for its links. Their other ends may be gone.
 const CLEAN_UP_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The pause before a deletion is tried again, while the shard removes the messages of the deleted queues.
+/// The pause before a deletion is tried again, while the group removes the messages of the deleted queues.
 const DELETE_RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// A virtual host with one shard, in which the client has a permission.
+/// A virtual host in which the client has a permission.
 pub struct VirtualHost {
     /// Its name.
     pub name: VhostName,
     /// The queues and exchanges that the client may see.
     pub visible: VisibleNames,
-    /// The group of the shard. A virtual host that is created again has another one.
+    /// Its Raft group. A virtual host that is created again has another one.
     pub group: GroupId,
 }
 
@@ -51,27 +51,15 @@ pub struct HostReplicas {
 }
 
 impl Admin {
-    /// Looks up a virtual host. Returns `None` if it has several shards.
+    /// Looks up a virtual host.
     ///
     /// # Errors
     /// `VHOST_NOT_FOUND`. The permission is checked first, so that strangers cannot learn which virtual hosts exist.
-    pub async fn virtual_host(&self, vhost: &VhostName) -> Result<Option<VirtualHost>, Refusal> {
-        self.check([AnyInVhost(vhost.as_str())])?;
-        self.to_host(self.gateway().vhost(vhost.as_str()).await?)
-    }
-
-    /// Like [`Self::virtual_host`], for the virtual host of a protobuf request.
-    ///
-    /// # Errors
-    /// Also `INVALID_ARGUMENT` for a virtual host with several shards.
-    pub async fn require_virtual_host(&self, vhost: &str) -> Result<VirtualHost, Refusal> {
+    pub async fn virtual_host(&self, vhost: &str) -> Result<VirtualHost, Refusal> {
         let vhost = quorate_wire::vhost(vhost)?;
 
-        self.virtual_host(&vhost).await?.ok_or_else(|| {
-            Refusal::invalid(format_args!(
-                "virtual host {vhost} has several shards, and this needs one with a single shard"
-            ))
-        })
+        self.check([AnyInVhost(vhost.as_str())])?;
+        self.to_host(self.gateway().vhost(vhost.as_str()).await?)
     }
 
     /// The virtual hosts that the client may see, sorted by name.
@@ -79,7 +67,7 @@ impl Admin {
         let mut hosts = Vec::new();
         for view in read_system(self.gateway(), System::usable_vhosts).await? {
             if self.client.caller.may(AnyInVhost(view.name.as_str())) {
-                hosts.extend(self.to_host(view)?);
+                hosts.push(self.to_host(view)?);
             }
         }
 
@@ -94,7 +82,7 @@ impl Admin {
         topics: Names,
         queues: Names,
     ) -> Result<Catalog, Refusal> {
-        Catalog::fetch(self.gateway(), host.name.as_str(), 0, topics, queues).await
+        Catalog::fetch(self.gateway(), host.name.as_str(), topics, queues).await
     }
 
     /// The replicas of a virtual host. This asks no other node, so a failed one does not delay it.
@@ -125,7 +113,7 @@ impl Admin {
         }
 
         let replica = self.cluster().local.registry.group(group)?;
-        replica.read(|machine| Some(machine.shard()?.declared_queue_names().cloned().collect()))
+        replica.read(|machine| Some(machine.vhost()?.declared_queue_names().cloned().collect()))
     }
 
     /// Reads the policies, limits and description of a virtual host.
@@ -140,15 +128,11 @@ impl Admin {
     }
 
     /// Creates a virtual host unless it exists.
-    pub async fn create_virtual_host(
-        &self,
-        vhost: &VhostName,
-        shards: u32,
-    ) -> Result<v1::CreateVhostResponse, Refusal> {
+    pub async fn create_virtual_host(&self, vhost: &VhostName) -> Result<v1::CreateVhostResponse, Refusal> {
         self.check([OnAllNames(Administer, vhost.as_str())])?;
 
         let is_new = read_system(self.gateway(), |system| system.vhost(vhost).is_none()).await?;
-        let created = create_and_open_vhost(self.gateway(), vhost, shards).await?;
+        let created = create_and_open_vhost(self.gateway(), vhost).await?;
 
         if let Some(user) = self.user().filter(|_| is_new && self.client.caller.owns_new_virtual_hosts()) {
             let mut change = UserChange::default();
@@ -268,17 +252,17 @@ impl Admin {
     async fn store_settings(&self, host: &VirtualHost, changes: Vec<VhostSetting>) -> Result<(), Refusal> {
         let gateway = self.gateway();
 
-        gateway.call(host.group, ShardOp::ConfigureVhost(changes), gateway.deadline()).await.map(drop)
+        gateway.call(host.group, VhostOp::ConfigureVhost(changes), gateway.deadline()).await.map(drop)
     }
 
     async fn delete_with_contents(&self, host: &VirtualHost) -> Result<(), Refusal> {
         // A link would declare its queues again.
         for link in self.gateway().query_links(host.group).await?.rows {
-            let delete = ShardOp::ChangeLink(LinkChange::Finish(link));
+            let delete = VhostOp::ChangeLink(LinkChange::Finish(link));
             self.gateway().call(host.group, delete, self.gateway().deadline()).await?;
         }
 
-        // Only this shard can delete the queues that its links have elsewhere.
+        // Only this virtual host can delete the queues that its links have elsewhere.
         let deadline = Instant::now() + CLEAN_UP_WAIT_MAX;
         while Instant::now() < deadline && self.gateway().query_links(host.group).await?.is_cleaning_up {
             sleep(CLEAN_UP_WAIT_MAX / 100).await;
@@ -287,9 +271,9 @@ impl Admin {
         let catalog = self.catalog(host, Names::All, Names::All).await?;
 
         let conditions = DeleteConditions::default();
-        let queues = catalog.queues.into_keys().map(|queue| ShardOp::DeleteQueue { queue, conditions });
+        let queues = catalog.queues.into_keys().map(|queue| VhostOp::DeleteQueue { queue, conditions });
         let exchanges =
-            catalog.topics.into_keys().map(|topic| ShardOp::DeleteTopic { topic, if_unused: false });
+            catalog.topics.into_keys().map(|topic| VhostOp::DeleteTopic { topic, if_unused: false });
         let ops: Vec<Op> = queues.chain(exchanges).map(Op::from).collect();
         call_all(self.gateway(), host.group, &ops).await?;
 
@@ -327,12 +311,10 @@ impl Admin {
         self.gateway().caught_up_replica(GroupId::SYSTEM, self.gateway().deadline()).await.map(drop)
     }
 
-    /// `None` if it has several shards.
-    fn to_host(&self, view: VhostView) -> Result<Option<VirtualHost>, Refusal> {
-        let [group] = view.groups[..] else { return Ok(None) };
+    fn to_host(&self, view: VhostView) -> Result<VirtualHost, Refusal> {
         let visible =
             VisibleNames::new(&self.client.caller, self.client.caller.grants()?, view.name.as_str());
 
-        Ok(Some(VirtualHost { name: view.name, group, visible }))
+        Ok(VirtualHost { name: view.name, group: view.group, visible })
     }
 }

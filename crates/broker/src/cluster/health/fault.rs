@@ -74,7 +74,7 @@ impl Fault {
         }
     }
 
-    /// Whether the node's clients would be stuck even in a shard whose entries it applies.
+    /// Whether the node's clients would be stuck even in a virtual host whose entries it applies.
     pub(super) fn stops_clients(self) -> bool {
         matches!(self, Self::DiskHangs | Self::LosesLargePackets)
     }

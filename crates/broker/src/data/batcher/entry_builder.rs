@@ -2,7 +2,7 @@
 
 use super::{ReplyTo, Submission};
 use crate::observe::traces::Spans;
-use quorate_machine::{Envelope, Op, ShardOp};
+use quorate_machine::{Envelope, Op, VhostOp};
 use quorate_types::Rope;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -27,11 +27,11 @@ pub(super) struct QueuedOp {
 /// Returns the number of messages that an operation counts for in [`Size`].
 pub(super) fn message_count(op: &Op) -> u64 {
     match op {
-        Op::Shard(ShardOp::Commit(commit)) => {
+        Op::Vhost(VhostOp::Commit(commit)) => {
             let settlements: usize = commit.settles.iter().map(|s| s.settlements.len()).sum();
             (commit.publishes.messages() + settlements as u64).max(1)
         }
-        Op::Shard(ShardOp::Settle { settlements, .. }) => settlements.len().max(1) as u64,
+        Op::Vhost(VhostOp::Settle { settlements, .. }) => settlements.len().max(1) as u64,
         _ => op.batch().map_or(1, |publishes| publishes.messages().max(publishes.count()).max(1)),
     }
 }
@@ -71,7 +71,7 @@ impl EntryBuilder {
             self.size = Size { bytes, messages };
             self.is_latency_sensitive |= !matches!(
                 queued.submission.envelope.op,
-                Op::Shard(ShardOp::Settle { .. } | ShardOp::ReportSent { .. })
+                Op::Vhost(VhostOp::Settle { .. } | VhostOp::ReportSent { .. })
             );
             self.queued.push(queued);
         } else {

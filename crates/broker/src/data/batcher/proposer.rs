@@ -4,7 +4,7 @@ use crate::cluster::leader_clock::LeaderClock;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_consensus::{Group, ProposeError, RecurringWork};
-use quorate_machine::{Op, Reply, ShardOp};
+use quorate_machine::{Op, Reply, VhostOp};
 use quorate_types::{Millis, NodeId, Reason, Refusal};
 use tokio::sync::oneshot;
 
@@ -29,8 +29,8 @@ pub(crate) trait Proposer: Send + Sync + 'static {
     /// ([`quorate_types::Limits::steps_max`]). May block while an entry is being applied.
     fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize;
 
-    /// See [`quorate_machine::Shard::can_wait`]. May block while an entry is being applied.
-    fn can_wait(&self, op: &ShardOp) -> bool;
+    /// See [`quorate_machine::VhostState::can_wait`]. May block while an entry is being applied.
+    fn can_wait(&self, op: &VhostOp) -> bool;
 
     /// Returns the leader's timestamp for the next entry.
     fn timestamp(&self) -> Millis;
@@ -72,8 +72,8 @@ impl Proposer for GroupProposer {
         self.sizing.run(|| self.group.read(|machine| machine.operations_within(ops, steps_max)))
     }
 
-    fn can_wait(&self, op: &ShardOp) -> bool {
-        self.group.read(|machine| machine.shard().is_some_and(|shard| shard.can_wait(op)))
+    fn can_wait(&self, op: &VhostOp) -> bool {
+        self.group.read(|machine| machine.vhost().is_some_and(|vhost| vhost.can_wait(op)))
     }
 
     fn timestamp(&self) -> Millis {

@@ -8,7 +8,7 @@ use crate::observe::traces::{Kind, Spans, Traces};
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{FuturesOrdered, StreamExt};
 use quorate_consensus::spawn_supervised;
-use quorate_machine::{Envelope, Op, Reply, ShardOp, entry};
+use quorate_machine::{Envelope, Op, Reply, VhostOp, entry};
 use quorate_types::{Reason, Refusal, Rope};
 use std::sync::Arc;
 use std::time::Duration;
@@ -224,7 +224,7 @@ impl Task {
             self.held_until = Some(Instant::now() + ACK_DELAY);
         }
         self.held_until.take_if(|_| match &queued.submission.envelope.op {
-            Op::Shard(op @ ShardOp::Settle { .. }) => !self.proposer.can_wait(op),
+            Op::Vhost(op @ VhostOp::Settle { .. }) => !self.proposer.can_wait(op),
             _ => true,
         });
 

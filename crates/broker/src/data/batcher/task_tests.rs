@@ -4,7 +4,7 @@ use crate::data::batcher::LinkResponse;
 use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::Mutex;
-use quorate_machine::{Answer, MessageOptions, Op, Origin, Publish, PublishRun, ShardOp, Start};
+use quorate_machine::{Answer, MessageOptions, Op, Origin, Publish, PublishRun, Start, VhostOp};
 use quorate_storage::BODY_BYTES_MAX;
 use quorate_types::message::Header;
 use quorate_types::{
@@ -54,8 +54,8 @@ impl Proposer for FakeProposer {
         ops.len().min(usize::try_from(steps_max / self.steps.load(Ordering::Relaxed)).unwrap())
     }
 
-    fn can_wait(&self, op: &ShardOp) -> bool {
-        matches!(op, ShardOp::Settle { consumer, .. } if consumer.number == PATIENT_CONSUMER)
+    fn can_wait(&self, op: &VhostOp) -> bool {
+        matches!(op, VhostOp::Settle { consumer, .. } if consumer.number == PATIENT_CONSUMER)
     }
 
     fn timestamp(&self) -> Millis {
@@ -134,7 +134,7 @@ impl Fixture {
 
     fn settling(&self, id: u64) -> impl Future<Output = ()> + use<> {
         let consumer = ConsumerId { session: SessionId::new(1), number: id };
-        self.submitting(id, Op::Shard(ShardOp::Settle { consumer, settlements: Vec::new() }), Rope::new())
+        self.submitting(id, Op::Vhost(VhostOp::Settle { consumer, settlements: Vec::new() }), Rope::new())
     }
 
     async fn next_entry(&mut self) -> ProposedEntry {
@@ -328,7 +328,7 @@ fn large_bind() -> Op {
     let headers = Some(HeaderMatch::new(MatchRule::All, pairs).unwrap());
     let selector =
         Selector { filter: Filter::parse(Filter::ALL).unwrap(), headers, arguments: Box::default() };
-    Op::Shard(ShardOp::Bind {
+    Op::Vhost(VhostOp::Bind {
         topic: TopicName::parse("t").unwrap(),
         queue: QueueName::parse("s").unwrap(),
         selectors: vec![selector; 1_000],

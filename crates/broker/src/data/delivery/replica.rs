@@ -90,9 +90,9 @@ pub(crate) struct GroupReplica {
 impl MessageSource for GroupReplica {
     fn locate(&self, topic: TopicId, offset: u64, count: u64) -> MessageLocations {
         self.group.read(|machine| {
-            let Some(shard) = machine.shard() else { return MessageLocations::default() };
-            let name = shard.topic_name(topic).map(|name| Arc::from(name.as_str()));
-            MessageLocations { topic: name, slices: shard.locate(topic, offset, count) }
+            let Some(vhost) = machine.vhost() else { return MessageLocations::default() };
+            let name = vhost.topic_name(topic).map(|name| Arc::from(name.as_str()));
+            MessageLocations { topic: name, slices: vhost.locate(topic, offset, count) }
         })
     }
 
@@ -129,22 +129,22 @@ fn block_of(entry: &Bytes) -> Option<Bytes> {
 
 impl Replica for GroupReplica {
     fn consumers(&self) -> Vec<ConsumerId> {
-        let consumers = self.group.read(|m| m.shard().map(|s| s.consumers_on_node(self.me)));
+        let consumers = self.group.read(|m| m.vhost().map(|s| s.consumers_on_node(self.me)));
         consumers.unwrap_or_default().iter().map(|view| view.consumer).collect()
     }
 
     fn leases(&self, consumer: ConsumerId) -> Vec<LeaseRun> {
-        let mut runs = self.group.read(|m| m.shard().map(|s| s.leases_of(consumer))).unwrap_or_default();
+        let mut runs = self.group.read(|m| m.vhost().map(|s| s.leases_of(consumer))).unwrap_or_default();
         runs.sort_unstable_by_key(|run| run.granted_before);
         runs
     }
 
     fn still_leased(&self, consumer: ConsumerId, run: &LeaseRun) -> Vec<LeaseRun> {
-        self.group.read(|m| m.shard().map(|s| s.still_leased(consumer, run))).unwrap_or_default()
+        self.group.read(|m| m.vhost().map(|s| s.still_leased(consumer, run))).unwrap_or_default()
     }
 
     fn lease_timeout(&self, consumer: ConsumerId) -> Option<Duration> {
-        self.group.read(|m| m.shard()?.lease_timeout(consumer))
+        self.group.read(|m| m.vhost()?.lease_timeout(consumer))
     }
 
     fn current_as_of(&self) -> Option<Instant> {

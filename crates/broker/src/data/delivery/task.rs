@@ -10,7 +10,7 @@ use crate::data::forwarder::{Completion, Forwarder, Operation, Submitted};
 use parking_lot::Mutex;
 use quorate_consensus::GroupEvent;
 use quorate_consensus::spawn_supervised;
-use quorate_machine::{Effect, Op, ShardOp};
+use quorate_machine::{Effect, Op, VhostOp};
 use quorate_types::{ConsumerId, NodeId, Reason, Refusal, simulation};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -160,7 +160,7 @@ impl Delivery {
 
     fn detach(&self, consumer: ConsumerId, written: u64) -> Submitted {
         let is_lost = self.replica.loses_clients() || self.registry.lock().is_lost(consumer.number);
-        let op = Op::Shard(ShardOp::Detach { consumer, written, is_lost });
+        let op = Op::Vhost(VhostOp::Detach { consumer, written, is_lost });
         self.forwarder.submit(Operation::of_gateway(op))
     }
 
@@ -204,7 +204,7 @@ impl Delivery {
         let mut registry = self.registry.lock();
         if registry.connected_count() > 0 && !self.replica.may_deliver() {
             simulation::reached("cut-off node closed its consumers");
-            let text = "this node cannot reach the shard's leader: attach to another node";
+            let text = "this node cannot reach the group's leader: attach to another node";
             registry.close_all(&Refusal::new(Reason::Unavailable, text));
         }
     }

@@ -61,7 +61,7 @@ async fn a_consumer_without_a_connection_is_detached() {
     let request = fixture.link.request().await;
     assert_eq!(
         request.envelope.op,
-        Op::Shard(ShardOp::Detach { consumer: consumer(9), written: 0, is_lost: false })
+        Op::Vhost(VhostOp::Detach { consumer: consumer(9), written: 0, is_lost: false })
     );
 }
 

@@ -196,11 +196,6 @@ impl Forwarder {
         handle
     }
 
-    /// The ID of the group.
-    pub(crate) fn group(&self) -> GroupId {
-        self.group
-    }
-
     /// How long a leader on another node has answered none of the operations in flight.
     pub(crate) fn time_without_answer(&self) -> Duration {
         self.backlog.unanswered_since.lock().map(|since| since.elapsed()).unwrap_or_default()

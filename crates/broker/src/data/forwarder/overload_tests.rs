@@ -42,7 +42,7 @@ impl Proposer for SlowLeader {
         self.machine.lock().operations_within(ops, steps_max)
     }
 
-    fn can_wait(&self, _: &quorate_machine::ShardOp) -> bool {
+    fn can_wait(&self, _: &quorate_machine::VhostOp) -> bool {
         false
     }
 

@@ -7,7 +7,7 @@ use super::budget::Permits;
 use super::handle::{Command, Completion, Numbering, OnCallerGone};
 use crate::data::batcher::Outcome;
 use quorate_machine::{
-    Answer, Envelope, MqttOp, Op, Origin, RenderedReply, SEQUENCES_SKIPPED, ShardOp, SplitPublish,
+    Answer, Envelope, MqttOp, Op, Origin, RenderedReply, SEQUENCES_SKIPPED, SplitPublish, VhostOp,
 };
 use quorate_types::{Reason, Refusal, Rope, SessionId, simulation};
 use std::collections::VecDeque;
@@ -368,8 +368,8 @@ fn discarded() -> Refusal {
 fn with_session(op: &Op, session: SessionId) -> Op {
     let mut op = op.clone();
     match &mut op {
-        Op::Shard(ShardOp::Attach { consumer, .. }) => consumer.session = session,
-        Op::Shard(ShardOp::Mqtt(op)) => {
+        Op::Vhost(VhostOp::Attach { consumer, .. }) => consumer.session = session,
+        Op::Vhost(VhostOp::Mqtt(op)) => {
             if let MqttOp::Connect(connect) = &mut **op {
                 connect.consumer.session = session;
             }
@@ -383,13 +383,13 @@ fn with_session(op: &Op, session: SessionId) -> Op {
 /// so the operation need not be sent.
 fn reply_for_stale_consumer(op: &Op, session: SessionId) -> Option<RenderedReply> {
     match op {
-        Op::Shard(ShardOp::Detach { consumer, .. }) if consumer.session != session => Some(Ok(Answer::Done)),
-        Op::Shard(
-            ShardOp::SetCredit { consumer, .. }
-            | ShardOp::ReportSent { consumer, .. }
-            | ShardOp::Settle { consumer, .. }
-            | ShardOp::MakePassive { consumer }
-            | ShardOp::Pull { consumer },
+        Op::Vhost(VhostOp::Detach { consumer, .. }) if consumer.session != session => Some(Ok(Answer::Done)),
+        Op::Vhost(
+            VhostOp::SetCredit { consumer, .. }
+            | VhostOp::ReportSent { consumer, .. }
+            | VhostOp::Settle { consumer, .. }
+            | VhostOp::MakePassive { consumer }
+            | VhostOp::Pull { consumer },
         ) if consumer.session != session => {
             let text = format!("consumer {consumer} ended with its node's session: attach again");
             Some(Err(Refusal::new(Reason::ConsumerNotFound, text)))

@@ -3,7 +3,7 @@ use super::*;
 use crate::data::forwarder::budget::Budget;
 use crate::data::forwarder::{ForwarderOptions, Operation};
 use quorate_machine::Answer;
-use quorate_machine::{ConsumerMode, ShardOp};
+use quorate_machine::{ConsumerMode, VhostOp};
 use quorate_types::ConsumerId;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -228,12 +228,12 @@ fn operations_of_stale_consumers_are_answered_locally() {
     let mut settle = push(
         &mut queue,
         Numbering::Gateway,
-        Op::Shard(ShardOp::Settle { consumer: old, settlements: vec![] }),
+        Op::Vhost(VhostOp::Settle { consumer: old, settlements: vec![] }),
     );
     let mut detach = push(
         &mut queue,
         Numbering::Gateway,
-        Op::Shard(ShardOp::Detach { consumer: old, written: 0, is_lost: false }),
+        Op::Vhost(VhostOp::Detach { consumer: old, written: 0, is_lost: false }),
     );
     assert!(queue.send_next().is_none());
     assert_eq!(settle.try_recv().unwrap().reply.unwrap_err().reason, Reason::ConsumerNotFound);
@@ -249,7 +249,7 @@ fn an_attach_belongs_to_the_session_in_which_it_is_sent() {
     let mut answer = push(
         &mut queue,
         Numbering::Gateway,
-        Op::Shard(ShardOp::Attach {
+        Op::Vhost(VhostOp::Attach {
             consumer,
             queue: name,
             credit: 1,
@@ -260,7 +260,7 @@ fn an_attach_belongs_to_the_session_in_which_it_is_sent() {
         }),
     );
     let (id, envelope, _) = queue.send_next().unwrap();
-    let Op::Shard(ShardOp::Attach { consumer, .. }) = envelope.op else { panic!("{envelope:?}") };
+    let Op::Vhost(VhostOp::Attach { consumer, .. }) = envelope.op else { panic!("{envelope:?}") };
     assert_eq!(consumer, ConsumerId { session: SESSION, number: 4 });
     queue.answer(id, done());
     assert_eq!(answer.try_recv().unwrap().session, SESSION);

@@ -6,7 +6,7 @@ use super::queue::{NextStep, Queue};
 use crate::data::batcher::Outcome;
 use quorate_machine::{
     Answer, Batch, Declare, Envelope, Machine, MessageOptions, NewMessage, Op, Origin, PublishBatch, Reply,
-    SessionOp, ShardOp, Start, block,
+    SessionOp, Start, VhostOp, block,
 };
 
 use bytes::Bytes;
@@ -43,7 +43,7 @@ enum Fate {
 
 struct Leader {
     machine: Machine,
-    /// The bodies of all messages that the shard has accepted, in order.
+    /// The bodies of all messages that the group has accepted, in order.
     accepted: Vec<Bytes>,
 }
 
@@ -54,9 +54,9 @@ impl Leader {
         let mut leader = Self { machine, accepted: Vec::new() };
 
         let queue = QueueName::parse("all").unwrap();
-        leader.run(ShardOp::from(Declare::queue(queue.clone(), Default::default())));
+        leader.run(VhostOp::from(Declare::queue(queue.clone(), Default::default())));
         for topic in TOPICS {
-            leader.run(ShardOp::Bind {
+            leader.run(VhostOp::Bind {
                 topic: TopicName::parse(topic).unwrap(),
                 queue: queue.clone(),
                 selectors: vec![Filter::parse("a.*").unwrap().into()],
@@ -114,7 +114,7 @@ fn submit(queue: &mut Queue, first_number: usize, messages: &[TestMessage]) -> o
     }
 
     let (publishes, fragments) = batch.encode();
-    let operation = Operation::new(Numbering::Gateway, ShardOp::Publish(publishes).into(), fragments.into());
+    let operation = Operation::new(Numbering::Gateway, VhostOp::Publish(publishes).into(), fragments.into());
     let budget = Budget::new(&ForwarderOptions::default(), Arc::new(Semaphore::new(1 << 20)));
     let permits = budget.try_acquire(&operation).unwrap();
     let (caller, answer) = oneshot::channel();

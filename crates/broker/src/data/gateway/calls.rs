@@ -8,7 +8,7 @@ use super::Gateway;
 use crate::data::batcher::{Outcome, ReplyTo, Submission};
 use crate::data::forwarder::{Numbering, Operation};
 use futures::future::BoxFuture;
-use quorate_machine::{Answer, Envelope, Machine, Op, Origin, ShardOp};
+use quorate_machine::{Answer, Envelope, Machine, Op, Origin, VhostOp};
 use quorate_types::{GroupId, Reason, Refusal, Rope};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -81,10 +81,10 @@ impl Gateway {
                 Origin::Unnumbered => Numbering::Gateway,
             };
 
-            if let Op::Shard(ShardOp::ConfigureVhost(changes)) = &op {
+            if let Op::Vhost(VhostOp::ConfigureVhost(changes)) = &op {
                 local_group.settings().check_cost_of(changes)?;
             }
-            if let Op::Shard(ShardOp::Declare(declare)) = &mut op {
+            if let Op::Vhost(VhostOp::Declare(declare)) = &mut op {
                 local_group.settings().complete(declare);
             }
             self.pressure().admit(&local_group.group, &op)?;
@@ -96,10 +96,10 @@ impl Gateway {
 
     /// Lets earlier dead letters pass a route before `op` removes it. They have left their queue, so a client takes them for moved.
     pub(crate) async fn wait_for_moves(&self, group: GroupId, op: &Op, deadline: Instant) {
-        let Op::Shard(
-            ShardOp::DeleteTopic { topic, .. }
-            | ShardOp::Unbind { topic, .. }
-            | ShardOp::UnbindTopic { from: topic, .. },
+        let Op::Vhost(
+            VhostOp::DeleteTopic { topic, .. }
+            | VhostOp::Unbind { topic, .. }
+            | VhostOp::UnbindTopic { from: topic, .. },
         ) = op
         else {
             return;
@@ -108,7 +108,7 @@ impl Gateway {
 
         let time = replica.read(Machine::now);
         while Instant::now() < deadline
-            && replica.read(|machine| machine.shard().is_some_and(|shard| shard.is_moving_to(topic, time)))
+            && replica.read(|machine| machine.vhost().is_some_and(|vhost| vhost.is_moving_to(topic, time)))
         {
             sleep(MOVE_CHECK_INTERVAL).await;
         }

@@ -43,7 +43,7 @@ impl Gateway {
         Err(Refusal::new(Reason::NotReady, "this node has not loaded the newest users yet: try again"))
     }
 
-    /// The virtual host of a shard, unless this node's replica of the system group lags.
+    /// The virtual host of a group, unless this node's replica of the system group lags.
     pub(crate) fn vhost_of(&self, group: GroupId) -> Option<VhostName> {
         let system = self.local_group(GroupId::SYSTEM).ok()?.group;
         system.read(|machine| Some(machine.system()?.vhost_of(group)?.name.clone()))

@@ -12,7 +12,7 @@ pub const CREDIT_DEFAULT: u32 = 1_000;
 /// Limits and defaults for client requests.
 #[derive(Clone, Debug)]
 pub struct RequestLimits {
-    /// How long a client's operation waits for a shard that answers nothing.
+    /// How long a client's operation waits for a group that answers nothing.
     pub operation_timeout: Duration,
 
     /// Maximum bytes of unanswered operations on this node.

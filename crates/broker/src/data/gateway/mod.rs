@@ -1,4 +1,4 @@
-//! The gateway connects the services to the Raft groups: it resolves names to shards, submits operations, and serves
+//! The gateway connects the services to the Raft groups: it resolves names to groups, submits operations, and serves
 //! up-to-date reads.
 
 mod calls;
@@ -18,5 +18,4 @@ pub(crate) use calls::unexpected_answer;
 pub(crate) use handle::{Gateway, GatewayParts};
 pub use limits::{CREDIT_DEFAULT, PUBLISH_BYTES_MAX, RequestLimits};
 pub(crate) use local_group::LocalGroup;
-pub use names::{ShardLocation, VhostShards};
 pub(crate) use vhost_rules::Reservation;

@@ -3,12 +3,12 @@
 
 use super::Gateway;
 use crate::data::forwarder::reply_from_peer;
-use crate::data::links::{LinkReport, ShardLinks};
+use crate::data::links::{LinkReport, VhostLinks};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_consensus::Group;
 use quorate_machine::{
-    Answer, Envelope, NodeRecord, Op, RenderedReply, RestoreToken, SessionOp, Shard, System, entry,
+    Answer, Envelope, NodeRecord, Op, RenderedReply, RestoreToken, SessionOp, System, VhostState, entry,
 };
 use quorate_types::{GroupId, NodeId, Reason, Refusal};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
@@ -22,26 +22,24 @@ use tonic::{Response, Status};
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Gateway {
-    /// Picks another node that has replicas of all `groups`. Returns `None` if this node has them all, or if no node
-    /// does.
-    pub(crate) fn node_with_replicas(&self, groups: &[GroupId]) -> Option<NodeRecord> {
-        self.nodes_with_replicas(groups).into_iter().next()
+    /// Picks another node that has a replica of `group`. Returns `None` if this node has one, or if no node does.
+    pub(crate) fn node_with_replica(&self, group: GroupId) -> Option<NodeRecord> {
+        self.nodes_with_replica(group).into_iter().next()
     }
 
-    /// The other nodes that have replicas of all `groups`, best first. Empty if this node has them all.
-    pub(crate) fn nodes_with_replicas(&self, groups: &[GroupId]) -> Vec<NodeRecord> {
+    /// The other nodes that have a replica of `group`, best first. Empty if this node has one.
+    pub(crate) fn nodes_with_replica(&self, group: GroupId) -> Vec<NodeRecord> {
         let Ok(system) = self.local_group(GroupId::SYSTEM) else { return Vec::new() };
 
         system.group.read(|machine| {
             let Some(system) = machine.system() else { return Vec::new() };
             let me = self.me().node;
-            let has_all = |node: NodeId| groups.iter().all(|group| has_replica(system, *group, node));
-            if has_all(me) {
+            if has_replica(system, group, me) {
                 return Vec::new();
             }
 
             let mut candidates = system.serving_nodes();
-            candidates.retain(|record| has_all(record.node));
+            candidates.retain(|record| has_replica(system, group, record.node));
 
             // Prefer a live node that is not draining. Among equals, take the next ID after this node's, so that
             // callers spread out.
@@ -59,7 +57,7 @@ impl Gateway {
     /// the group's placement is unknown.
     pub(super) fn remote_node(&self, group: GroupId) -> Option<NodeRecord> {
         let is_local = group == GroupId::SYSTEM || self.local_group(group).is_ok();
-        if is_local { None } else { self.node_with_replicas(&[group]) }
+        if is_local { None } else { self.node_with_replica(group) }
     }
 
     /// Submits one operation through `remote`, a node that has a replica of the group.
@@ -113,7 +111,7 @@ impl Gateway {
         }
     }
 
-    /// Queries a shard on this or another node. The result reflects every operation that was confirmed before the call.
+    /// Queries a virtual host on this or another node. The result reflects every operation that was confirmed before the call.
     ///
     /// # Errors
     /// As [`Self::query_local`]; `UPGRADING` if the remote node's version does not support the query.
@@ -150,7 +148,7 @@ impl Gateway {
         await_remote(remote.node, group, self.deadline(), client.list(request)).await
     }
 
-    /// Like [`Self::query`], for a shard that has a replica on this node.
+    /// Like [`Self::query`], for a virtual host that has a replica on this node.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` for a malformed name or token; otherwise as [`Self::caught_up_replica`].
@@ -161,44 +159,44 @@ impl Gateway {
         deadline: Instant,
     ) -> Result<peer::QueryResponse, Refusal> {
         if let Target::LinkStatuses(_) = target {
-            return Ok(links_response(&ShardLinks {
+            return Ok(links_response(&VhostLinks {
                 reports: self.links().reports_of(group),
-                ..ShardLinks::default()
+                ..VhostLinks::default()
             }));
         }
 
         let replica = self.caught_up_replica(group, deadline).await?;
         if let Target::Links(_) = target {
-            let links = replica.read(|machine| machine.shard().map(|shard| Arc::clone(shard.links())));
+            let links = replica.read(|machine| machine.vhost().map(|vhost| Arc::clone(vhost.links())));
             let rows = links.unwrap_or_default().iter().cloned().collect();
             let reports = self.link_reports(&replica).await.unwrap_or_default();
 
             let is_cleaning_up = replica.read(|machine| {
-                machine.shard().is_some_and(|shard| shard.links().deleted().next().is_some())
+                machine.vhost().is_some_and(|vhost| vhost.links().deleted().next().is_some())
             });
-            return Ok(links_response(&ShardLinks { rows, reports, is_cleaning_up }));
+            return Ok(links_response(&VhostLinks { rows, reports, is_cleaning_up }));
         }
 
-        replica.read(|machine| match machine.shard() {
-            Some(shard) => answer_query(shard, target),
+        replica.read(|machine| match machine.vhost() {
+            Some(vhost) => answer_query(vhost, target),
             None => Ok(peer::QueryResponse::default()),
         })
     }
 
-    /// Reads the links of a shard, as [`Self::query`] does. They have no statuses if the leader does not answer.
-    pub(crate) async fn query_links(&self, group: GroupId) -> Result<ShardLinks, Refusal> {
+    /// Reads the links of a virtual host, as [`Self::query`] does. They have no statuses if the leader does not answer.
+    pub(crate) async fn query_links(&self, group: GroupId) -> Result<VhostLinks, Refusal> {
         links_of(&self.query(group, Target::Links(true), self.deadline()).await?)
     }
 
-    /// The statuses of a shard's links. Empty if its leader does not answer. If the local replica has no link, this asks no other
-    /// node.
+    /// The statuses of a virtual host's links. Empty if its leader does not answer. If the local replica has no link, this
+    /// asks no other node.
     pub(crate) async fn query_link_reports(&self, group: GroupId) -> Vec<LinkReport> {
-        if self.node_with_replicas(&[group]).is_some() {
+        if self.node_with_replica(group).is_some() {
             return self.query_links(group).await.map(|links| links.reports).unwrap_or_default();
         }
 
         let Ok(replica) = self.local_group(group).map(|local| local.group) else { return Vec::new() };
-        if replica.read(|machine| machine.shard().is_none_or(|shard| shard.links().is_empty())) {
+        if replica.read(|machine| machine.vhost().is_none_or(|vhost| vhost.links().is_empty())) {
             return Vec::new();
         }
         self.link_reports(&replica).await.unwrap_or_default()
@@ -223,35 +221,35 @@ impl Gateway {
     }
 }
 
-fn links_response(links: &ShardLinks) -> peer::QueryResponse {
+fn links_response(links: &VhostLinks) -> peer::QueryResponse {
     peer::QueryResponse { links: serde_json::to_vec(links).unwrap_or_default().into(), ..Default::default() }
 }
 
-fn links_of(response: &peer::QueryResponse) -> Result<ShardLinks, Refusal> {
+fn links_of(response: &peer::QueryResponse) -> Result<VhostLinks, Refusal> {
     serde_json::from_slice(&response.links)
         .map_err(|_| Refusal::new(Reason::Upgrading, "cannot read the links of another node"))
 }
 
-fn answer_query(shard: &Shard, target: &Target) -> Result<peer::QueryResponse, Refusal> {
+fn answer_query(vhost: &VhostState, target: &Target) -> Result<peer::QueryResponse, Refusal> {
     let mut response = peer::QueryResponse::default();
     match target {
         Target::Topic(name) => {
             let topic = wire::topic(name)?;
-            response.spread = shard.is_spread(&topic);
-            response.in_use_reason = shard.check_unreferenced(&topic).err().map(|error| error.to_string());
+            response.topic_exists = vhost.has_topic(&topic);
+            response.in_use_reason = vhost.check_unreferenced(&topic).err().map(|error| error.to_string());
         }
         Target::Message(StoredMessage { topic, offset }) => {
-            let check = shard.check_backfills_passed(&wire::topic(topic)?, *offset);
+            let check = vhost.check_backfills_passed(&wire::topic(topic)?, *offset);
             response.not_ready_reason = check.err().map(|error| error.to_string());
         }
         Target::Restore(token) => {
             let token: Result<RestoreToken, _> = token[..].try_into();
             let token = token.map_err(|_| Refusal::invalid("invalid restore token"))?;
-            let hash = shard.restored_hash(&token);
+            let hash = vhost.restored_hash(&token);
             response.content_hash = hash.map(|hash| Bytes::copy_from_slice(&hash.to_bytes()));
         }
         Target::Links(_) | Target::LinkStatuses(_) => {
-            debug_assert!(false, "links are not read from the shard alone")
+            debug_assert!(false, "links are not read from the state alone")
         }
     }
     Ok(response)

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The settings of a shard's virtual host, and this node's use of their limits.
+/// The settings of a virtual host, and this node's use of their limits.
 #[derive(Default)]
 pub(super) struct VhostRules {
     /// Cached, so that the patterns of policies are compiled once.
@@ -55,7 +55,7 @@ impl LocalGroup {
         // The state machine is locked first, because only the wait for that lock lets other tasks continue.
         self.group.read(|machine| {
             let mut settings = self.rules.settings.lock();
-            if let Some(updated) = machine.shard().and_then(|shard| settings.updated(shard)) {
+            if let Some(updated) = machine.vhost().and_then(|vhost| settings.updated(vhost)) {
                 *settings = Arc::new(updated);
             }
 

@@ -57,9 +57,9 @@ pub struct LinkSummary {
     pub members: Vec<String>,
 }
 
-/// The rows and the statuses of a shard's links, as nodes exchange them.
+/// The rows and the statuses of a virtual host's links, as nodes exchange them.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct ShardLinks {
+pub(crate) struct VhostLinks {
     pub(crate) rows: Vec<Arc<Link>>,
     pub(crate) reports: Vec<LinkReport>,
     /// Whether a deleted link may still have queues.
@@ -77,7 +77,7 @@ pub(crate) struct LinkServices {
     monitors: Mutex<BTreeMap<(GroupId, LinkKey), Weak<Monitored>>>,
 }
 
-impl ShardLinks {
+impl VhostLinks {
     /// Whether a shovel has not yet tried to bind the queue that its current definition needs.
     pub(crate) fn has_unprepared(&self, syntax: LinkSyntax) -> bool {
         let prepared = BTreeMap::from_iter(
@@ -144,7 +144,7 @@ impl LinkServices {
         self.reports_of_groups(|_| true)
     }
 
-    /// The statuses of a shard's links. Empty unless this node is its leader.
+    /// The statuses of a virtual host's links. Empty unless this node is its leader.
     pub(crate) fn reports_of(&self, group: GroupId) -> Vec<LinkReport> {
         self.reports_of_groups(|other| other == group).into_iter().map(|(_, report)| report).collect()
     }

@@ -1,4 +1,4 @@
-//! The state and the counters of running links. They are only in the memory of the shard's leader.
+//! The state and the counters of running links. They are only in the memory of the group's leader.
 
 use parking_lot::Mutex;
 use quorate_machine::{KeyHash, Link, LinkKey};

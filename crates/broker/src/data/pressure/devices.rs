@@ -26,7 +26,7 @@ pub(crate) struct BudgetReservation {
     _alive: Option<Arc<()>>,
 }
 
-/// The budgets of all users of one shard.
+/// The budgets of all users of one virtual host.
 #[derive(Default)]
 pub(super) struct Budgets {
     /// The last measurement, plus the demands that were admitted since.

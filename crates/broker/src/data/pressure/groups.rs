@@ -4,7 +4,7 @@ use super::devices::Budgets;
 use super::shares::{CONSUMER_RESERVE_BYTES, RESERVE_BYTES, Reservation, Share};
 use super::{BudgetReservation, MEASURE_INTERVAL, Pressure, State, insert_or_clear};
 
-use quorate_consensus::{Group, Registry};
+use quorate_consensus::Group;
 use quorate_machine::{DeviceUsage, Footprint, Growth, Op};
 use quorate_types::{GroupId, Limits, NodeId, Reason, Refusal};
 
@@ -68,7 +68,7 @@ impl Pressure {
     pub(crate) fn measure_group(&self, me: NodeId, group: &Group) -> Duration {
         let (footprint, devices, duration) = group.read(|machine| {
             let started_at = Instant::now();
-            let devices = machine.shard().map(|shard| (shard.device_usage(), shard.device_room()));
+            let devices = machine.vhost().map(|vhost| (vhost.device_usage(), vhost.device_room()));
             (machine.footprint(), devices, started_at.elapsed())
         });
 
@@ -177,17 +177,12 @@ impl Pressure {
         self.state.lock().shares.get(&group).is_none_or(Share::may_multiply_messages)
     }
 
-    /// Compares all shares with the current free memory. The shards of one virtual host count together.
-    pub(super) fn update_shares(&self, registry: &Registry) {
-        let vhosts = registry
-            .group(GroupId::SYSTEM)
-            .and_then(|system| system.read(|machine| Some(machine.system()?.vhosts())))
-            .unwrap_or_default();
-
+    /// Compares all shares with the current free memory.
+    pub(super) fn update_shares(&self) {
         self.update_state(|state| {
-            state.update_siblings(vec![GroupId::SYSTEM]);
-            for vhost in vhosts {
-                state.update_siblings(vhost.groups);
+            let groups: Vec<GroupId> = state.shares.keys().copied().collect();
+            for group in groups {
+                state.change_share(group, |_, _| ());
             }
         });
     }
@@ -227,15 +222,6 @@ impl State {
         let is_short = self.ram.is_tripped() || self.leaders.get(&group).is_some_and(|leader| leader.memory);
 
         if is_short { 0 } else { self.free_memory_bytes.unwrap_or(u64::MAX) }
-    }
-
-    fn update_siblings(&mut self, mut groups: Vec<GroupId>) {
-        groups.retain(|group| self.shares.contains_key(group));
-        let total: u64 = groups.iter().map(|group| self.shares[group].footprint.bytes()).sum();
-
-        for group in groups {
-            self.change_share(group, |share, _| share.sibling_bytes = total - share.footprint.bytes());
-        }
     }
 
     /// Changes the share of a group, and decides again whether it is used up. `change` also receives the free memory.

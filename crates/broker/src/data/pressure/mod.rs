@@ -252,7 +252,7 @@ impl Pressure {
                 self.record_leader(group.id(), self.shortage_as_leader(me, &group));
             }
         }
-        self.update_shares(registry);
+        self.update_shares();
     }
 
     /// Returns the shortages that block publishes to a group that this node, `me`, leads.

@@ -17,13 +17,15 @@ use std::sync::Arc;
 /// The smallest share. A state of this size is not the cause of a shortage.
 const SMALL_STATE_BYTES: u64 = 4 << 20;
 
-/// While memory is short, a shard may still add objects of this size. Many consumers declare a queue before they can drain another.
+/// While memory is short, a virtual host may still add objects of this size. Many consumers declare a queue before they can
+/// drain another.
 pub(super) const RESERVE_BYTES: u64 = 2 << 20;
 
 /// The reserve for the objects that the broker creates for consumers. It is larger, so that other objects cannot use it up.
 pub(super) const CONSUMER_RESERVE_BYTES: u64 = 4 * RESERVE_BYTES;
 
-/// While memory is short, a shard may still hold this many more copies of dead letters. As consumers remove them, more are made.
+/// While memory is short, a virtual host may still hold this many more copies of dead letters. As consumers remove them, more
+/// are made.
 const RESERVE_MESSAGES: u64 = 10_000;
 
 /// The memory of a message in one queue, and the copies of its payload that exist until it is stored.
@@ -65,8 +67,6 @@ pub(super) enum Reservation {
 pub(super) struct Share {
     /// The last measurement, plus the objects that were admitted since.
     pub(super) footprint: Footprint,
-    /// The memory of the other shards of the same virtual host.
-    pub(super) sibling_bytes: u64,
     pub(super) budgets: Budgets,
     in_flight: InFlight,
     /// The memory of the leases that were allowed since the last measurement.
@@ -93,7 +93,7 @@ impl Share {
 
     /// `free_bytes` is 0 while the node as a whole is short of memory.
     pub(super) fn update(&mut self, free_bytes: u64) {
-        let bytes = self.vhost_bytes();
+        let bytes = self.footprint.bytes();
 
         self.watermark.check_max(bytes, free_bytes.max(SMALL_STATE_BYTES));
         self.is_critical = bytes / 2 > free_bytes.max(SMALL_STATE_BYTES);
@@ -110,7 +110,7 @@ impl Share {
         let has_room = match self.at_shortage {
             Some(before) => self.footprint.object_bytes + bytes <= before.object_bytes + reserve_bytes,
             // The new objects also reduce the free memory.
-            None => bytes <= reserve_bytes || self.vhost_bytes() + 2 * bytes <= free_bytes,
+            None => bytes <= reserve_bytes || self.footprint.bytes() + 2 * bytes <= free_bytes,
         };
 
         if has_room {
@@ -126,7 +126,7 @@ impl Share {
             return Reservation::EndOfShortage;
         }
 
-        let unused = free_bytes.saturating_sub(self.vhost_bytes());
+        let unused = free_bytes.saturating_sub(self.footprint.bytes());
         let room = (unused / IN_FLIGHT_DIVISOR).max(IN_FLIGHT_BYTES_MIN);
         let bytes = (route_bytes + payload_bytes * PAYLOAD_COPIES).min(room);
         let count = u128::from(bytes) * u128::from(IN_FLIGHT_PERMITS) / u128::from(room);
@@ -142,7 +142,7 @@ impl Share {
     pub(super) fn reserve_leases(&mut self, count: u64, free_bytes: u64) -> u64 {
         let critical_bytes = free_bytes.max(SMALL_STATE_BYTES).saturating_mul(2);
         // Each new byte also reduces the free memory, so it closes the gap by three.
-        let room = critical_bytes.saturating_sub(self.vhost_bytes()) / 3;
+        let room = critical_bytes.saturating_sub(self.footprint.bytes()) / 3;
         let unreserved = (room / LEASES_DIVISOR).saturating_sub(self.new_lease_bytes);
         let count = count.min(unreserved / Footprint::LEASE_BYTES);
 
@@ -156,10 +156,6 @@ impl Share {
 
     /// By how much the virtual host can grow. Each new byte also reduces the free memory.
     pub(super) fn unused_bytes(&self, free_bytes: u64) -> u64 {
-        free_bytes.saturating_sub(self.vhost_bytes()) / 2
-    }
-
-    fn vhost_bytes(&self) -> u64 {
-        self.footprint.bytes() + self.sibling_bytes
+        free_bytes.saturating_sub(self.footprint.bytes()) / 2
     }
 }

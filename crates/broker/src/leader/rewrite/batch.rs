@@ -3,7 +3,7 @@
 use crate::data::delivery::{BlockReader, MessageSource};
 use crate::leader::block_work::Proposal;
 use bytes::BytesMut;
-use quorate_machine::{CompactableBlock, CompactedBlock, RetainedRun, Rewrite, ShardOp, SourceEntry, block};
+use quorate_machine::{CompactableBlock, CompactedBlock, RetainedRun, Rewrite, SourceEntry, VhostOp, block};
 use quorate_types::{Reason, Refusal, simulation};
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ impl RewriteBatch {
         }
 
         vec![Proposal {
-            op: ShardOp::Rewrite(self.rewrites).into(),
+            op: VhostOp::Rewrite(self.rewrites).into(),
             fragment: self.fragments.freeze().into(),
         }]
     }

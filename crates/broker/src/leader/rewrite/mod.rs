@@ -126,7 +126,7 @@ impl Rewriter<'_> {
                 // Without entries, the next step starts again with the oldest one.
                 let from = std::mem::take(&mut self.next_small);
                 let find =
-                    |m: &Machine| Some(m.shard()?.entries_to_move(from, STEP_BYTES_MAX, STEP_MOVES_MAX));
+                    |m: &Machine| Some(m.vhost()?.entries_to_move(from, STEP_BYTES_MAX, STEP_MOVES_MAX));
 
                 for entry in self.term.group.read(find).unwrap_or_default() {
                     // An entry that cannot be read must not hold up the others.
@@ -141,7 +141,7 @@ impl Rewriter<'_> {
 
     fn find_superseded(&mut self) -> Vec<CompactableBlock> {
         let find = |m: &Machine| {
-            Some(m.shard()?.compactable_blocks(self.last_superseded, STEP_ENTRIES_MAX, m.now()))
+            Some(m.vhost()?.compactable_blocks(self.last_superseded, STEP_ENTRIES_MAX, m.now()))
         };
         let (blocks, last) = self.term.group.read(find).unwrap_or_default();
 
@@ -153,7 +153,7 @@ impl Rewriter<'_> {
         // The log's time does not advance while nothing is proposed, so use the wall clock as well.
         let wall = self.term.gateway.leader_clock().wall();
         let find =
-            |m: &Machine| Some(m.shard()?.blocks_delaying_tombstones(STEP_ENTRIES_MAX, m.now().max(wall)));
+            |m: &Machine| Some(m.vhost()?.blocks_delaying_tombstones(STEP_ENTRIES_MAX, m.now().max(wall)));
 
         self.term.group.read(find).unwrap_or_default()
     }

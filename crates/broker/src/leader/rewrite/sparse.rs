@@ -51,7 +51,7 @@ impl SparseEntries {
 
     async fn next_block(&mut self, group: &Group) -> Option<CompactableBlock> {
         while self.pending_blocks.is_empty() {
-            let blocks = group.read(|m| self.search.step(m.shard()?, VISITS_MAX, m.now()));
+            let blocks = group.read(|m| self.search.step(m.vhost()?, VISITS_MAX, m.now()));
             self.has_finished_search = blocks.is_none();
 
             let Some(blocks) = blocks else {

@@ -1,17 +1,17 @@
-//! Attaches the consumers of one client to one shard.
+//! Attaches the consumers of one client to one virtual host.
 
 use super::Consumer;
 use super::registration::Registration;
 use super::window::Window;
 use crate::data::active_consumers::{ActiveConsumer, ConsumerKey};
 use crate::data::forwarder::{Operation, Submitted};
-use crate::messaging::{Denial, Holders, ShardClient};
+use crate::messaging::{Denial, Holders, VhostClient};
 use crate::net::ConsumerDetails;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_machine::{
-    Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, Entity, Invalid, LeaseRange, Op, OpError, Shard,
-    ShardOp,
+    Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, Entity, Invalid, LeaseRange, Op, OpError, VhostOp,
+    VhostState,
 };
 use quorate_topology::Owner;
 use quorate_types::mqtt::is_reserved_queue;
@@ -39,33 +39,33 @@ pub struct AttachRequest {
     pub held: Vec<LeaseRange>,
 }
 
-impl ShardClient {
+impl VhostClient {
     /// Attaches a consumer.
     ///
     /// If the future is dropped, or fails with an unknown outcome, the consumer is detached again.
     ///
     /// # Errors
-    /// `PERMISSION_DENIED`; the shard's refusal; `QUOTA_EXCEEDED` at the limit on streams; `UNAVAILABLE` if the node is draining;
-    /// `OVERLOADED` if there is no room within the operation timeout; `NO_QUORUM` if the shard is silent for that long.
+    /// `PERMISSION_DENIED`; the group's refusal; `QUOTA_EXCEEDED` at the limit on streams; `UNAVAILABLE` if the node is draining;
+    /// `OVERLOADED` if there is no room within the operation timeout; `NO_QUORUM` if the group is silent for that long.
     pub fn attach(self: &Arc<Self>, request: AttachRequest) -> BoxFuture<'static, Result<Consumer, Refusal>> {
-        let shard = Arc::clone(self);
+        let vhost = Arc::clone(self);
 
         Box::pin(async move {
             if let Some(name) = &request.permission_name {
-                shard.check_attach(name, request.mode)?;
+                vhost.check_attach(name, request.mode)?;
             }
-            // A client that cannot retry has waited when it opened the shard.
-            if shard.options.client_retries {
-                shard.wait_until_deliverable().await?;
+            // A client that cannot retry has waited when it opened the virtual host.
+            if vhost.options.client_retries {
+                vhost.wait_until_deliverable().await?;
             }
 
-            shard.check_owner(&request.queue).await?;
+            vhost.check_owner(&request.queue).await?;
 
-            let attached = Arc::clone(&shard).submit_attach(request.clone()).await;
+            let attached = Arc::clone(&vhost).submit_attach(request.clone()).await;
             if attached.as_ref().is_err_and(|refusal| refusal.reason == Reason::QueueExclusive)
-                && shard.wait_for_failed_holders(Holders::Consumers(&request.queue)).await
+                && vhost.wait_for_failed_holders(Holders::Consumers(&request.queue)).await
             {
-                return shard.submit_attach(request).await;
+                return vhost.submit_attach(request).await;
             }
             attached
         })
@@ -73,7 +73,7 @@ impl ShardClient {
 
     /// Checks that the client may attach a consumer in this mode. [`Self::attach`] does this too.
     pub fn check_attach(&self, queue: &QueueName, mode: ConsumerMode) -> Result<(), Denial> {
-        let op = ShardOp::Attach {
+        let op = VhostOp::Attach {
             consumer: ConsumerId::default(),
             queue: queue.clone(),
             credit: 0,
@@ -88,7 +88,7 @@ impl ShardClient {
     /// Refuses a queue that is exclusive to another connection.
     pub(super) async fn check_owner(&self, name: &QueueName) -> Result<(), Refusal> {
         let owner_in =
-            |shard: &Shard| shard.queue_state(name.as_str()).map(|state| state.config.lifetime.owner);
+            |vhost: &VhostState| vhost.queue_state(name.as_str()).map(|state| state.config.lifetime.owner);
         let is_open = |owner: Option<Owner>| owner.is_none() || owner == self.owner();
         if self.read(owner_in)?.is_some_and(is_open) {
             return Ok(());
@@ -107,9 +107,9 @@ impl ShardClient {
         let waiting = self
             .local_group
             .group
-            .read(|machine| machine.shard().map_or(0, |shard| shard.waiting_runs(queue.as_str())));
+            .read(|machine| machine.vhost().map_or(0, |state| state.waiting_runs(queue.as_str())));
         let needed = increase.min(waiting);
-        let reserved = self.gateway.pressure().reserve_leases(self.location.group, needed);
+        let reserved = self.gateway.pressure().reserve_leases(self.group, needed);
 
         if reserved == needed { increase } else { reserved }
     }
@@ -126,7 +126,7 @@ impl ShardClient {
         }
 
         let attaching = self.attach_by(queue.clone(), permission_name, credit, token, |consumer, credit| {
-            ShardOp::Attach { consumer, queue, credit, priority, identity, mode, held }
+            VhostOp::Attach { consumer, queue, credit, priority, identity, mode, held }
         });
         let (mut consumer, answer) = attaching.await?;
         consumer.watch_access();
@@ -144,9 +144,9 @@ impl ShardClient {
         permission_name: Option<QueueName>,
         credit: u32,
         token: Option<ConsumerToken>,
-        to_op: impl FnOnce(ConsumerId, u32) -> ShardOp,
+        to_op: impl FnOnce(ConsumerId, u32) -> VhostOp,
     ) -> Result<(Consumer, Answer), Refusal> {
-        let group = self.local_group.forwarder.group();
+        let group = self.group;
         let deadline = self.gateway.deadline();
 
         self.gateway.check_serving()?;
@@ -160,7 +160,7 @@ impl ShardClient {
         window.request(credit, |increase| self.reserve_credit(&queue, increase));
 
         // The forwarder fills in the session.
-        let op = Op::Shard(to_op(ConsumerId { session: SessionId::NONE, number }, window.credit()));
+        let op = Op::Vhost(to_op(ConsumerId { session: SessionId::NONE, number }, window.credit()));
 
         let _room = self.admit_objects(&op)?;
         let pending = self.submit_when_room(op, deadline).await?;
@@ -187,10 +187,9 @@ impl ShardClient {
 
         let details = ConsumerDetails {
             id,
-            vhost: self.vhost.clone(),
+            vhost: self.name.clone(),
             queue,
             permission_name,
-            shard: self.location.place.shard,
             group,
             user: self.client.caller.user().map(str::to_owned),
             remote: self.client.remote,

@@ -8,12 +8,12 @@ use crate::data::active_consumers::ActiveGuard;
 use crate::data::delivery::{ConsumerChannel, MessageReader, MessageRun, Replica};
 use crate::data::forwarder::{Completion, Operation, Submitted};
 use crate::data::quotas::OpenStream;
-use crate::messaging::ShardClient;
+use crate::messaging::VhostClient;
 use crate::net::{Charge, ConsumerDetails, ListedConsumer};
 use crate::observe::metrics::ConsumerGuard;
 use futures::future::BoxFuture;
 use quorate_consensus::spawn_supervised;
-use quorate_machine::{LeaseRun, Op, ShardOp, Verdict};
+use quorate_machine::{LeaseRun, Op, Verdict, VhostOp};
 use quorate_types::{ConsumerId, QueueName, Reason, Refusal};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// The memory of an idle consumer, on this node and in the shard. Measured with 36,000 AMQP consumers: 5.5 KiB.
+/// The memory of an idle consumer, on this node and in the virtual host. Measured with 36,000 AMQP consumers: 5.5 KiB.
 const CONSUMER_BYTES: usize = 6 << 10;
 
 /// A read of this size needs no room among the buffers of the node, so small messages never wait for large ones.
@@ -38,13 +38,13 @@ const MEMORY_WAIT: Duration = Duration::from_secs(1);
 ///
 /// While it exists, it is listed in its connection's details, and counted in the metrics and the quotas on streams.
 pub struct Consumer {
-    shard: Arc<ShardClient>,
+    vhost: Arc<VhostClient>,
     registration: Registration,
     channel: Arc<ConsumerChannel>,
     runs: GrantedRuns,
     /// Number of messages that the consumer kept from its former attachment.
     kept: u64,
-    /// The number in the last [`ShardOp::ReportSent`].
+    /// The number in the last [`VhostOp::ReportSent`].
     reported: u64,
     listed: ListedConsumer,
     active: ActiveGuard,
@@ -102,7 +102,7 @@ impl DeliveryRun {
 
 impl Consumer {
     pub(super) fn new(
-        shard: Arc<ShardClient>,
+        vhost: Arc<VhostClient>,
         details: ConsumerDetails,
         registration: Registration,
         channel: Arc<ConsumerChannel>,
@@ -111,15 +111,15 @@ impl Consumer {
         window: Window,
     ) -> Self {
         Self {
-            _name_in_journal: shard.gateway.journal().name_consumer(
+            _name_in_journal: vhost.gateway.journal().name_consumer(
                 details.group,
                 details.id,
                 &details.client_label(),
             ),
-            listed: shard.client.admission.details().list_consumer(details),
-            _counted: shard.gateway.metrics().consumer(),
+            listed: vhost.client.admission.details().list_consumer(details),
+            _counted: vhost.gateway.metrics().consumer(),
             _open_stream: open_stream,
-            _memory: shard.client.admission.charge(CONSUMER_BYTES),
+            _memory: vhost.client.admission.charge(CONSUMER_BYTES),
             window,
             lacks_room_since: None,
             runs: GrantedRuns::default(),
@@ -128,7 +128,7 @@ impl Consumer {
             access_watch: None,
             active,
             pending_extension: None,
-            shard,
+            vhost,
             registration,
             channel,
         }
@@ -136,17 +136,17 @@ impl Consumer {
 
     /// Closes the consumer when its user loses the permission, so that no protocol can forget that.
     pub(super) fn watch_access(&mut self) {
-        if self.shard.client.caller.user().is_none() {
+        if self.vhost.client.caller.user().is_none() {
             return;
         }
-        let shard = Arc::clone(&self.shard);
+        let vhost = Arc::clone(&self.vhost);
         let channel = Arc::clone(&self.channel);
         let queue = self.permission_name().cloned();
 
         let detached = CancellationToken::new();
         self.access_watch = Some(detached.clone().drop_guard());
         spawn_supervised("access of a consumer", async move {
-            if let Some(refusal) = detached.run_until_cancelled(shard.access_lost(queue.as_ref())).await {
+            if let Some(refusal) = detached.run_until_cancelled(vhost.access_lost(queue.as_ref())).await {
                 channel.close(&refusal);
             }
         });
@@ -163,8 +163,8 @@ impl Consumer {
     }
 
     /// The client that has attached the consumer.
-    pub fn shard(&self) -> &Arc<ShardClient> {
-        &self.shard
+    pub fn vhost(&self) -> &Arc<VhostClient> {
+        &self.vhost
     }
 
     /// See [`crate::AttachRequest::permission_name`]. The consumer is closed when it loses this permission.
@@ -194,7 +194,7 @@ impl Consumer {
 
     /// Waits until the node has room for large messages. Cancel safe.
     pub fn room(&self) -> BoxFuture<'static, ()> {
-        let admission = Arc::clone(&self.shard.client.admission);
+        let admission = Arc::clone(&self.vhost.client.admission);
         Box::pin(async move { admission.wait_for_output_room().await })
     }
 
@@ -212,7 +212,7 @@ impl Consumer {
     /// Changes the credit that the client asks for.
     pub fn request_credit(&mut self, credit: u32) {
         let queue = &self.active.consumer.queue;
-        self.window.request(credit, |increase| self.shard.reserve_credit(queue, increase));
+        self.window.request(credit, |increase| self.vhost.reserve_credit(queue, increase));
     }
 
     /// Lets the credit grow, because the connection has taken all granted messages. `held` returns how many the client has not settled.
@@ -220,7 +220,7 @@ impl Consumer {
         if !self.window.is_fully_open() && !self.lacks_room() {
             let held = held(self);
             let queue = &self.active.consumer.queue;
-            self.window.record_caught_up(held, |increase| self.shard.reserve_credit(queue, increase));
+            self.window.record_caught_up(held, |increase| self.vhost.reserve_credit(queue, increase));
         }
     }
 
@@ -236,20 +236,20 @@ impl Consumer {
 
     /// Number of leased messages, according to the local replica.
     pub fn outstanding(&self) -> u64 {
-        self.shard
+        self.vhost
             .local_group
             .group
-            .read(|machine| machine.shard().map_or(0, |shard| shard.outstanding_of(self.id())))
+            .read(|machine| machine.vhost().map_or(0, |state| state.outstanding_of(self.id())))
     }
 
     fn has_room(&self) -> bool {
-        self.shard.client.admission.has_output_room()
+        self.vhost.client.admission.has_output_room()
     }
 
     /// Waits until granted messages can be read. Cancel safe. Of several such futures, only the last polled one is woken.
     ///
     /// # Errors
-    /// The refusal with which the shard or this node has closed the consumer. Every later call returns it too.
+    /// The refusal with which the group or this node has closed the consumer. Every later call returns it too.
     pub fn ready(&self) -> impl Future<Output = Result<(), Refusal>> + Send + use<> {
         let channel = Arc::clone(&self.channel);
         let has_runs = !self.runs.is_empty();
@@ -269,7 +269,7 @@ impl Consumer {
         }
     }
 
-    /// Waits until the shard or this node closes the consumer, and returns the reason. Cancel safe.
+    /// Waits until the group or this node closes the consumer, and returns the reason. Cancel safe.
     pub async fn closed(&self) -> Refusal {
         poll_fn(|context| self.channel.poll_closed(context)).await
     }
@@ -291,7 +291,7 @@ impl Consumer {
     ///
     /// # Errors
     /// `UNAVAILABLE` if this node has lost contact with the leader; `STORAGE_FAILED` if a block cannot be read;
-    /// `OVERLOADED` if the shard needs a report of the progress, and there is no room for it within the operation timeout.
+    /// `OVERLOADED` if the group needs a report of the progress, and there is no room for it within the operation timeout.
     pub async fn read(&mut self, limits: ReadLimits) -> Result<Vec<DeliveryRun>, Refusal> {
         let deliveries = self.peek(limits).await?;
         self.record_delivered(&deliveries);
@@ -390,13 +390,13 @@ impl Consumer {
         Ok(deliveries)
     }
 
-    /// Tells the shard that the connection has taken the first `sent` granted messages, if it needs that to grant more.
+    /// Tells the group that the connection has taken the first `sent` granted messages, if it needs that to grant more.
     async fn report_sent(&mut self, sent: u64) -> Result<(), Refusal> {
         let consumer = self.id();
 
-        if self.shard.read(|shard| shard.needs_sent_report(consumer, self.reported, sent))? {
-            let op = Op::Shard(ShardOp::ReportSent { consumer, sent });
-            drop(Box::pin(self.shard.submit_when_room(op, self.shard.gateway.deadline())).await?);
+        if self.vhost.read(|state| state.needs_sent_report(consumer, self.reported, sent))? {
+            let op = Op::Vhost(VhostOp::ReportSent { consumer, sent });
+            drop(Box::pin(self.vhost.submit_when_room(op, self.vhost.gateway.deadline())).await?);
             self.reported = sent;
         }
         Ok(())
@@ -433,12 +433,12 @@ impl Consumer {
             .sum()
     }
 
-    /// Submits a new credit without waiting for room. The returned future says whether the shard has applied it.
+    /// Submits a new credit without waiting for room. The returned future says whether the group has applied it.
     ///
     /// # Errors
     /// `OVERLOADED` or `UNAVAILABLE` if nothing was queued.
     pub fn set_credit(&self, credit: u32) -> Result<BoxFuture<'static, bool>, Refusal> {
-        let answer = self.submit(Op::Shard(ShardOp::SetCredit { consumer: self.id(), credit }))?;
+        let answer = self.submit(Op::Vhost(VhostOp::SetCredit { consumer: self.id(), credit }))?;
         Ok(Box::pin(async move { answer.await.is_ok_and(|answer| answer.reply.is_ok()) }))
     }
 
@@ -446,24 +446,24 @@ impl Consumer {
     /// From then on, [`Self::release_unsent`] covers all grants under the former credit.
     ///
     /// # Errors
-    /// A retryable refusal if there is no room within the operation timeout. The future fails if the shard is silent for that
+    /// A retryable refusal if there is no room within the operation timeout. The future fails if the group is silent for that
     /// long, or if the local replica then does not catch up within that time.
     pub async fn change_credit(
         &mut self,
         credit: u32,
     ) -> Result<impl Future<Output = Result<(), Refusal>> + Send + use<>, Refusal> {
-        let shard = Arc::clone(&self.shard);
-        let group = shard.local_group.forwarder.group();
-        let deadline = shard.gateway.deadline();
+        let vhost = Arc::clone(&self.vhost);
+        let group = vhost.group;
+        let deadline = vhost.gateway.deadline();
 
-        let op = Op::Shard(ShardOp::SetCredit { consumer: self.id(), credit });
-        let answer = shard.submit_when_room(op, deadline).await?;
+        let op = Op::Vhost(VhostOp::SetCredit { consumer: self.id(), credit });
+        let answer = vhost.submit_when_room(op, deadline).await?;
 
         Ok(async move {
-            match shard.wait_for_answer(answer, deadline).await.reply {
+            match vhost.wait_for_answer(answer, deadline).await.reply {
                 Err(refusal) if refusal.is_retryable() => Err(refusal),
                 // A final refusal means that the consumer is gone, which `ready` reports.
-                _ => shard.gateway.caught_up_replica(group, shard.gateway.deadline()).await.map(drop),
+                _ => vhost.gateway.caught_up_replica(group, vhost.gateway.deadline()).await.map(drop),
             }
         })
     }
@@ -479,7 +479,7 @@ impl Consumer {
         let leases = self.replica().leases(self.id());
         for settlements in unsent::settlements(&leases, self.sent(), Verdict::Extend) {
             self.pending_extension =
-                self.submit(Op::Shard(ShardOp::Settle { consumer: self.id(), settlements })).ok();
+                self.submit(Op::Vhost(VhostOp::Settle { consumer: self.id(), settlements })).ok();
         }
     }
 
@@ -491,9 +491,9 @@ impl Consumer {
         }
 
         // The client connects again from another address, and may need its place.
-        self.shard.leave();
+        self.vhost.leave();
 
-        let limit = self.shard.gateway.liveness().session_timeout();
+        let limit = self.vhost.gateway.liveness().session_timeout();
         // A grant can still arrive until the new credit is applied.
         let waiting = async { while self.release_unsent().await.is_ok() && self.ready().await.is_ok() {} };
         timeout(limit, waiting).await.ok();
@@ -516,44 +516,44 @@ impl Consumer {
         let releases = unsent::settlements(&leases, kept, Verdict::Release);
         self.runs.release(leases.last().map_or(0, |run| run.granted_before + run.count));
 
-        let deadline = self.shard.gateway.deadline();
+        let deadline = self.vhost.gateway.deadline();
         for settlements in releases {
-            let op = Op::Shard(ShardOp::Settle { consumer: self.id(), settlements });
-            drop(self.shard.submit_when_room(op, deadline).await?);
+            let op = Op::Vhost(VhostOp::Settle { consumer: self.id(), settlements });
+            drop(self.vhost.submit_when_room(op, deadline).await?);
         }
         Ok(())
     }
 
-    /// Detaches the consumer, after all operations that were submitted before. The returned future waits until the shard
+    /// Detaches the consumer, after all operations that were submitted before. The returned future waits until the group
     /// has applied the detach. The consumer is detached even if that future is dropped.
     ///
     /// # Errors
-    /// A retryable refusal if there is no room within the operation timeout, or if the shard is silent for that long.
+    /// A retryable refusal if there is no room within the operation timeout, or if the group is silent for that long.
     pub fn detach(self) -> impl Future<Output = Result<(), Refusal>> + Send + 'static {
         let consumer = self.id();
         let written = self.sent();
-        let Self { shard, registration, .. } = self;
-        let deadline = shard.gateway.deadline();
+        let Self { vhost, registration, .. } = self;
+        let deadline = vhost.gateway.deadline();
         let submitted = registration.detach(consumer);
 
         async move {
             let answer = match submitted {
                 Ok(answer) => answer,
                 Err(_) => {
-                    shard
+                    vhost
                         .submit_when_room(
-                            Op::Shard(ShardOp::Detach { consumer, written, is_lost: !shard.is_serving() }),
+                            Op::Vhost(VhostOp::Detach { consumer, written, is_lost: !vhost.is_serving() }),
                             deadline,
                         )
                         .await?
                 }
             };
-            shard.wait_for_answer(answer, deadline).await.reply.map(drop)
+            vhost.wait_for_answer(answer, deadline).await.reply.map(drop)
         }
     }
 
     fn record_delivered(&self, deliveries: &[DeliveryRun]) {
-        let gateway = &self.shard.gateway;
+        let gateway = &self.vhost.gateway;
         gateway.metrics().delivered_messages.inc_by(deliveries.iter().map(DeliveryRun::count).sum());
 
         let mut traced = self.active.consumer.traced.lock();
@@ -563,18 +563,18 @@ impl Consumer {
     }
 
     fn replica(&self) -> Arc<dyn Replica> {
-        self.shard.local_group.delivery.replica()
+        self.vhost.local_group.delivery.replica()
     }
 
     /// Creates a reader for one read. Between reads the consumer holds no block, because the client may be slow.
     fn reader(&self) -> MessageReader {
-        let client = &self.shard.client;
+        let client = &self.vhost.client;
         MessageReader::new(self.replica())
             .for_client(Arc::clone(&client.admission))
-            .for_consumer(self.details().queue.clone(), self.shard.options.form)
+            .for_consumer(self.details().queue.clone(), self.vhost.options.form)
     }
 
     fn submit(&self, op: Op) -> Submitted {
-        self.shard.local_group.forwarder.submit(Operation::of_gateway(op))
+        self.vhost.local_group.forwarder.submit(Operation::of_gateway(op))
     }
 }

@@ -1,6 +1,6 @@
 //! The rules for consumers that all client protocols share.
 //!
-//! A connection opens a [`crate::ShardClient`], and attaches any number of [`Consumer`]s through it.
+//! A connection opens a [`crate::VhostClient`], and attaches any number of [`Consumer`]s through it.
 //! The state machine grants messages to a consumer, up to the consumer's credit. The connection waits for
 //! grants, reads the messages, and sends them in its own protocol.
 //!

@@ -5,9 +5,9 @@
 
 use super::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
 use crate::data::quotas::OpenStream;
-use crate::messaging::ShardClient;
+use crate::messaging::VhostClient;
 use futures::future::{BoxFuture, try_join_all};
-use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, OpError, Shard, ShardOp};
+use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, OpError, VhostOp, VhostState};
 use quorate_topology::stream_topic;
 use quorate_types::{QueueName, Reason, Refusal};
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 /// The first pause before a pull tries again, or looks whether its messages are settled.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// How often a waiting pull checks without a wake-up. Its node can lose the shard, and a woken pull can fail before it takes its message.
+/// How often a waiting pull checks without a wake-up. Its node can lose its replica, and a woken pull can fail before it takes
+/// its message.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The longest pause between two attempts to lease ready messages that are held back, for example in a paused queue. Each
@@ -53,7 +54,7 @@ struct Supply {
     expires_after: Option<Duration>,
 }
 
-impl ShardClient {
+impl VhostClient {
     /// Waits for ready messages, and leases them. Returns `None` if none arrived in time. Waiting writes nothing to the log, except
     /// to keep a queue from expiring, or to show demand to a link. The pull counts as a stream in quotas.
     ///
@@ -65,22 +66,22 @@ impl ShardClient {
         self: &Arc<Self>,
         request: PullRequest,
     ) -> BoxFuture<'static, Result<Option<Pulled>, Refusal>> {
-        let shard = Arc::clone(self);
+        let vhost = Arc::clone(self);
         let deadline = Instant::now() + request.wait;
 
         Box::pin(async move {
             let PullRequest { queue, token, limits, .. } = request;
-            shard.check_consume(&queue)?;
-            shard.check_owner(&queue).await?;
+            vhost.check_consume(&queue)?;
+            vhost.check_owner(&queue).await?;
 
-            let waiting = shard.open_stream_for_pull().await?;
-            let mut ready = shard.wait_for_messages(&queue, deadline).await?;
+            let waiting = vhost.open_stream_for_pull().await?;
+            let mut ready = vhost.wait_for_messages(&queue, deadline).await?;
             if ready == 0 {
                 return Ok(None);
             }
             drop(waiting);
 
-            let mut consumer = shard.attach(passive_consumer(&queue, token)).await?;
+            let mut consumer = vhost.attach(passive_consumer(&queue, token)).await?;
             let mut pause = PAUSE_MIN;
             while ready > 0 {
                 let runs = consumer.pull(ready.min(limits.messages_max), limits.bytes_max).await?;
@@ -94,7 +95,7 @@ impl ShardClient {
 
                 sleep(pause).await;
                 pause = RETRY_PAUSE_MAX.min(2 * pause);
-                ready = shard.wait_for_messages(&queue, deadline).await?;
+                ready = vhost.wait_for_messages(&queue, deadline).await?;
             }
             Ok(None)
         })
@@ -114,12 +115,12 @@ impl ShardClient {
 
     /// Returns the number of ready messages, which is 0 only after the deadline.
     async fn wait_for_messages(&self, queue: &QueueName, deadline: Instant) -> Result<u64, Refusal> {
-        if !self.read(|shard| Supply::of(shard, queue))?.is_ok_and(|supply| supply.ready > 0) {
+        if !self.read(|state| Supply::of(state, queue))?.is_ok_and(|supply| supply.ready > 0) {
             self.catch_up().await?;
         }
 
         // Fails for a missing queue, so that a client cannot fill the watch with names.
-        self.read(|shard| Supply::of(shard, queue))??;
+        self.read(|state| Supply::of(state, queue))??;
         let signal = self.local_group.ready_watch.subscribe(queue);
 
         let mut renew_at = Instant::now();
@@ -136,11 +137,11 @@ impl ShardClient {
                 self.wait_until_deliverable().await?;
             }
 
-            let Supply { ready, expires_after } = self.read(|shard| Supply::of(shard, queue))??;
+            let Supply { ready, expires_after } = self.read(|state| Supply::of(state, queue))??;
             let now = self.log_time();
             let must_renew = expires_after.is_some() && Instant::now() >= renew_at;
-            if ready == 0 && (must_renew || self.read(|shard| shard.must_record_poll(queue.as_str(), now))?) {
-                self.change(ShardOp::RenewQueue { queue: queue.clone(), is_poll: true }).await?;
+            if ready == 0 && (must_renew || self.read(|state| state.must_record_poll(queue.as_str(), now))?) {
+                self.change(VhostOp::RenewQueue { queue: queue.clone(), is_poll: true }).await?;
                 renew_at = Instant::now() + PAUSE_MIN.max(expires_after.unwrap_or_default() / 2);
             }
             if ready > 0 || Instant::now() >= deadline {
@@ -164,13 +165,13 @@ impl ShardClient {
 }
 
 impl Supply {
-    fn of(shard: &Shard, queue: &QueueName) -> Result<Self, Refusal> {
-        if stream_topic(queue).is_some_and(|topic| shard.topic_config(topic.as_str()).is_some()) {
+    fn of(vhost: &VhostState, queue: &QueueName) -> Result<Self, Refusal> {
+        if stream_topic(queue).is_some_and(|topic| vhost.topic_config(topic.as_str()).is_some()) {
             return Err(Refusal::invalid(format_args!(
                 "{queue} is a stream, and a pull keeps no position in it: consume it over AMQP or gRPC instead"
             )));
         }
-        let state = shard.queue_state(queue.as_str()).ok_or_else(|| OpError::QueueNotFound(queue.clone()))?;
+        let state = vhost.queue_state(queue.as_str()).ok_or_else(|| OpError::QueueNotFound(queue.clone()))?;
 
         // Two pulls would hold messages at the same time, which breaks the order that such a queue promises.
         if state.config.kind.has_single_active_consumer() {
@@ -199,17 +200,17 @@ fn passive_consumer(queue: &QueueName, token: ConsumerToken) -> AttachRequest {
 impl Consumer {
     /// Leases up to `count` messages, and reads about `bytes_max` of them. [`Pulled::hold`] releases the others.
     async fn pull(&mut self, count: u64, bytes_max: usize) -> Result<Vec<DeliveryRun>, Refusal> {
-        let shard = Arc::clone(self.shard());
+        let vhost = Arc::clone(self.vhost());
         let consumer = self.id();
 
-        let answers = try_join_all((0..count).map(|_| shard.change(ShardOp::Pull { consumer }))).await?;
+        let answers = try_join_all((0..count).map(|_| vhost.change(VhostOp::Pull { consumer }))).await?;
         let leased =
             answers.iter().filter(|answer| matches!(answer, Answer::Pulled { run: Some(_), .. })).count();
         if self.outstanding() < leased as u64 {
-            shard.catch_up().await?;
+            vhost.catch_up().await?;
         }
 
-        let deadline = shard.gateway.deadline();
+        let deadline = vhost.gateway.deadline();
         let mut runs = Vec::new();
         let mut messages = 0;
         let mut bytes = 0;
@@ -233,7 +234,7 @@ impl Pulled {
     /// the node stops serving, the unsettled messages are requeued, and have used up a delivery attempt.
     pub fn hold(self, lease: Duration) -> BoxFuture<'static, ()> {
         let Self { runs, mut consumer } = self;
-        let admission = Arc::clone(&consumer.shard().client.admission);
+        let admission = Arc::clone(&consumer.vhost().client.admission);
         consumer.set_sent(runs.last().map_or(0, DeliveryRun::granted_end));
 
         Box::pin(async move {

@@ -5,7 +5,7 @@ use crate::data::forwarder::Submitted;
 use quorate_types::ConsumerId;
 use std::sync::Arc;
 
-/// A consumer's entry in the delivery of its group. Dropping it removes the consumer from the shard.
+/// A consumer's entry in the delivery of its group. Dropping it removes the consumer from the virtual host.
 pub(super) struct Registration {
     delivery: Arc<Delivery>,
     number: u64,
@@ -16,7 +16,7 @@ pub(super) struct Registration {
 
 #[derive(Clone, Copy)]
 enum Stage {
-    /// The attach was not submitted, or the shard has refused it.
+    /// The attach was not submitted, or the group has refused it.
     Unattached,
     /// The attach was submitted, and its outcome is unknown.
     Submitted,
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
     use crate::data::delivery::test_support::{Fixture, ME, consumer};
     use quorate_consensus::GroupEvent;
-    use quorate_machine::{Effect, Op, OpError, ShardOp};
+    use quorate_machine::{Effect, Op, OpError, VhostOp};
     use quorate_types::LogId;
     use std::future::poll_fn;
     use tokio::time::Instant;
@@ -86,13 +86,13 @@ mod tests {
         let request = fixture.link.request().await;
         assert_eq!(
             request.envelope.op,
-            Op::Shard(ShardOp::Detach { consumer: consumer(1), written: 17, is_lost: false })
+            Op::Vhost(VhostOp::Detach { consumer: consumer(1), written: 17, is_lost: false })
         );
         assert_eq!(fixture.delivery.connected_count(), 0);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn consumer_that_the_shard_has_removed_is_not_detached() {
+    async fn consumer_that_the_vhost_has_removed_is_not_detached() {
         let mut fixture = Fixture::new().await;
         let (mut removed, channel) = Registration::new(Arc::clone(&fixture.delivery), 1);
         removed.record_attached(consumer(1));
@@ -110,7 +110,7 @@ mod tests {
         let request = fixture.link.request().await;
         assert_eq!(
             request.envelope.op,
-            Op::Shard(ShardOp::Detach { consumer: consumer(2), written: 0, is_lost: false })
+            Op::Vhost(VhostOp::Detach { consumer: consumer(2), written: 0, is_lost: false })
         );
         assert_eq!(fixture.delivery.connected_count(), 0);
     }
@@ -131,7 +131,7 @@ mod tests {
         let request = fixture.link.request().await;
         assert_eq!(
             request.envelope.op,
-            Op::Shard(ShardOp::Detach { consumer: consumer(2), written: 0, is_lost: false })
+            Op::Vhost(VhostOp::Detach { consumer: consumer(2), written: 0, is_lost: false })
         );
         assert_eq!(Instant::now(), started);
         assert_eq!(fixture.delivery.connected_count(), 0);

@@ -3,7 +3,7 @@
 use super::granted_runs::part_after;
 use quorate_machine::{LeaseRun, Settlement, Verdict};
 
-/// The most messages in one operation. The shard accepts that many, however they are divided into ranges and leases.
+/// The most messages in one operation. The group accepts that many, however they are divided into ranges and leases.
 const MESSAGES_PER_OP_MAX: u64 = Settlement::PER_OP_MAX as u64;
 
 /// The settlements of each operation that is needed to apply `verdict` to all leased messages except the consumer's first `sent`.
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn many_messages_are_settled_in_operations_that_the_shard_accepts() {
+    fn many_messages_are_settled_in_operations_that_the_vhost_accepts() {
         let leases = [test_support::run(0, 4_000), test_support::run(4_000, 21_000)];
 
         let operations = settlements(&leases, 0, Verdict::Release);

@@ -12,11 +12,11 @@ impl MqttSession {
     /// # Errors
     /// `UNAUTHENTICATED` or `PERMISSION_DENIED` if the client may no longer use the virtual host or its session.
     pub async fn check_access(&mut self) -> Result<(), Refusal> {
-        self.shard.check_access()?;
+        self.vhost.check_access()?;
 
-        let session = self.shard.read(|shard| shard.mqtt_session(&self.client_id))?;
+        let session = self.vhost.read(|state| state.mqtt_session(&self.client_id))?;
         if session.is_some_and(|session| session.subscriptions > 0) {
-            self.shard.authorize("consume", |rules| rules.session())?;
+            self.vhost.authorize("consume", |rules| rules.session())?;
         }
 
         if self.withheld_since.take().is_some() {
@@ -28,13 +28,13 @@ impl MqttSession {
     /// Consumes from exactly those shared subscriptions of the session that the user may use.
     pub(super) async fn follow_shares(&mut self) -> Result<(), Refusal> {
         for (filter, options) in self.shares.clone() {
-            let is_allowed = self.shard.authorize("consume", |rules| rules.subscription(&filter)).is_ok();
+            let is_allowed = self.vhost.authorize("consume", |rules| rules.subscription(&filter)).is_ok();
 
             if !is_allowed {
                 self.sources.retain(|source| !source.is_for(&filter));
             } else if !self.sources.iter().any(|source| source.is_for(&filter) && !source.is_leaving) {
                 let joining =
-                    join_share(Arc::clone(&self.shard), Share { filter, options }, self.in_flight.limit());
+                    join_share(Arc::clone(&self.vhost), Share { filter, options }, self.in_flight.limit());
                 self.sources.push_back(joining.await?);
             }
         }
@@ -51,7 +51,7 @@ impl MqttSession {
         source.consumer.release_unsent().await?;
         source.is_blocked = false;
 
-        drop(self.shard.submit_mqtt(MqttOp::Reoffer { consumer: self.id }).await?);
+        drop(self.vhost.submit_mqtt(MqttOp::Reoffer { consumer: self.id }).await?);
         source.consumer.change_credit(source.consumer.credit()).await.map(drop)
     }
 }

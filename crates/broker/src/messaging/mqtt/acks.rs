@@ -36,7 +36,7 @@ impl MqttSession {
         let Acknowledged { acks, steps, receipts, replies, frees_old_id } = acknowledged;
 
         for (consumer, settlements) in acks {
-            let settle = self.shard.settle(consumer, Ok(settlements)).await;
+            let settle = self.vhost.settle(consumer, Ok(settlements)).await;
             if let Some(refusal) = settle.early_refusal() {
                 return Err(refusal.clone());
             }
@@ -52,24 +52,24 @@ impl MqttSession {
         }
 
         let mut spans = Spans::default();
-        self.shard.begin_settling(self.id, &receipts, &mut spans);
+        self.vhost.begin_settling(self.id, &receipts, &mut spans);
 
         let mut submitted = Vec::new();
         for part in steps.chunks(Settlement::PER_OP_MAX) {
             submitted.push(
-                self.shard.submit_mqtt(MqttOp::Handshake { consumer: self.id, steps: part.to_vec() }).await?,
+                self.vhost.submit_mqtt(MqttOp::Handshake { consumer: self.id, steps: part.to_vec() }).await?,
             );
         }
 
         self.pending_changes += usize::from(frees_old_id);
-        let shard = Arc::clone(&self.shard);
+        let vhost = Arc::clone(&self.vhost);
         let completed = steps.iter().filter(|step| matches!(step, HandshakeStep::Completed(_))).count();
         self.pending.push_back(Box::pin(async move {
             let applied = try_join_all(submitted).await;
             spans.end(applied.as_ref().err());
             applied?;
 
-            shard.gateway.metrics().settled_messages.inc_by(completed as u64);
+            vhost.gateway.metrics().settled_messages.inc_by(completed as u64);
             Ok(Answered {
                 event: (!replies.is_empty()).then_some(Event::Acknowledged(replies)),
                 change: frees_old_id.then(Change::default),

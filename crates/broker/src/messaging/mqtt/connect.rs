@@ -5,7 +5,7 @@ use super::session::{Answered, MqttSession, Source};
 use super::stored;
 
 use crate::data::gateway::unexpected_answer;
-use crate::messaging::ShardClient;
+use crate::messaging::VhostClient;
 use futures::future::{BoxFuture, ready};
 use quorate_machine::{Answer, Machine, MqttConnect, MqttOp, MqttUser, MqttWill, session_packet_id};
 use quorate_types::mqtt::{AckReply, ClientId, Connect, Disconnect, Event, TOPIC, Will};
@@ -28,7 +28,7 @@ const FLUSH_WAIT_MAX: Duration = Duration::from_secs(1);
 const SMALL_WILL_BYTES: usize = 1 << 10;
 const SMALL_WILL_WAIT: Duration = Duration::from_secs(2);
 
-impl ShardClient {
+impl VhostClient {
     /// Opens an MQTT session, and ends any other connection that it has. Returns when a majority has the session on disk, and
     /// the earlier wills of the client are published or wait for a shortage. The other connection can first submit the packets
     /// that it has received.
@@ -40,15 +40,15 @@ impl ShardClient {
         self: &Arc<Self>,
         connect: Connect,
     ) -> BoxFuture<'static, Result<MqttSession, Refusal>> {
-        let shard = Arc::clone(self);
+        let vhost = Arc::clone(self);
 
         // The steps are boxed, so that thousands of connections that wait for their turn take little memory.
         Box::pin(async move {
-            let request = Box::pin(shard.admit_connection(&connect)).await?;
-            Box::pin(shard.flush_former_connection(&connect.client_id)).await?;
+            let request = Box::pin(vhost.admit_connection(&connect)).await?;
+            Box::pin(vhost.flush_former_connection(&connect.client_id)).await?;
 
-            let _turn = shard.wait_for_setup_turn().await?;
-            Box::pin(Arc::clone(&shard).open_mqtt_session(&connect, request)).await
+            let _turn = vhost.wait_for_setup_turn().await?;
+            Box::pin(Arc::clone(&vhost).open_mqtt_session(&connect, request)).await
         })
     }
 
@@ -60,7 +60,7 @@ impl ShardClient {
             user: self.client.caller.mqtt_user(),
             is_restricted: self.evaluate(|rules| rules.receive(None)).is_err(),
             replaces: self.replaceable_owner(&connect.client_id).await?,
-            limits_due_wills: self.gateway.pressure().check(self.location.group).is_err(),
+            limits_due_wills: self.gateway.pressure().check(self.group).is_err(),
             clean_start: connect.clean_start,
             expiry_secs: connect.expiry_secs,
             will: connect.will.as_ref().map(|will| stored_will(will, &connect.client_id)).transpose()?,
@@ -69,7 +69,7 @@ impl ShardClient {
         self.authorize("connect", |rules| rules.operation(&MqttOp::Connect(request.clone()).into()))?;
 
         // Without a permission for sessions, a client may only discard its own, or one that it may replace.
-        if let Some(session) = self.read(|shard| shard.mqtt_session(&connect.client_id))? {
+        if let Some(session) = self.read(|state| state.mqtt_session(&connect.client_id))? {
             let has_state = session.subscriptions > 0 || session.expiry != Some(Duration::ZERO);
             let is_own = session.user.as_ref().map(|user| user.name.as_str()) == self.client.caller.user();
 
@@ -81,7 +81,7 @@ impl ShardClient {
         if let Some(will) = &request.will {
             // The other devices of the user can have used up the quota.
             let is_resumed =
-                !connect.clean_start && self.read(|shard| shard.mqtt_session(&connect.client_id))?.is_some();
+                !connect.clean_start && self.read(|state| state.mqtt_session(&connect.client_id))?.is_some();
             let is_exempt = is_resumed && will.message.len() <= SMALL_WILL_BYTES;
 
             let draining = self.gateway.draining();
@@ -103,7 +103,7 @@ impl ShardClient {
 
     /// The other user that has this client ID, if it was deleted, or if it has neither a lasting session nor a permission for one.
     async fn replaceable_owner(&self, client_id: &ClientId) -> Result<Option<MqttUser>, Refusal> {
-        let Some(session) = self.read(|shard| shard.mqtt_session(client_id))? else { return Ok(None) };
+        let Some(session) = self.read(|state| state.mqtt_session(client_id))? else { return Ok(None) };
         let owner = self.gateway.device(session.user.as_ref(), client_id);
 
         let has_no_state = session.subscriptions == 0 && session.expiry == Some(Duration::ZERO);
@@ -114,7 +114,7 @@ impl ShardClient {
         }
 
         self.gateway.catch_up_with_users().await?;
-        let may_keep_session = owner.authorize(self.vhost.as_str(), |rules| rules.session()).is_ok();
+        let may_keep_session = owner.authorize(self.name.as_str(), |rules| rules.session()).is_ok();
         Ok(session.user.filter(|_| owner.is_deleted() || (has_no_state && !may_keep_session)))
     }
 
@@ -134,7 +134,7 @@ impl ShardClient {
         connect: &Connect,
         request: MqttConnect,
     ) -> Result<MqttSession, Refusal> {
-        if self.read(|shard| shard.topic_config(TOPIC).is_none())? {
+        if self.read(|state| state.topic_config(TOPIC).is_none())? {
             self.create_standard_topic(TOPIC).await?;
         }
 
@@ -157,13 +157,13 @@ impl ShardClient {
             self.catch_up_with_session(|machine| machine.applied().is_some_and(|last| last.index >= index))
                 .await?;
         }
-        let has_earlier_will = has_due_will && self.gateway.pressure().check(self.location.group).is_err();
+        let has_earlier_will = has_due_will && self.gateway.pressure().check(self.group).is_err();
         if has_due_will && !has_earlier_will {
             self.wait_for_earlier_wills(&client_id).await?;
         }
 
         let mut session = MqttSession {
-            shard: self,
+            vhost: self,
             client_id,
             id: consumer.id(),
             is_resumed,
@@ -189,10 +189,11 @@ impl ShardClient {
         Ok(session)
     }
 
-    /// See [`MqttOp::RequestFlush`]. The local replica knows the former connection, because opening the shard has caught up with it.
+    /// See [`MqttOp::RequestFlush`]. The local replica knows the former connection, because opening the virtual host has caught
+    /// up with it.
     async fn flush_former_connection(&self, client_id: &ClientId) -> Result<(), Refusal> {
         let user = self.client.caller.user();
-        let Some(former) = self.read(|shard| shard.connection_to_flush(client_id, user))? else {
+        let Some(former) = self.read(|state| state.connection_to_flush(client_id, user))? else {
             return Ok(());
         };
 
@@ -201,7 +202,7 @@ impl ShardClient {
         // The replica must have applied the request.
         self.wait_until_deliverable().await?;
 
-        let is_flushed = |machine: &Machine| machine.shard().is_none_or(|shard| !shard.awaits_flush(former));
+        let is_flushed = |machine: &Machine| machine.vhost().is_none_or(|state| !state.awaits_flush(former));
         self.wait_for_replica(Instant::now() + FLUSH_WAIT_MAX, is_flushed).await;
         Ok(())
     }
@@ -209,7 +210,7 @@ impl ShardClient {
     /// Waits until no will of the client is due. Otherwise a retained "offline" could replace the "online" of the new connection.
     pub(super) async fn wait_for_earlier_wills(&self, client_id: &ClientId) -> Result<(), Refusal> {
         let is_clear = |machine: &Machine| {
-            machine.shard().is_none_or(|shard| !shard.has_due_will(client_id, machine.now()))
+            machine.vhost().is_none_or(|state| !state.has_due_will(client_id, machine.now()))
                 || simulation::bug_enabled("a connection does not wait for an earlier will")
         };
 
@@ -247,7 +248,7 @@ impl MqttSession {
 
     /// Lets the client's next connection take the session over, after all queued requests.
     pub async fn confirm_flush(&mut self) -> Result<(), Refusal> {
-        self.shard.submit_mqtt(MqttOp::ConfirmFlush { consumer: self.id }).await.map(drop)
+        self.vhost.submit_mqtt(MqttOp::ConfirmFlush { consumer: self.id }).await.map(drop)
     }
 
     /// Ends the connection after all queued requests. The future completes when the end is applied.
@@ -259,7 +260,7 @@ impl MqttSession {
             let discards_will = how.discards_will && self.has_will;
             if discards_will || how.expiry_secs.is_some() {
                 let op = MqttOp::Configure { consumer: self.id, discards_will, expiry_secs: how.expiry_secs };
-                drop(self.shard.submit_mqtt(op).await?);
+                drop(self.vhost.submit_mqtt(op).await?);
             }
 
             let detaching: Vec<_> = self.sources.drain(..).map(|source| source.consumer.detach()).collect();
@@ -279,9 +280,9 @@ impl MqttSession {
 
     /// Continues the exchanges with QoS 2 and the shared subscriptions. The local replica must have applied the connection.
     async fn resume(&mut self) -> Result<(), Refusal> {
-        self.in_flight.unknown_ids = self.shard.read(|shard| shard.mqtt_unknown_ids(&self.client_id))?;
-        let incomplete = self.shard.read(|shard| shard.mqtt_incomplete(&self.client_id))?;
-        let subscriptions = self.shard.read(|shard| shard.mqtt_subscriptions(&self.client_id))?;
+        self.in_flight.unknown_ids = self.vhost.read(|state| state.mqtt_unknown_ids(&self.client_id))?;
+        let incomplete = self.vhost.read(|state| state.mqtt_incomplete(&self.client_id))?;
+        let subscriptions = self.vhost.read(|state| state.mqtt_subscriptions(&self.client_id))?;
 
         if !incomplete.is_empty() {
             let releases = incomplete.iter().map(|position| AckReply::Release(session_packet_id(*position)));

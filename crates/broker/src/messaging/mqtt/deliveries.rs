@@ -67,11 +67,11 @@ impl MqttSession {
         let messages_max = self.in_flight.expected_room().max(self.read_ahead).max(1) as u64;
         let runs = source.consumer.peek(ReadLimits { messages_max, bytes_max }).await?;
 
-        let access_changed = self.shard.access_changed();
-        let may_read_all = self.shard.evaluate(|rules| rules.receive(None)).is_ok();
+        let access_changed = self.vhost.access_changed();
+        let may_read_all = self.vhost.evaluate(|rules| rules.receive(None)).is_ok();
 
         let mut candidates = candidates_of(source.consumer.id(), &runs);
-        let filters = self.shard.read(|shard| shard.mqtt_filters(self.id))?;
+        let filters = self.vhost.read(|state| state.mqtt_filters(self.id))?;
         let mut turn_ends = Instant::now() + MATCHING_TURN;
         for candidate in &mut candidates {
             candidate.match_filters(filters.as_ref(), source.share.as_ref(), self.client_id.as_str());
@@ -85,7 +85,7 @@ impl MqttSession {
                     source.share.iter().map(|share| &share.filter).chain(own)
                 };
                 candidate.is_forbidden =
-                    self.shard.authorize("consume", |rules| rules.receive_through(name, matching())).is_err();
+                    self.vhost.authorize("consume", |rules| rules.receive_through(name, matching())).is_err();
             }
 
             if Instant::now() > turn_ends {
@@ -105,7 +105,7 @@ impl MqttSession {
             return Box::pin(self.check_access()).await.map(|()| Vec::new());
         }
 
-        let mut batch = Batch { now: self.shard.log_time(), ..Batch::default() };
+        let mut batch = Batch { now: self.vhost.log_time(), ..Batch::default() };
         let count = candidates.len();
         let room = self.in_flight.room();
         let taken =

@@ -166,7 +166,7 @@ impl InFlight {
         Some(packet_id)
     }
 
-    /// Begins a delivery with QoS 1, and returns its identifier, which the shard does not remember.
+    /// Begins a delivery with QoS 1, and returns its identifier, which the virtual host does not remember.
     ///
     /// It follows from the filter of a shared subscription and the position. After a reconnect, a late acknowledgement could
     /// otherwise remove another message.

@@ -16,10 +16,10 @@ type Places = Vec<Result<usize, Refusal>>;
 
 impl MqttSession {
     /// Queues messages. Their results are one [`Event::Published`]. The caller must hold them during a
-    /// [shortage](crate::ShardClient::shortage), and pass at most [`crate::ShardClient::batch_messages_max`].
+    /// [shortage](crate::VhostClient::shortage), and pass at most [`crate::VhostClient::batch_messages_max`].
     pub async fn publish(&mut self, messages: Vec<Publish>) -> Result<(), Refusal> {
         if self.has_earlier_will {
-            self.shard.wait_for_earlier_wills(&self.client_id).await?;
+            self.vhost.wait_for_earlier_wills(&self.client_id).await?;
             self.has_earlier_will = false;
         }
 
@@ -35,7 +35,7 @@ impl MqttSession {
             let request =
                 EncodedPublish { op: op.into(), payloads: payloads.into(), refused: BTreeMap::new() };
 
-            let pending = self.shard.publish(Ok(request), None).await;
+            let pending = self.vhost.publish(Ok(request), None).await;
             if pending.early_refusal().is_some() {
                 return pending.outcome().await.map(drop);
             }
@@ -104,22 +104,22 @@ impl MqttSession {
             return Err(refusal.clone());
         }
         let Publish { message, packet_id, is_duplicate } = publish;
-        let permitted = self.shard.check_routing_keys(TOPIC, message.topic.routing_key().as_str());
+        let permitted = self.vhost.check_routing_keys(TOPIC, message.topic.routing_key().as_str());
         let admitted = permitted.and_then(|()| {
             let mut stored = stored::encode(message, *packet_id, &self.client_id)?;
             if *is_duplicate && let Some(options) = &mut stored.options.mqtt {
                 options.checksum = 0;
             }
             if message.retain && !message.payload.is_empty() {
-                reserved.push(self.shard.reserve_for_devices(|shard| {
-                    shard.demand_of_retained(&message.topic, stored.bytes.len() as u64)
+                reserved.push(self.vhost.reserve_for_devices(|state| {
+                    state.demand_of_retained(&message.topic, stored.bytes.len() as u64)
                 })?);
             }
             Ok(stored)
         });
 
         admitted.inspect_err(|refusal| {
-            self.shard.client.report_refused_publish(refusal);
+            self.vhost.client.report_refused_publish(refusal);
             if self.closes_on_refusal && message.qos > Qos::AtMostOnce {
                 self.closing_refusal = Some(refusal.clone());
             }
@@ -137,7 +137,7 @@ async fn results(submitted: Option<PendingPublish>, places: Places) -> Result<An
     for place in places {
         results.push(place.and_then(|index| match outcomes.get(index) {
             Some(outcome) => outcome.as_ref().map(drop).map_err(Refusal::clone),
-            None => Err(Refusal::invalid("the shard has not answered the message")),
+            None => Err(Refusal::invalid("the virtual host has not answered the message")),
         }));
     }
     Ok(Answered { event: Some(Event::Published(results)), change: None })

@@ -2,10 +2,10 @@
 
 use super::in_flight::InFlight;
 use crate::data::forwarder::Operation;
-use crate::messaging::{Consumer, ShardClient};
+use crate::messaging::{Consumer, VhostClient};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use quorate_machine::{MqttOp, Op, RenderedReply, ShardOp};
+use quorate_machine::{MqttOp, Op, RenderedReply, VhostOp};
 use quorate_types::mqtt::{ClientId, Event, SubscriptionOptions, TopicFilter};
 use quorate_types::{ConsumerId, Reason, Refusal, Rope};
 use std::collections::{BTreeMap, VecDeque};
@@ -20,7 +20,7 @@ use tokio::time::{Sleep, sleep};
 /// applied in the order of the calls, and [`Self::poll_event`] reports their results in that order. After any error the
 /// connection must be closed, because the outcome of a request may be unknown.
 pub struct MqttSession {
-    pub(super) shard: Arc<ShardClient>,
+    pub(super) vhost: Arc<VhostClient>,
     pub(super) client_id: ClientId,
     /// The consumer of the session's own queue, which names the connection in operations.
     pub(super) id: ConsumerId,
@@ -188,13 +188,13 @@ impl MqttSession {
     }
 }
 
-impl ShardClient {
+impl VhostClient {
     /// Queues an operation. The returned future waits for its reply. The operation is applied even if that is dropped.
     ///
     /// # Errors
     /// A retryable refusal if nothing was queued.
     pub(super) async fn submit_mqtt(&self, op: MqttOp) -> Result<BoxFuture<'static, RenderedReply>, Refusal> {
-        let op = ShardOp::from(op);
+        let op = VhostOp::from(op);
         let permitted = self.authorize("bind", |rules| rules.operation(&op));
         let op = Op::from(op);
         let reservation = match permitted.map_err(Refusal::from).and_then(|()| self.admit_objects(&op)) {

@@ -26,7 +26,7 @@ const FIELD_BYTES_MAX: usize = 256 << 10;
 const HEADER_BYTES_MAX: usize = 60_000;
 /// The length of a header's name, its type tag, and the length of its value.
 const HEADER_OVERHEAD_BYTES: usize = 6;
-/// MQTT counts expiry in seconds. A message with a shorter time to live is still sent if the shard has leased it in time.
+/// MQTT counts expiry in seconds. A message with a shorter time to live is still sent if the group has leased it in time.
 const TTL_MIN: Duration = Duration::from_secs(1);
 /// The delivery mode of a message that need not survive a restart.
 const TRANSIENT: u8 = 1;

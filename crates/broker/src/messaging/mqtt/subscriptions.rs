@@ -1,9 +1,9 @@
 //! Adds and removes the subscriptions of an MQTT session. Each filter is an operation of its own, with its own limit on work.
 
 use super::session::{Answered, Change, MqttSession, Share, Source, item_result};
-use crate::messaging::ShardClient;
+use crate::messaging::VhostClient;
 use futures::future::BoxFuture;
-use quorate_machine::{ConsumerMode, MqttOp, RenderedReply, ShardOp};
+use quorate_machine::{ConsumerMode, MqttOp, RenderedReply, VhostOp};
 use quorate_types::mqtt::{Event, Qos, Subscription, TopicFilter};
 use quorate_types::{Reason, Refusal};
 use std::sync::Arc;
@@ -25,10 +25,10 @@ impl MqttSession {
             }
 
             let op = MqttOp::Subscribe { consumer: self.id, subscription: subscription.clone() };
-            replies.push((subscription, self.shard.submit_mqtt(op).await?));
+            replies.push((subscription, self.vhost.submit_mqtt(op).await?));
         }
 
-        let answered = subscribed(Arc::clone(&self.shard), replies, self.in_flight.limit());
+        let answered = subscribed(Arc::clone(&self.vhost), replies, self.in_flight.limit());
         self.begin_change(Box::pin(answered));
         Ok(())
     }
@@ -39,7 +39,7 @@ impl MqttSession {
         let mut replies = Vec::with_capacity(filters.len());
         for filter in &filters {
             replies.push(
-                self.shard
+                self.vhost
                     .submit_mqtt(MqttOp::Unsubscribe { consumer: self.id, filter: filter.clone() })
                     .await?,
             );
@@ -63,7 +63,7 @@ impl MqttSession {
 
         for Share { filter, options } in change.added {
             // The permissions may have changed while the request was unanswered.
-            self.shard.authorize("bind", |rules| rules.subscription(&filter))?;
+            self.vhost.authorize("bind", |rules| rules.subscription(&filter))?;
             self.leave_share(&filter);
             self.shares.insert(filter, options);
         }
@@ -102,7 +102,7 @@ impl MqttSession {
 
 /// Attaches to the queue of a shared subscription that the session has.
 pub(super) async fn join_share(
-    shard: Arc<ShardClient>,
+    vhost: Arc<VhostClient>,
     share: Share,
     receive_maximum: u16,
 ) -> Result<Source, Refusal> {
@@ -110,7 +110,7 @@ pub(super) async fn join_share(
         share.filter.share_queue().ok_or_else(|| Refusal::invalid("the subscription is not shared"))?;
     let credit = receive_maximum.min(SHARE_CREDIT_MAX).into();
 
-    let attaching = shard.attach_by(queue.clone(), None, credit, None, |consumer, credit| ShardOp::Attach {
+    let attaching = vhost.attach_by(queue.clone(), None, credit, None, |consumer, credit| VhostOp::Attach {
         consumer,
         queue,
         credit,
@@ -125,7 +125,7 @@ pub(super) async fn join_share(
 }
 
 async fn subscribed(
-    shard: Arc<ShardClient>,
+    vhost: Arc<VhostClient>,
     replies: Vec<(Subscription, PendingReply)>,
     receive_maximum: u16,
 ) -> Result<Answered, Refusal> {
@@ -140,10 +140,10 @@ async fn subscribed(
                 change.added.push(Share { filter: filter.clone(), options });
                 change
                     .joined
-                    .push(join_share(Arc::clone(&shard), Share { filter, options }, receive_maximum).await);
+                    .push(join_share(Arc::clone(&vhost), Share { filter, options }, receive_maximum).await);
             }
             Ok(_) => {}
-            Err(refusal) => shard.client.log_error(refusal),
+            Err(refusal) => vhost.client.log_error(refusal),
         }
         results.push(result.map(|_| options.qos));
     }

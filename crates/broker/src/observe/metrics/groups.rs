@@ -47,21 +47,21 @@ pub(super) fn write(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     let help = "The group's state machine version";
     each("quorate_group_machine_version", help, &|g| u64::from(g.status.machine_version))?;
     let help = "Log entries of the group whose messages are still needed";
-    each("quorate_group_live_blocks", help, &|g| g.shard.live_blocks as u64)?;
+    each("quorate_group_live_blocks", help, &|g| g.stats.live_blocks as u64)?;
     each("quorate_group_memory_bytes", "Estimated memory of the group's state", &|g| g.memory_bytes)?;
     let help = "Unsettled messages in all queues of the group";
-    each("quorate_group_unsettled_messages", help, &|g| g.shard.unsettled)?;
+    each("quorate_group_unsettled_messages", help, &|g| g.stats.unsettled)?;
     let help = "Consumers attached to the group's queues, on any node";
-    each("quorate_group_consumers", help, &|g| g.shard.consumers as u64)?;
+    each("quorate_group_consumers", help, &|g| g.stats.consumers as u64)?;
     let help = "Topics in the group; only the first 1,000 on a node have per-topic metrics";
-    each("quorate_group_topics", help, &|g| g.shard.topics_total as u64)?;
+    each("quorate_group_topics", help, &|g| g.stats.topics_total as u64)?;
     let help = "Queues in the group; only the first 1,000 on a node have per-queue metrics";
-    each("quorate_group_queues", help, &|g| g.shard.queues_total as u64)?;
+    each("quorate_group_queues", help, &|g| g.stats.queues_total as u64)?;
     let help = "Queues of the group whose message counters do not add up, or that withhold messages; any value but 0 is a bug";
-    each("quorate_group_invariant_violations", help, &|g| g.shard.violations as u64)?;
+    each("quorate_group_invariant_violations", help, &|g| g.stats.violations as u64)?;
     let help =
         "Bytes that compaction by key can free in the group, unless retention or a backfill needs them";
-    each("quorate_group_compactable_bytes", help, &|g| g.shard.compactable_bytes)?;
+    each("quorate_group_compactable_bytes", help, &|g| g.stats.compactable_bytes)?;
     let help = "Operations submitted through this node that the group has not answered yet";
     each("quorate_pending_operations", help, &|g| g.pending_operations as u64)?;
     let help = "Seconds by which the group's log time is ahead of this node's clock";

@@ -4,7 +4,7 @@ use super::*;
 use crate::observe::queue_report::{QueueReport, QueueSelection};
 use crate::observe::stats::GroupStats;
 use quorate_consensus::{GroupStatus, Leadership, Members, Role};
-use quorate_machine::{DeadLettersView, MessageCounters, QueueStats, ShardStats, TopicStats};
+use quorate_machine::{DeadLettersView, MessageCounters, QueueStats, TopicStats, VhostStats};
 use quorate_storage::StorageStats;
 use quorate_types::{GroupId, Incarnation, MemoryUse, Millis, NodeId, Reason, Voter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,7 +52,7 @@ fn full() -> NodeStats {
         state_hash: 0,
         machine_version: 1,
     };
-    let shard = ShardStats { topics: vec![topic], topics_total: 1, queues_total: 1, ..ShardStats::default() };
+    let stats = VhostStats { topics: vec![topic], topics_total: 1, queues_total: 1, ..VhostStats::default() };
     let storage = StorageStats { sync_us: 1_500_000, ..StorageStats::default() };
     let group = GroupStats {
         largest_backlog: Some(quorate_machine::Backlog {
@@ -66,7 +66,7 @@ fn full() -> NodeStats {
         time_ahead: Duration::ZERO,
         pending_operations: 2,
         memory_bytes: 4_096,
-        shard,
+        stats,
         queues: QueueReport { named: vec![queue], ..QueueReport::default() },
     };
     NodeStats {

@@ -35,7 +35,7 @@ fn samples<'a, T>(
 fn topics(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     let mut rows = Vec::new();
     for group in groups {
-        rows.extend(group.shard.topics.iter().map(|t| (labels(group, "topic", t.name.as_str()), t)));
+        rows.extend(group.stats.topics.iter().map(|t| (labels(group, "topic", t.name.as_str()), t)));
     }
     let each = |value: fn(&TopicStats) -> Option<u64>| samples(&rows, value);
     let help = "Messages published to the topic since it was created";
@@ -87,16 +87,16 @@ fn removals(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     let counts = groups
         .iter()
         .filter(|group| {
-            group.shard.topics_total + group.shard.queues_total > 0
-                || group.shard.removals != Removals::default()
+            group.stats.topics_total + group.stats.queues_total > 0
+                || group.stats.removals != Removals::default()
         })
         .flat_map(|group| {
-            Cause::ALL.map(|cause| (labels(group, "cause", cause.code()), group.shard.removals.of(cause)))
+            Cause::ALL.map(|cause| (labels(group, "cause", cause.code()), group.stats.removals.of(cause)))
         });
     let help = "Copies of messages that have ended, by cause";
     page.counters("quorate_messages_removed", help, counts)?;
 
-    let forbidden = groups.iter().map(|group| ([groups::label(group)], group.shard.removals.forbidden));
+    let forbidden = groups.iter().map(|group| ([groups::label(group)], group.stats.removals.forbidden));
     let help = "Removals that no setting or request allowed, so that the messages were kept; any value but 0 is a bug";
     page.counters("quorate_group_forbidden_removals", help, forbidden)
 }

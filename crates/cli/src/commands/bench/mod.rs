@@ -12,7 +12,6 @@ use crate::process::signals::Signals;
 use crate::process::temp_cluster::TempCluster;
 use clap::Args;
 use quorate_bench::{BenchError, Load, Pace, Progress, Quorate, Report, StageStats, StopCondition, Target};
-use quorate_types::VhostName;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -154,7 +153,7 @@ fn requested_load(args: &BenchArgs) -> Load {
 
 /// Creates the topics and queues of `load`, measures the load, and deletes them again.
 async fn measure_load(load: &Load, cluster: &ClusterTarget, output: Output) -> Result<Report, Failure> {
-    let clients = (0..cluster.nodes.len()).map(|i| client_starting_at(cluster, i, VhostName::DEFAULT));
+    let clients = (0..cluster.nodes.len()).map(|i| client_starting_at(cluster, i));
     let target = Quorate::new(clients.collect::<Result<Vec<_>, _>>()?);
     let is_message_count = matches!(load.until, StopCondition::Messages(_));
     let length = match load.until {

@@ -7,7 +7,6 @@ use crate::output::failure::Failure;
 use crate::output::{Column, Output, table_of};
 use quorate_bench::{FloodStats, Load, Pace, StopCondition};
 use quorate_client::Client;
-use quorate_types::VhostName;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -75,7 +74,7 @@ async fn overload(
         pace: Pace::Flood { per_second },
         ..requested_load(args)
     };
-    let client = client_starting_at(cluster, 0, VhostName::DEFAULT)?;
+    let client = client_starting_at(cluster, 0)?;
     let before = sample_memory(&client).await;
     let mut memory_peaks = [MemoryByNode::new(), MemoryByNode::new()];
     let flood_report = tokio::select! {

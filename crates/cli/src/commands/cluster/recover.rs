@@ -1,5 +1,5 @@
 //! `quorate cluster recover`: rebuilds a cluster that has lost its majority from the data directory of one stopped
-//! node, promotes a standby, or recovers one shard of a running cluster.
+//! node, promotes a standby, or recovers one virtual host of a running cluster.
 //!
 //! Group 0 is the system group, which holds the cluster's metadata and has no virtual host.
 
@@ -29,7 +29,8 @@ while another node runs with its data.
 On a stopped standby, the command promotes it: it becomes the only node of the cluster, and all links are paused. The
 command refuses while another node of the cluster accepts connections.
 
-If the cluster still runs and only one shard has lost its majority, use --group instead. All other shards keep running.
+If the cluster still runs and only one virtual host has lost its majority, use --group instead. All other virtual hosts
+keep running.
 
 Without --yes the command only shows its plan, and writes nothing to the data directory.";
 
@@ -110,7 +111,7 @@ async fn recover_group(group: u64, args: RecoverArgs, output: Output) -> Result<
 
     let text = format!(
         "group {group} of virtual host {vhost} has no majority. Node {node} has its newest replica, up to entry {last_index}.\n\n\
-         With --yes, the shard continues as a new group with that data. All other shards keep running.\n\
+         With --yes, the virtual host continues as a new group with that data. All others keep running.\n\
          - Confirmed messages that did not reach node {node} are lost.\n\
          - Messages whose ack did not reach node {node} are delivered again.\n\
          - All other nodes delete their replicas of group {group}."
@@ -219,9 +220,9 @@ fn format_plan(recovery: &Recovery, options: RecoveryOptions) -> String {
     if recovery.has_lost_writes() {
         text += "\n- The end of the log, or one of its files, is lost. Messages that this node has confirmed are missing.";
     }
-    for link in recovery.links_between_shards(local_vhosts) {
+    for link in recovery.links_between_vhosts(local_vhosts) {
         text += &format!(
-            "\n- The {link} connects two shards. The messages that it moved last can be lost, whatever their age."
+            "\n- The {link} connects two virtual hosts. The messages that it moved last can be lost, whatever their age."
         );
     }
 
@@ -267,7 +268,7 @@ fn document(recovery: &Recovery, probes: &[NodeProbe]) -> Value {
         "node": recovery.node().get(),
         "standby": recovery.is_promotion(),
         "has_lost_writes": recovery.has_lost_writes(),
-        "links_between_shards": recovery.links_between_shards(local_vhosts),
+        "links_between_vhosts": recovery.links_between_vhosts(local_vhosts),
         "cluster_id": recovery.cluster().map(|id| id.to_string()),
         "groups": recovery.groups().iter().map(group).collect::<Vec<_>>(),
         "missing_groups": recovery.missing().iter().map(|(id, _)| id.get()).collect::<Vec<_>>(),

@@ -85,12 +85,12 @@ async fn show(client: &Client, only: Option<&str>, output: Output) -> Result<(),
         let is_inherited = vhost.replicas == 0;
         let replicas = if is_inherited { status.replicas } else { vhost.replicas };
         let source = if is_inherited { "cluster" } else { "vhost" };
-        let shards = status.groups.iter().filter(|group| vhost.groups.contains(&group.id));
-        let fewest = shards.map(|group| group.current_voters().len()).min().unwrap_or_default();
+        let group = status.groups.iter().find(|group| group.id == vhost.group);
+        let voters = group.map_or(0, |group| group.current_voters().len());
 
         documents
-            .push(json!({ "vhost": vhost.name, "replicas": replicas, "source": source, "voters": fewest }));
-        rows.push(vec![vhost.name, replicas.to_string(), source.to_owned(), fewest.to_string()]);
+            .push(json!({ "vhost": vhost.name, "replicas": replicas, "source": source, "voters": voters }));
+        rows.push(vec![vhost.name, replicas.to_string(), source.to_owned(), voters.to_string()]);
     }
 
     let rows = table(&["VHOST", "REPLICAS", "SOURCE", "VOTERS"], rows);
@@ -169,7 +169,7 @@ mod tests {
     const SHOP_TO_FIVE: Change<'_> = Change { vhost: Some("shop"), count: Count::Five };
     const CLUSTER_TO_THREE: Change<'_> = Change { vhost: None, count: Count::Three };
 
-    /// Group 0 and the shard of `shop` both have `voters` voters, and should have `required_replicas`.
+    /// Group 0 and the group of `shop` both have `voters` voters, and should have `required_replicas`.
     fn cluster(nodes: u64, voters: u64, required_replicas: u32) -> v1::StatusResponse {
         let group = |id, vhost: &str| v1::Group {
             id,
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn change_waits_for_the_shards_and_for_group_0() {
+    fn change_waits_for_the_vhosts_and_for_group_0() {
         assert!(SHOP_TO_FIVE.pending(&cluster(5, 3, 5)).unwrap().contains("[0, 1]"));
         assert!(CLUSTER_TO_THREE.pending(&cluster(5, 5, 3)).unwrap().contains("[1]"));
 

@@ -14,8 +14,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 /// answer.
 #[derive(Default)]
 pub(super) struct ConsumerClients {
-    /// Maps (shard, consumer ID) to the ID of the connection and the details that its node reported.
-    by_consumer: BTreeMap<(u32, String), (String, v1::ConnectedConsumer)>,
+    /// Maps a consumer ID to the ID of the connection and the details that its node reported.
+    by_consumer: BTreeMap<String, (String, v1::ConnectedConsumer)>,
 }
 
 impl ConsumerClients {
@@ -36,14 +36,14 @@ impl ConsumerClients {
         let mut by_consumer = BTreeMap::new();
         for v1::ClientConnection { id, consumers, .. } in connections {
             for consumer in consumers {
-                by_consumer.insert((consumer.shard, consumer.consumer.clone()), (id.clone(), consumer));
+                by_consumer.insert(consumer.consumer.clone(), (id.clone(), consumer));
             }
         }
         Self { by_consumer }
     }
 
     fn get(&self, consumer: &v1::AttachedConsumer) -> Option<&(String, v1::ConnectedConsumer)> {
-        self.by_consumer.get(&(consumer.shard, consumer.consumer.clone()))
+        self.by_consumer.get(&consumer.consumer)
     }
 
     /// Returns the text to append to a consumer's line in the output. Empty if its client is unknown.
@@ -78,10 +78,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn client_is_matched_by_consumer_and_shard() {
+    fn client_is_matched_by_consumer_id() {
         let connected = v1::ConnectedConsumer {
             consumer: "7".to_owned(),
-            shard: 1,
             user: "ann".to_owned(),
             address: "10.0.0.2:40000".to_owned(),
             last_ack_ms: Some(1_000),
@@ -93,10 +92,13 @@ mod tests {
             consumers: vec![connected],
             ..Default::default()
         }]);
-        let on = |shard| v1::AttachedConsumer { consumer: "7".to_owned(), shard, ..Default::default() };
-        assert_eq!(clients.text(&on(1)), "; user ann from 10.0.0.2:40000, last ack at 1970-01-01T00:00:01Z");
-        assert_eq!(clients.add_fields(&on(1), json!({}))["connection"], "1-b7-2");
-        assert_eq!(clients.text(&on(0)), "");
-        assert_eq!(clients.add_fields(&on(0), json!({}))["address"], Value::Null);
+        let attached = |id: &str| v1::AttachedConsumer { consumer: id.to_owned(), ..Default::default() };
+        assert_eq!(
+            clients.text(&attached("7")),
+            "; user ann from 10.0.0.2:40000, last ack at 1970-01-01T00:00:01Z"
+        );
+        assert_eq!(clients.add_fields(&attached("7"), json!({}))["connection"], "1-b7-2");
+        assert_eq!(clients.text(&attached("8")), "");
+        assert_eq!(clients.add_fields(&attached("8"), json!({}))["address"], Value::Null);
     }
 }

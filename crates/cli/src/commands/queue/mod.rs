@@ -120,8 +120,7 @@ pub(crate) enum QueueCommand {
         queue: String,
         /// Delete only messages below this position.
         ///
-        /// `describe` shows the next position, and `peek` shows the position of each message. Requires --shard if the
-        /// virtual host has several shards.
+        /// `describe` shows the next position, and `peek` shows the position of each message.
         #[arg(long, value_name = "N")]
         before_position: Option<u64>,
         /// Delete the messages, instead of only counting them.

@@ -11,7 +11,7 @@ pub(super) async fn refuse_deletion(client: &Client, name: &str, before: Option<
     let counters = queue.counters.unwrap_or_default();
     let waiting = counters.ready + counters.delayed;
 
-    let deleted = match before.filter(|end| queue.next_position.is_none_or(|next| *end < next)) {
+    let deleted = match before.filter(|end| *end < queue.next_position) {
         // Some of the earlier positions may be settled or leased.
         Some(end) => {
             let positions = end.saturating_sub(queue.oldest_unsettled.unwrap_or_default());

@@ -105,8 +105,7 @@ impl Goal {
         let to_remove =
             self.routed_before.saturating_sub(counters.routed.saturating_sub(unsettled(&counters)));
         let to_route = current.backfills.iter().filter(|cursor| !cursor.paused).filter_map(|cursor| {
-            let mut ends = self.backfill_ends.iter();
-            let end = ends.find(|end| end.topic == cursor.topic && end.shard == cursor.shard)?;
+            let end = self.backfill_ends.iter().find(|end| end.topic == cursor.topic)?;
             Some(end.next_offset.saturating_sub(cursor.offset))
         });
         to_remove + to_route.sum::<u64>()

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
     let description = client.describe_queue(name).await?;
     let clients = ConsumerClients::fetch(client, name, &description.consumers).await;
-    // A virtual host with several shards has no links, and the description is useful without them.
+    // The description is useful even if the links cannot be listed.
     let links = client.links_of_queue(name).await.unwrap_or_default();
     let queue = description.queue.clone().unwrap_or_default();
     let counters = queue.counters.unwrap_or_default();
@@ -34,9 +34,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     }
     line("consumers", queue.consumers.to_string());
     line("unsettled", unsettled_text(&queue));
-    if let Some(position) = queue.next_position {
-        line("next position", position.to_string());
-    }
+    line("next position", queue.next_position.to_string());
     line("group", queue.group.to_string());
     if let Some(bytes) = queue.backlog_bytes {
         line("backlog size", syntax::format_rounded_size(bytes));
@@ -53,25 +51,18 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     for binding in &description.bindings {
         line("binding", format!("{} {}", binding.topic, syntax::format_binding(binding)));
     }
-    for shard in &queue.shards {
-        line(&format!("shard {}", shard.shard), shard_text(shard));
-    }
-    let is_sharded = !queue.shards.is_empty();
-    let on_shard = |name: &str, shard: u32| {
-        if is_sharded { format!("{name} on shard {shard}") } else { name.to_owned() }
-    };
     // A backfill routes retained messages after a bind or seek. A mark is a saved position.
-    for v1::Backfill { topic, shard, offset, next_offset, paused } in &description.backfills {
+    for v1::Backfill { topic, offset, next_offset, paused } in &description.backfills {
         let state = if *paused { ", as consumers take the ready messages" } else { "" };
-        line("catching up", format!("{} from {offset} to {next_offset}{state}", on_shard(topic, *shard)));
+        line("catching up", format!("{topic} from {offset} to {next_offset}{state}"));
     }
     for mark in &description.marks {
-        let offsets = mark.topics.iter().map(|t| format!("{} {}", on_shard(&t.topic, t.shard), t.offset));
+        let offsets = mark.topics.iter().map(|t| format!("{} {}", t.topic, t.offset));
         line("mark", format!("{}: {}", mark.name, offsets.collect::<Vec<_>>().join(", ")));
     }
     for consumer in &description.consumers {
         let v1::AttachedConsumer { node, outstanding, credit, priority, .. } = consumer;
-        let name = on_shard(&consumer.consumer, consumer.shard);
+        let name = &consumer.consumer;
         let active = if consumer.active { ", active" } else { "" };
         let state = format!("holds {outstanding} of {credit}, priority {priority}{active}");
         line("consumer", format!("{name} on node {node}: {state}{}", clients.text(consumer)));
@@ -148,13 +139,10 @@ fn pause_text(pause: &v1::Pause) -> String {
 
 /// Describes the oldest unsettled message.
 fn unsettled_text(queue: &v1::Queue) -> String {
+    let Some(position) = queue.oldest_unsettled else { return "none".to_owned() };
     let since = queue.oldest_stored_ms.map(|ms| format!(", stored at {}", time::format_millis(ms)));
-    match (queue.oldest_unsettled, since) {
-        (Some(position), since) => format!("from position {position}{}", since.unwrap_or_default()),
-        // With several shards there is no single position, because each shard counts its own.
-        (None, Some(since)) => format!("some messages{since}"),
-        (None, None) => "none".to_owned(),
-    }
+
+    format!("from position {position}{}", since.unwrap_or_default())
 }
 
 /// Says when the oldest dead letter expires, and whether the dead letters are at their limit.
@@ -187,23 +175,13 @@ fn stall_name(dead_letters: &v1::DeadLetterStats) -> Option<&'static str> {
     }
 }
 
-fn shard_text(shard: &v1::QueueShard) -> String {
-    let v1::QueueCounters { routed, ready, leased, acked, .. } = shard.counters.unwrap_or_default();
-    let oldest =
-        shard.oldest_unsettled.map_or("none".to_owned(), |position| format!("from position {position}"));
-    let group = shard.group;
-    format!(
-        "routed {routed}, ready {ready}, unacked {leased}, acked {acked}; unsettled {oldest}; group {group}"
-    )
-}
-
 fn backfill_document(backfill: &v1::Backfill) -> Value {
-    let v1::Backfill { topic, shard, offset, next_offset, paused } = backfill;
-    json!({ "topic": topic, "shard": shard, "offset": offset, "next_offset": next_offset, "paused": paused })
+    let v1::Backfill { topic, offset, next_offset, paused } = backfill;
+    json!({ "topic": topic, "offset": offset, "next_offset": next_offset, "paused": paused })
 }
 
 fn mark_document(mark: &v1::Mark) -> Value {
-    let topic = |t: &v1::MarkedTopic| json!({ "topic": t.topic, "shard": t.shard, "offset": t.offset });
+    let topic = |t: &v1::MarkedTopic| json!({ "topic": t.topic, "offset": t.offset });
     json!({ "mark": mark.name, "at_ms": mark.at_ms, "topics": mark.topics.iter().map(topic).collect::<Vec<_>>() })
 }
 
@@ -215,7 +193,6 @@ fn consumer_document(consumer: &v1::AttachedConsumer) -> Value {
         "outstanding": consumer.outstanding,
         "priority": consumer.priority,
         "active": consumer.active,
-        "shard": consumer.shard,
     })
 }
 
@@ -275,7 +252,6 @@ pub(super) fn document(queue: &v1::Queue) -> Value {
     for (name, count) in named_counters(&queue.counters.unwrap_or_default()) {
         document[name] = count.into();
     }
-    document["shards"] = queue.shards.iter().map(shard_document).collect();
     with_settings(document, &queue.settings(), Family::Queue)
 }
 
@@ -295,18 +271,4 @@ fn dead_letters_document(queue: &v1::Queue) -> Value {
         "full": dead_letters.full,
         "waiting": stall_name(&dead_letters),
     })
-}
-
-fn shard_document(shard: &v1::QueueShard) -> Value {
-    let mut document = json!({
-        "shard": shard.shard,
-        "group": shard.group,
-        "consumers": shard.consumers,
-        "oldest_unsettled": shard.oldest_unsettled,
-        "oldest_stored_ms": shard.oldest_stored_ms,
-    });
-    for (name, count) in named_counters(&shard.counters.unwrap_or_default()) {
-        document[name] = count.into();
-    }
-    document
 }

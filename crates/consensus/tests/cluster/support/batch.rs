@@ -1,4 +1,4 @@
-//! Builds and commits entries for the test shard. It has one topic and one queue without consumers, so all
+//! Builds and commits entries for the test virtual host. It has one topic and one queue without consumers, so all
 //! published blocks stay live.
 
 use super::Cluster;
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_consensus::{Group, ProposeError};
 use quorate_machine::{
     Answer, Batch, Declare, DeleteConditions, Envelope, KeyHash, MessageOptions, Op, Origin, Publish,
-    PublishRun, Reply, SessionOp, SessionOwner, ShardOp, Start, block, entry,
+    PublishRun, Reply, SessionOp, SessionOwner, Start, VhostOp, block, entry,
 };
 use quorate_types::{Filter, LogId, Millis, QueueName, RoutingKey, SessionId, TopicName};
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub fn tick() -> Bytes {
 
 /// Returns an entry whose bytes contain `name` but which has no block.
 pub fn marker(name: &str) -> Bytes {
-    let op = Op::Shard(ShardOp::from(Declare::topic(TopicName::parse(name).unwrap(), Default::default())));
+    let op = Op::Vhost(VhostOp::from(Declare::topic(TopicName::parse(name).unwrap(), Default::default())));
     entry::encode(&batch(vec![leader_op(op)], Bytes::new()))
 }
 
@@ -47,7 +47,7 @@ pub async fn commit(group: &Group, bytes: Bytes, block: bool) -> Result<(LogId, 
     tokio::time::timeout(COMMIT_TIMEOUT, proposal.outcome).await.unwrap_or(Err(unknown))
 }
 
-/// A client's session with the shard.
+/// A client's session with the virtual host.
 pub struct Publisher {
     session: SessionId,
     sequence: u64,
@@ -70,13 +70,13 @@ impl Publisher {
         })
         .await;
         let mut publisher = Self { session, sequence: 0 };
-        publisher.execute(cluster, ShardOp::from(Declare::topic(topic(), Default::default()))).await;
-        publisher.execute(cluster, ShardOp::from(Declare::queue(queue(), Default::default()))).await;
+        publisher.execute(cluster, VhostOp::from(Declare::topic(topic(), Default::default()))).await;
+        publisher.execute(cluster, VhostOp::from(Declare::queue(queue(), Default::default()))).await;
         let filter = Filter::parse("#").unwrap();
         publisher
             .execute(
                 cluster,
-                ShardOp::Bind {
+                VhostOp::Bind {
                     topic: topic(),
                     queue: queue(),
                     selectors: vec![filter.into()],
@@ -90,7 +90,7 @@ impl Publisher {
 
     /// Deletes the queue, so that no block stays live.
     pub async fn delete_queue(&mut self, cluster: &Cluster) {
-        let op = ShardOp::DeleteQueue { queue: queue(), conditions: DeleteConditions::default() };
+        let op = VhostOp::DeleteQueue { queue: queue(), conditions: DeleteConditions::default() };
         let bytes = entry::encode(&batch(vec![self.envelope(op.into())], Bytes::new()));
         retry(cluster, bytes, false).await.1.unwrap();
     }
@@ -100,7 +100,7 @@ impl Publisher {
         Envelope { origin: Origin::Session { session: self.session, sequence: self.sequence }, op }
     }
 
-    async fn execute(&mut self, cluster: &Cluster, op: ShardOp) {
+    async fn execute(&mut self, cluster: &Cluster, op: VhostOp) {
         let bytes = entry::encode(&batch(vec![self.envelope(op.into())], Bytes::new()));
         let (_, reply) = retry(cluster, bytes, false).await;
         assert!(matches!(reply, Ok(Answer::Done | Answer::Created { .. })), "{reply:?}");
@@ -159,5 +159,5 @@ pub async fn body(group: &Group, index: u64) -> Option<Bytes> {
 
 /// Returns the number of messages that this replica has applied to the topic.
 pub fn stored_count(group: &Group) -> u64 {
-    group.read(|machine| machine.shard().and_then(|s| s.topic(&topic())).map_or(0, |view| view.next_offset))
+    group.read(|machine| machine.vhost().and_then(|s| s.topic(&topic())).map_or(0, |view| view.next_offset))
 }

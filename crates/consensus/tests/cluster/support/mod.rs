@@ -22,7 +22,7 @@ pub use batch::Publisher;
 pub use net::MemoryNetwork;
 pub use node::TestNode;
 
-/// The shard that all tests use.
+/// The group that all tests use.
 pub const GROUP: GroupId = GroupId::new(1);
 pub const CLUSTER: ClusterId = ClusterId::new(0xC1);
 

@@ -3,7 +3,7 @@
 use super::{Encoder, request};
 use crate::consumer;
 use quorate_broker::EncodedPublish;
-use quorate_machine::{Commit, CommitSettle, Invalid, OpError, Publishes, ShardOp};
+use quorate_machine::{Commit, CommitSettle, Invalid, OpError, Publishes, VhostOp};
 use quorate_types::{Refusal, Rope};
 use quorate_wire::{self as wire, v1};
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ impl Encoder<'_> {
         if let Some((_, refusal)) = refused.pop_first() {
             return Err(refusal);
         }
-        let op = ShardOp::Commit(Box::new(Commit { settles, publishes, must_store: commit.must_store }));
+        let op = VhostOp::Commit(Box::new(Commit { settles, publishes, must_store: commit.must_store }));
         Ok(EncodedPublish { op, payloads, refused })
     }
 }
@@ -45,7 +45,7 @@ mod tests {
     use prost::Message as _;
     use quorate_broker::{Config, RequestLimits};
     use quorate_machine::{Settlement, Verdict};
-    use quorate_types::{Reason, ShardPlace};
+    use quorate_types::Reason;
 
     fn settle(queue: &str, identity: usize, positions: &[u64]) -> v1::CommitSettle {
         let ack = v1::Verdict::Ack.into();
@@ -87,9 +87,8 @@ mod tests {
             ..Default::default()
         };
         let limits = RequestLimits::new(&Config::default());
-        let EncodedPublish { op, payloads: fragment, .. } =
-            encode(&request, &limits, ShardPlace::ONLY, &BTreeMap::new())?;
-        let ShardOp::Commit(commit) = op else { panic!("{op:?}") };
+        let EncodedPublish { op, payloads: fragment, .. } = encode(&request, &limits, &BTreeMap::new())?;
+        let VhostOp::Commit(commit) = op else { panic!("{op:?}") };
         Ok((*commit, fragment))
     }
 

@@ -56,16 +56,13 @@ impl Encoder<'_> {
             })?;
         }
         let fragment_bytes = u32::try_from(block::fragment_bytes(messages.len(), bytes)).unwrap_or(u32::MAX);
-        // A topic is created only on its home shard, which is derived from its name. The shard checks this too, but
-        // only after `ShardOp::OpenShard` has given it its shard number.
-        let create_topic = self.limits.auto_create_topics && self.shard.is_home_of(topic);
         let runs = Runs::Listed(runs);
         Ok(PublishView {
             topic,
             runs,
             fragment_bytes,
             message_bytes_max,
-            create_topic,
+            create_topic: self.limits.auto_create_topics,
             mandatory,
             allow_partial: false,
         })

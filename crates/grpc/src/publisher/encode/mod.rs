@@ -6,12 +6,12 @@ mod messages;
 
 use super::request;
 use quorate_broker::{EncodedPublish, RequestLimits};
-use quorate_machine::{PublishView, Publishes, PublishesBuilder, Runs, ShardOp};
-use quorate_types::{Refusal, Rope, ShardPlace};
+use quorate_machine::{PublishView, Publishes, PublishesBuilder, Runs, VhostOp};
+use quorate_types::{Refusal, Rope};
 use quorate_wire::v1;
 use std::collections::BTreeMap;
 
-/// Encodes a request for a shard.
+/// Encodes a request for its virtual host.
 ///
 /// # Errors
 /// A refusal of the whole request. If a request publishes to several topics and is not a commit, it fails only if it is
@@ -19,10 +19,9 @@ use std::collections::BTreeMap;
 pub(super) fn encode(
     request: &v1::PublishRequest,
     limits: &RequestLimits,
-    shard: ShardPlace,
     denied: &BTreeMap<usize, Refusal>,
 ) -> Result<EncodedPublish, Refusal> {
-    let encoder = Encoder { request, limits, shard, denied };
+    let encoder = Encoder { request, limits, denied };
     match &request.commit {
         Some(commit) => encoder.commit(commit),
         None => encoder.publish(),
@@ -32,7 +31,6 @@ pub(super) fn encode(
 struct Encoder<'a> {
     request: &'a v1::PublishRequest,
     limits: &'a RequestLimits,
-    shard: ShardPlace,
     denied: &'a BTreeMap<usize, Refusal>,
 }
 
@@ -41,13 +39,13 @@ impl Encoder<'_> {
     fn publish(&self) -> Result<EncodedPublish, Refusal> {
         let (publishes, payloads, mut refused) = self.publishes()?;
 
-        // If the only topic is refused, the shard has nothing to store.
+        // If the only topic is refused, the virtual host has nothing to store.
         if publishes.count() == 1
             && let Some(refusal) = refused.remove(&0)
         {
             return Err(refusal);
         }
-        Ok(EncodedPublish { op: ShardOp::Publish(publishes), payloads, refused })
+        Ok(EncodedPublish { op: VhostOp::Publish(publishes), payloads, refused })
     }
 
     /// Encodes the publishes to all topics of the request. Their fragments are concatenated.

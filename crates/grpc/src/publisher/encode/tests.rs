@@ -4,12 +4,12 @@ use super::*;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_broker::Config;
-use quorate_machine::{Op, ShardOp, block};
+use quorate_machine::{Op, VhostOp, block};
 use quorate_types::Reason;
 
 fn encode_request(request: &v1::PublishRequest) -> Result<EncodedPublish, Refusal> {
     let limits = RequestLimits::new(&Config::default());
-    encode(request, &limits, ShardPlace::ONLY, &BTreeMap::new())
+    encode(request, &limits, &BTreeMap::new())
 }
 
 fn encoded(routing_key: &str, payload: usize) -> Bytes {
@@ -107,7 +107,7 @@ fn each_topic_is_refused_on_its_own_and_accepted_fragments_are_concatenated() {
         ..request(vec![b.clone(), a.clone()])
     };
     let EncodedPublish { op, payloads: fragment, refused } = encode_request(&request).unwrap();
-    let ShardOp::Publish(publishes) = op else { panic!("{op:?}") };
+    let VhostOp::Publish(publishes) = op else { panic!("{op:?}") };
     let topics: Vec<_> = publishes.iter().map(|p| (p.topic, p.count())).collect();
     let void = ("void", 0);
     assert_eq!(topics, [("orders", 2), void, ("stock", 2), void, void, void, ("orders", 1)]);

@@ -7,13 +7,13 @@ use crate::op::applied::{Answer, Effect, Reply};
 use crate::op::{MqttConnect, MqttWill};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::ObjectId;
-use crate::shard::{Consumer, Shard, StoredWill};
+use crate::vhost::ObjectId;
+use crate::vhost::{Consumer, StoredWill, VhostState};
 use quorate_topology::{Declaration, QueueType, Settings};
 use quorate_types::{ConsumerId, QueueId, simulation};
 use std::time::Duration;
 
-impl Shard {
+impl VhostState {
     /// Applies [`crate::MqttOp::Connect`]. A refused connection changes nothing, and so replaces no other.
     pub(crate) fn connect(
         &mut self,
@@ -115,7 +115,6 @@ impl Shard {
 
     fn check_connect(&self, connect: &MqttConnect, ctx: &Context) -> Result<(), OpError> {
         let MqttConnect { consumer, client_id, user, replaces, credit, .. } = connect;
-        refuse_if!(self.place.shards.is_sharded(), Invalid::MqttWithShards);
         self.check_open(Entity::Queue(client_id.queue_name()))?;
         refuse_if!(self.consumers.contains_key(consumer), Invalid::ConsumerAttached(*consumer));
 

@@ -5,10 +5,10 @@ use crate::op::HandshakeStep;
 use crate::op::applied::{Answer, Reply};
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op_error::{Limit, refuse_if};
-use crate::shard::Shard;
+use crate::vhost::VhostState;
 use quorate_types::{ConsumerId, QueueId};
 
-impl Shard {
+impl VhostState {
     /// Applies [`crate::MqttOp::Handshake`].
     pub(crate) fn handshake(
         &mut self,

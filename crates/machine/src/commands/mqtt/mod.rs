@@ -1,4 +1,4 @@
-//! The operations of MQTT. `shard/mqtt` has their state.
+//! The operations of MQTT. `vhost/mqtt` has their state.
 
 mod connect;
 mod handshake;
@@ -7,10 +7,10 @@ mod subscribe;
 mod withhold;
 
 use crate::op_error::OpError;
-use crate::shard::{Session, Shard};
+use crate::vhost::{Session, VhostState};
 use quorate_types::{ConsumerId, QueueId};
 
-impl Shard {
+impl VhostState {
     /// The queue of a connection that has not ended.
     fn queue_of_connection(&self, consumer: ConsumerId) -> Result<QueueId, OpError> {
         let queue = self.consumers.get(&consumer).and_then(|found| self.queues.get(&found.queue));

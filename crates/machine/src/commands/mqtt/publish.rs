@@ -7,15 +7,15 @@ use crate::op::applied::{Answer, Appended, Effect, Reply};
 use crate::op::publishes::{PublishView, Publishes};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::Source;
-use crate::shard::mqtt::{Author, name_of};
-use crate::shard::{Block, BlockPart, RetainedMessage, Shard};
+use crate::vhost::Source;
+use crate::vhost::mqtt::{Author, name_of};
+use crate::vhost::{Block, BlockPart, RetainedMessage, VhostState};
 use quorate_types::mqtt::{Qos, TopicPath};
 use quorate_types::{ConsumerId, simulation};
 use std::borrow::Cow;
 use std::time::Duration;
 
-impl Shard {
+impl VhostState {
     /// Applies [`crate::MqttOp::Publish`]. `fragment` is the byte position of the first publish's fragment in the entry block.
     pub(crate) fn publish_from_connection(
         &mut self,

@@ -6,8 +6,8 @@ use crate::op::Start;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::STEPS_PER_BINDING;
-use crate::shard::{SessionFilter, Shard};
+use crate::vhost::STEPS_PER_BINDING;
+use crate::vhost::{SessionFilter, VhostState};
 use quorate_topology::{QueueType, Settings};
 use quorate_types::mqtt::{self, RetainHandling, Subscription, TopicFilter};
 use quorate_types::{ConsumerId, QueueId, QueueName, TopicName};
@@ -21,7 +21,7 @@ const NEEDED_FILTERS_MAX: usize = 8;
 /// A session has room for this many versions of each filter: the current one, the last one, and one for a message that is stuck.
 const VERSIONS: usize = 3;
 
-impl Shard {
+impl VhostState {
     /// Applies [`crate::MqttOp::Subscribe`].
     pub(crate) fn subscribe(
         &mut self,

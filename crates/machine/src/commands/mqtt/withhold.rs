@@ -4,10 +4,10 @@ use crate::Unscreened;
 use crate::context::Context;
 use crate::message::cause::Cause;
 use crate::op::applied::{Answer, Reply};
-use crate::shard::{Removed, Shard};
+use crate::vhost::{Removed, VhostState};
 use quorate_types::{ConsumerId, QueueId, mqtt};
 
-impl Shard {
+impl VhostState {
     /// Applies [`crate::MqttOp::Reoffer`].
     pub(crate) fn reoffer(&mut self, consumer: ConsumerId, ctx: &mut Context) -> Reply {
         self.session_of_connection(consumer)?.withheld_below = 0;

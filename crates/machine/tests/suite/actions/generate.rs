@@ -38,7 +38,7 @@ pub(crate) fn any_action(names: &'static Names) -> impl Strategy<Value = Action>
     Union::new_weighted(tables.concat())
 }
 
-/// The actions that empty a shard, so that it can be closed. Random actions would hardly ever do that.
+/// The actions that empty a virtual host, so that it can be closed. Random actions would hardly ever do that.
 pub(crate) fn delete_everything(names: &Names) -> Vec<Action> {
     let queues = names.queues.iter().copied().map(Action::delete_queue);
     let topics = names.topics.iter().map(|&topic| Action::DeleteTopic { topic, if_unused: false });
@@ -81,9 +81,9 @@ fn session_actions(names: &'static Names) -> Table {
             .prop_map(|(producer, instance, timeout_ms)| Action::OpenProducer { producer, instance, timeout_ms }),
         1 => select(names.producers).prop_map(|producer| Action::DeleteProducer { producer }),
         2 => (0usize..1_000).prop_map(|operation| Action::Retry { operation }),
-        2 => (0u64..6).prop_map(|revision| Action::CloseShard { revision }),
+        2 => (0u64..6).prop_map(|revision| Action::Close { revision }),
         1 => (0u64..2).prop_map(|revision| Action::CloseForRestore { revision }),
-        1 => (0u64..6).prop_map(|revision| Action::OpenShard { revision }),
+        1 => (0u64..6).prop_map(|revision| Action::Open { revision }),
     ]
 }
 
@@ -200,7 +200,7 @@ prop_compose! {
         annotations in settings::annotations(),
     ) -> Action {
         let owner = OwnerChoice::None;
-        Action::CreateQueue { node: 0, queue, config, owner, create_topic, annotations }
+        Action::CreateQueue { node: 0, queue, config: Box::new(config), owner, create_topic, annotations }
     }
 }
 
@@ -212,7 +212,7 @@ prop_compose! {
         owner in owner(),
     ) -> Action {
         let annotations = Settings::new();
-        Action::CreateQueue { node, queue, config, owner, create_topic: false, annotations }
+        Action::CreateQueue { node, queue, config: Box::new(config), owner, create_topic: false, annotations }
     }
 }
 

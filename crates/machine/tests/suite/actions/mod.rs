@@ -37,7 +37,7 @@ pub(crate) struct Names {
 /// One action of a client, a node or the leader.
 #[derive(Clone, Debug)]
 pub(crate) enum Action {
-    // Time, sessions and the shard.
+    // Time, sessions and the virtual host.
     AdvanceTime {
         ms: u64,
     },
@@ -76,10 +76,10 @@ pub(crate) enum Action {
     CloseForRestore {
         revision: u64,
     },
-    CloseShard {
+    Close {
         revision: u64,
     },
-    OpenShard {
+    Open {
         revision: u64,
     },
 
@@ -112,7 +112,7 @@ pub(crate) enum Action {
     CreateQueue {
         node: usize,
         queue: Name,
-        config: QueueConfig,
+        config: Box<QueueConfig>,
         owner: OwnerChoice,
         create_topic: bool,
         annotations: Settings,
@@ -262,7 +262,7 @@ pub(crate) enum Action {
     StaleMove,
 }
 
-/// Constructors for the actions with which tests set up a shard.
+/// Constructors for the actions with which tests set up a virtual host.
 impl Action {
     pub(crate) fn create_topic(topic: Name, config: TopicConfig) -> Self {
         Self::CreateTopic { topic, config, annotations: Settings::new() }
@@ -272,7 +272,7 @@ impl Action {
         Self::CreateQueue {
             node: 0,
             queue,
-            config,
+            config: Box::new(config),
             owner: OwnerChoice::None,
             create_topic: false,
             annotations: Settings::new(),

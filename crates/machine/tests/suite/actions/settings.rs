@@ -51,7 +51,6 @@ prop_compose! {
             alternate_topic: alternate_topic.map(topic),
             compacted,
             message_id_window,
-            spread_by_key: false,
             routing,
             delete_when_unused,
             has_delays: has_delays && !compacted && retention_age.is_none() && retention_bytes.is_none(),

@@ -8,11 +8,11 @@ use crate::common::{self, Driver, Step, queue_name};
 use bytes::Bytes;
 use quorate_machine::{
     Answer, CommitSettle, ConsumerIdentity, ConsumerMode, ConsumerView, Declare, DeleteConditions, Envelope,
-    KeyHash, NodeFailure, Op, Origin, Publish, Reply, SeekTo, SessionOp, SessionOwner, Settlement, ShardOp,
-    Start,
+    KeyHash, NodeFailure, Op, Origin, Publish, Reply, SeekTo, SessionOp, SessionOwner, Settlement, Start,
+    VhostOp,
 };
 use quorate_topology::Owner;
-use quorate_types::{BootId, ConsumerId, Millis, NodeId, SessionId, ShardPlace};
+use quorate_types::{BootId, ConsumerId, Millis, NodeId, SessionId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ impl Translator {
                 let settles = leases.iter().filter_map(|lease| self.commit_settle(driver, lease)).collect();
 
                 let (mut op, fragment) = common::commit(settles, publishes(driver, publications));
-                if let Op::Shard(ShardOp::Commit(commit)) = &mut op {
+                if let Op::Vhost(VhostOp::Commit(commit)) = &mut op {
                     commit.must_store = must_store;
                 }
                 Some(Step { fragment, ..driver.step(session, op) })
@@ -115,7 +115,7 @@ impl Translator {
     /// Remembers an applied step and its reply, so that later actions can refer to them.
     pub(crate) fn record(&mut self, step: Step, reply: &Reply) {
         match (&step.envelope.op, reply) {
-            (Op::Shard(ShardOp::Attach { consumer, identity, .. }), Ok(_)) => {
+            (Op::Vhost(VhostOp::Attach { consumer, identity, .. }), Ok(_)) => {
                 self.identities.insert(*consumer, *identity);
             }
             (_, Ok(Answer::ProducerOpened { session, .. })) => self.producer_sessions.insert(0, *session),
@@ -193,7 +193,7 @@ fn sending_node(action: &Action) -> usize {
     }
 }
 
-/// Translates the actions on topics, producers and the whole shard. Returns `None` for other actions.
+/// Translates the actions on topics, producers and the whole virtual host. Returns `None` for other actions.
 fn topic_op(action: &Action) -> Option<Op> {
     let op = match *action {
         Action::CreateTopic { topic, ref config, ref annotations } => {
@@ -203,14 +203,14 @@ fn topic_op(action: &Action) -> Option<Op> {
             return Some(common::configure_topic(common::topic(topic), config.clone()));
         }
         Action::DeleteTopic { topic, if_unused } => {
-            ShardOp::DeleteTopic { topic: common::topic(topic), if_unused }
+            VhostOp::DeleteTopic { topic: common::topic(topic), if_unused }
         }
-        Action::BindTopic { from, to, ref filters } => ShardOp::BindTopic {
+        Action::BindTopic { from, to, ref filters } => VhostOp::BindTopic {
             from: common::topic(from),
             to: common::topic(to),
             selectors: filters.iter().copied().map(common::selector).collect(),
         },
-        Action::UnbindTopic { from, to, filter } => ShardOp::UnbindTopic {
+        Action::UnbindTopic { from, to, filter } => VhostOp::UnbindTopic {
             from: common::topic(from),
             to: common::topic(to),
             selector: common::selector(filter),
@@ -220,9 +220,9 @@ fn topic_op(action: &Action) -> Option<Op> {
                 SessionOp::DeleteProducer { producer: common::producer(producer), user: None }.into(),
             );
         }
-        Action::CloseForRestore { revision } => ShardOp::CloseForRestore { revision, dry_run: false },
-        Action::CloseShard { revision } => ShardOp::CloseShard { revision },
-        Action::OpenShard { revision } => ShardOp::OpenShard { revision, place: ShardPlace::ONLY },
+        Action::CloseForRestore { revision } => VhostOp::CloseForRestore { revision, dry_run: false },
+        Action::Close { revision } => VhostOp::Close { revision },
+        Action::Open { revision } => VhostOp::Open { revision },
         _ => return None,
     };
 
@@ -242,23 +242,23 @@ fn queue_op(action: &Action, session: SessionId) -> Option<Op> {
         Action::ConfigureQueue { queue, ref changes } => common::configure_queue(queue, changes.clone()),
         Action::DeleteQueue { queue, if_unused, if_empty, owner, .. } => {
             let conditions = DeleteConditions { if_unused, if_empty, owner: resolve_owner(owner, session) };
-            ShardOp::DeleteQueue { queue: queue_name(queue), conditions }
+            VhostOp::DeleteQueue { queue: queue_name(queue), conditions }
         }
-        Action::RenewQueue { queue } => ShardOp::RenewQueue { queue: queue_name(queue), is_poll: false },
-        Action::Bind { topic, queue, filter, start_offset, create_topic } => ShardOp::Bind {
+        Action::RenewQueue { queue } => VhostOp::RenewQueue { queue: queue_name(queue), is_poll: false },
+        Action::Bind { topic, queue, filter, start_offset, create_topic } => VhostOp::Bind {
             topic: common::topic(topic),
             queue: queue_name(queue),
             selectors: vec![common::selector(filter)],
             start: start_offset.map_or(Start::Latest, Start::Offset),
             create_topic,
         },
-        Action::Unbind { topic, queue, filter } => ShardOp::Unbind {
+        Action::Unbind { topic, queue, filter } => VhostOp::Unbind {
             topic: common::topic(topic),
             queue: queue_name(queue),
             selector: common::selector(filter),
         },
         Action::SetPaused { queue, paused } => {
-            ShardOp::SetPaused { queue: queue_name(queue), paused, user: None }
+            VhostOp::SetPaused { queue: queue_name(queue), paused, user: None }
         }
         _ => return None,
     };
@@ -269,7 +269,7 @@ fn queue_op(action: &Action, session: SessionId) -> Option<Op> {
 /// Translates the actions on the messages of a queue. Returns `None` for other actions.
 fn backlog_op(action: &Action, now_ms: u64) -> Option<Op> {
     let op = match *action {
-        Action::Purge { queue, before } => ShardOp::Purge { queue: queue_name(queue), before }.into(),
+        Action::Purge { queue, before } => VhostOp::Purge { queue: queue_name(queue), before }.into(),
         Action::Redrive { queue, ref ranges } => common::redrive(queue_name(queue), ranges.clone()),
         Action::RedriveToOrigin { queue, ref ranges } => {
             common::redrive_to_origin(queue_name(queue), ranges.clone())
@@ -278,15 +278,15 @@ fn backlog_op(action: &Action, now_ms: u64) -> Option<Op> {
         Action::DiscardQueued { queue, ref ranges } => {
             common::discard_queued(queue_name(queue), ranges.clone())
         }
-        Action::Cancel { topic, offset } => ShardOp::Cancel { topic: common::topic(topic), offset }.into(),
+        Action::Cancel { topic, offset } => VhostOp::Cancel { topic: common::topic(topic), offset }.into(),
         Action::Seek { queue, to } => {
-            ShardOp::Seek { queue: queue_name(queue), to: seek_target(to, now_ms) }.into()
+            VhostOp::Seek { queue: queue_name(queue), to: seek_target(to, now_ms) }.into()
         }
         Action::Mark { queue, mark } => {
-            ShardOp::Mark { queue: queue_name(queue), mark: common::mark(mark) }.into()
+            VhostOp::Mark { queue: queue_name(queue), mark: common::mark(mark) }.into()
         }
         Action::DeleteMark { queue, mark } => {
-            ShardOp::DeleteMark { queue: queue_name(queue), mark: common::mark(mark) }.into()
+            VhostOp::DeleteMark { queue: queue_name(queue), mark: common::mark(mark) }.into()
         }
         _ => return None,
     };
@@ -295,7 +295,7 @@ fn backlog_op(action: &Action, now_ms: u64) -> Option<Op> {
 }
 
 /// Translates the action of a consumer. Returns `None` if the chosen consumer or lease does not exist.
-fn consumer_op(driver: &Driver, action: &Action, session: SessionId) -> Option<(ConsumerId, ShardOp)> {
+fn consumer_op(driver: &Driver, action: &Action, session: SessionId) -> Option<(ConsumerId, VhostOp)> {
     match *action {
         Action::Attach { queue, consumer: ref new, .. } => {
             let consumer = ConsumerId { session, number: new.number };
@@ -303,38 +303,38 @@ fn consumer_op(driver: &Driver, action: &Action, session: SessionId) -> Option<(
         }
         Action::MakePassive { consumer, .. } => {
             let consumer = consumer_in_mode(driver, session, consumer, ConsumerMode::Normal);
-            Some((consumer, ShardOp::MakePassive { consumer }))
+            Some((consumer, VhostOp::MakePassive { consumer }))
         }
         Action::Pull { consumer, .. } => {
             let consumer = consumer_in_mode(driver, session, consumer, ConsumerMode::Passive);
-            Some((consumer, ShardOp::Pull { consumer }))
+            Some((consumer, VhostOp::Pull { consumer }))
         }
         Action::SetCredit { consumer, credit } => {
             let consumer = resolve_consumer(driver, session, consumer)?;
-            Some((consumer, ShardOp::SetCredit { consumer, credit }))
+            Some((consumer, VhostOp::SetCredit { consumer, credit }))
         }
         Action::ReportSent { consumer, sent } => {
             let consumer = resolve_consumer(driver, session, consumer)?;
-            Some((consumer, ShardOp::ReportSent { consumer, sent }))
+            Some((consumer, VhostOp::ReportSent { consumer, sent }))
         }
         Action::Detach { consumer, written } => {
             let consumer = resolve_consumer(driver, session, consumer)?;
-            Some((consumer, ShardOp::Detach { consumer, written, is_lost: false }))
+            Some((consumer, VhostOp::Detach { consumer, written, is_lost: false }))
         }
         Action::Settle { consumer, ref settlements } => {
             let consumer = resolve_consumer(driver, session, consumer)?;
-            Some((consumer, ShardOp::Settle { consumer, settlements: settlements.clone() }))
+            Some((consumer, VhostOp::Settle { consumer, settlements: settlements.clone() }))
         }
         Action::SettleHeld { ref lease } => {
             let (ConsumerView { consumer, .. }, settlement) = settle_lease(driver, lease)?;
-            Some((consumer, ShardOp::Settle { consumer, settlements: vec![settlement] }))
+            Some((consumer, VhostOp::Settle { consumer, settlements: vec![settlement] }))
         }
         _ => panic!("no translation for {action:?}"),
     }
 }
 
-fn attach(consumer: ConsumerId, queue: Name, new: &NewConsumer) -> ShardOp {
-    ShardOp::Attach {
+fn attach(consumer: ConsumerId, queue: Name, new: &NewConsumer) -> VhostOp {
+    VhostOp::Attach {
         consumer,
         queue: queue_name(queue),
         credit: new.credit,

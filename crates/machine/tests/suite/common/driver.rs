@@ -4,14 +4,14 @@
 //! apply it and return the reply and the effects.
 
 use super::{
-    BODY, SHARD, attach, bind, bind_from, commit, create_queue, create_topic, flatten, node_record,
+    BODY, VHOST, attach, bind, bind_from, commit, create_queue, create_topic, flatten, node_record,
     opened_session, publish_each, publish_with_bodies, queue_name, topic,
 };
 use bytes::{Bytes, BytesMut};
 use quorate_machine::{
     Answer, Applied, Batch, CommitSettle, ConsumerView, Effect, Envelope, Machine, MessageEvent,
-    MessageOptions, Op, Origin, Publish, QueueView, Reply, SessionOp, SettleResult, Settlement, Shard,
-    ShardOp, Start, SystemOp, TopicView, Verdict,
+    MessageOptions, Op, Origin, Publish, QueueView, Reply, SessionOp, SettleResult, Settlement, Start,
+    SystemOp, TopicView, Verdict, VhostOp, VhostState,
 };
 use quorate_topology::TopicConfig;
 use quorate_types::{BootId, ConsumerId, GroupId, Limits, LogId, Millis, NodeId, QueueId, SessionId};
@@ -62,14 +62,14 @@ impl Driver {
         }
     }
 
-    /// Creates a shard and opens a session for node 1.
-    pub fn shard() -> (Self, SessionId) {
-        Self::shard_with(Limits::default())
+    /// Creates a virtual host and opens a session for node 1.
+    pub fn vhost() -> (Self, SessionId) {
+        Self::vhost_with(Limits::default())
     }
 
-    /// Like [`Self::shard`], with other limits.
-    pub fn shard_with(limits: Limits) -> (Self, SessionId) {
-        let mut driver = Self::with_limits(SHARD, limits);
+    /// Like [`Self::vhost`], with other limits.
+    pub fn vhost_with(limits: Limits) -> (Self, SessionId) {
+        let mut driver = Self::with_limits(VHOST, limits);
         let session = driver.open_node_session(1, 1);
         (driver, session)
     }
@@ -241,8 +241,8 @@ impl Driver {
     }
 
     fn has_expiring_queue(&self) -> bool {
-        let Some(shard) = self.machine.shard() else { return false };
-        let mut configs = shard.queues_after(QueueId::new(0)).filter_map(|(id, _)| shard.queue_config(id));
+        let Some(vhost) = self.machine.vhost() else { return false };
+        let mut configs = vhost.queues_after(QueueId::new(0)).filter_map(|(id, _)| vhost.queue_config(id));
         configs.any(|config| config.lifetime.expires_after.is_some())
     }
 
@@ -291,7 +291,7 @@ impl Driver {
         let Some(lease) = leases.get(lease % leases.len().max(1)) else { return };
         let (first, last) = (lease.position + skip % lease.count, lease.position + lease.count - 1);
         let settlements = vec![Settlement { first, last, attempt: lease.attempt, verdict, failure: None }];
-        self.run_ok(consumer.session, ShardOp::Settle { consumer, settlements });
+        self.run_ok(consumer.session, VhostOp::Settle { consumer, settlements });
     }
 
     /// Creates a queue that starts with the topic's retained messages at offset `from`.
@@ -310,15 +310,15 @@ impl Driver {
         verdict: Verdict,
     ) -> (SettleResult, Vec<Effect>) {
         let settlements = vec![Settlement { first, last, attempt, verdict, failure: None }];
-        let (reply, effects) = self.run(consumer.session, ShardOp::Settle { consumer, settlements });
+        let (reply, effects) = self.run(consumer.session, VhostOp::Settle { consumer, settlements });
         match reply {
             Ok(Answer::Settled { results }) if results.len() == 1 => (results[0], effects),
             other => panic!("not settled: {other:?}"),
         }
     }
 
-    pub fn state(&self) -> &Shard {
-        self.machine.shard().unwrap()
+    pub fn state(&self) -> &VhostState {
+        self.machine.vhost().unwrap()
     }
 
     /// The consumers on nodes 1 to 3.
@@ -336,7 +336,7 @@ impl Driver {
 
     /// Checks the invariants that must hold after every entry.
     pub fn check(&self) {
-        if self.machine.shard().is_none() {
+        if self.machine.vhost().is_none() {
             return;
         }
         assert_eq!(self.machine.check(), []);

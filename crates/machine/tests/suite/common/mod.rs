@@ -19,7 +19,7 @@ use quorate_machine::{
     ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange, DeadLetterRun, DeadLetterSource,
     DeleteConditions, Effect, Entity, Envelope, KeyHash, LeaseRun, Match, MeasuredRun, MessageOptions,
     NodeRecord, Op, Origin, Publish, PublishRun, Publishes, Reply, RetainedRun, Rewrite, Scan, SessionOp,
-    SessionOwner, Shard, ShardOp, SparseSearch, Start, block,
+    SessionOwner, SparseSearch, Start, VhostOp, VhostState, block,
 };
 use quorate_topology::{Backoff, ObjectType, QueueConfig, Settings, TopicConfig};
 use quorate_types::message::{Header, Headers};
@@ -29,8 +29,8 @@ use quorate_types::{
 };
 use std::time::Duration;
 
-/// The group of the shard under test.
-pub const SHARD: GroupId = GroupId::new(1);
+/// The group of the virtual host under test.
+pub const VHOST: GroupId = GroupId::new(1);
 
 /// The default message body.
 pub const BODY: &[u8] = b"\x22\x0801234567";
@@ -52,7 +52,7 @@ pub fn node_record(node: u64, incarnation: u64) -> NodeRecord {
 
 /// Attaches a consumer without an identity.
 pub fn attach(consumer: ConsumerId, queue: &str, credit: u32) -> Op {
-    Op::Shard(ShardOp::Attach {
+    Op::Vhost(VhostOp::Attach {
         consumer,
         queue: queue_name(queue),
         credit,
@@ -128,7 +128,7 @@ pub fn create_queue(name: &str, config: QueueConfig) -> Op {
 
 /// Deletes a queue without conditions.
 pub fn delete_queue(name: &str) -> Op {
-    ShardOp::DeleteQueue { queue: queue_name(name), conditions: DeleteConditions::default() }.into()
+    VhostOp::DeleteQueue { queue: queue_name(name), conditions: DeleteConditions::default() }.into()
 }
 
 pub fn bind(topic_name: &str, queue: &str, filter: &str) -> Op {
@@ -136,7 +136,7 @@ pub fn bind(topic_name: &str, queue: &str, filter: &str) -> Op {
 }
 
 pub fn bind_from(topic_name: &str, queue: &str, filters: &[&str], start: Start) -> Op {
-    Op::Shard(ShardOp::Bind {
+    Op::Vhost(VhostOp::Bind {
         topic: topic(topic_name),
         queue: queue_name(queue),
         selectors: filters.iter().map(|filter| selector(filter)).collect(),
@@ -201,17 +201,17 @@ pub fn route_by_message<'a>(
     };
     let matches = (scan.from..to).filter_map(match_at).collect();
     let Scan { topic, queue, version, from, .. } = *scan;
-    Op::Shard(ShardOp::Backfill { topic, queue, version, from, to, matches })
+    Op::Vhost(VhostOp::Backfill { topic, queue, version, from, to, matches })
 }
 
 /// The operation that the leader proposes after it has read up to `count` pending dead letters, or `None` without any.
 /// `message` returns the published routing key and options at an offset of a topic. Each has the header `k=v`.
 pub fn move_dead_letters(
-    shard: &Shard,
+    vhost: &VhostState,
     count: u64,
     message: impl Fn(TopicId, u64) -> (String, MessageOptions),
 ) -> Option<Op> {
-    let pending = shard.pending_dead_letters(None, count)?;
+    let pending = vhost.pending_dead_letters(None, count)?;
 
     let mut runs: Vec<DeadLetterRun> = Vec::new();
     for run in pending.runs {
@@ -238,19 +238,19 @@ pub fn move_dead_letters(
         }
     }
 
-    Some(Op::Shard(ShardOp::MoveDeadLetters { queue: pending.queue, runs }))
+    Some(Op::Vhost(VhostOp::MoveDeadLetters { queue: pending.queue, runs }))
 }
 
 /// The operation that the leader proposes for unmeasured messages, if their payloads all have the usual size.
-pub fn measure(shard: &Shard) -> Option<Op> {
-    let unmeasured = shard.unmeasured(None, u64::MAX)?;
+pub fn measure(vhost: &VhostState) -> Option<Op> {
+    let unmeasured = vhost.unmeasured(None, u64::MAX)?;
     let runs = unmeasured.runs.iter().map(|run| MeasuredRun {
         position: run.number,
         count: run.count,
         payload_bytes: PAYLOAD_BYTES,
     });
 
-    Some(ShardOp::Measure { queue: unmeasured.queue, runs: runs.collect() }.into())
+    Some(VhostOp::Measure { queue: unmeasured.queue, runs: runs.collect() }.into())
 }
 
 /// The leader's compaction proposal, or `None` if there is nothing to compact. Blocks that delay the removal of
@@ -308,7 +308,7 @@ pub fn move_proposal(driver: &Driver, blocks_max: u64) -> Option<Step> {
 }
 
 fn rewrite_step(rewrites: Vec<Rewrite>, fragments: BytesMut) -> Option<Step> {
-    let envelope = Envelope { origin: Origin::Unnumbered, op: ShardOp::Rewrite(rewrites).into() };
+    let envelope = Envelope { origin: Origin::Unnumbered, op: VhostOp::Rewrite(rewrites).into() };
 
     (!fragments.is_empty()).then(|| Step { envelope, fragment: fragments.freeze() })
 }
@@ -355,7 +355,7 @@ pub fn publish_with_bodies(
 /// Combines publishes into one operation and concatenates their fragments.
 pub fn publish_each(parts: impl Iterator<Item = (Publish, Bytes)>) -> (Op, Bytes) {
     let (publishes, fragments): (Vec<_>, Vec<_>) = parts.unzip();
-    (Op::Shard(ShardOp::Publish(Publishes::new(&publishes))), fragments.concat().into())
+    (Op::Vhost(VhostOp::Publish(Publishes::new(&publishes))), fragments.concat().into())
 }
 
 /// Builds a commit and concatenates the fragments of its publishes.
@@ -363,7 +363,7 @@ pub fn commit(settles: Vec<CommitSettle>, parts: impl Iterator<Item = (Publish, 
     let (publishes, fragments): (Vec<_>, Vec<_>) = parts.unzip();
     let publishes = Publishes::new(&publishes);
     (
-        Op::Shard(ShardOp::Commit(Box::new(Commit { settles, publishes, must_store: false }))),
+        Op::Vhost(VhostOp::Commit(Box::new(Commit { settles, publishes, must_store: false }))),
         fragments.concat().into(),
     )
 }
@@ -427,7 +427,7 @@ fn resolve_dead_letters(
     action: DeadLetterAction,
     ranges: Vec<DeadLetterRange>,
 ) -> Op {
-    ShardOp::ResolveDeadLetters { queue, source, action, ranges }.into()
+    VhostOp::ResolveDeadLetters { queue, source, action, ranges }.into()
 }
 
 /// The CPU time of this thread. Unlike the clock, it does not advance while other programs run.

@@ -1,6 +1,6 @@
 //! Lets a test describe an object by the behaviour that it needs, and finds the settings for that.
 
-use quorate_machine::{ConfigureMode, Declare, Entity, ShardOp};
+use quorate_machine::{ConfigureMode, Declare, Entity, VhostOp};
 use quorate_topology::{
     Declaration, Family, Form, ObjectType, QueueConfig, QueueKind, RetryType, Routing, SettingValue,
     Settings, TopicConfig, WhenFull,
@@ -60,7 +60,6 @@ pub fn topic_settings(config: &TopicConfig) -> Settings {
         .with("ttl", config.ttl)
         .with("alternate-exchange", config.alternate_topic.as_ref().map(|topic| topic.as_str()))
         .internal(config.is_internal)
-        .spread(config.spread_by_key)
         .with("deduplication-window", config.message_id_window)
         .with("cache-size", config.message_ids_max.map(u64::from));
 
@@ -93,12 +92,12 @@ pub fn replacing_all(settings: &Settings, object: ObjectType) -> Settings {
     changeable.map(|setting| (setting.key, settings.get(setting).cloned().into())).collect()
 }
 
-pub fn configure(object: Entity, changes: Settings, mode: ConfigureMode) -> ShardOp {
-    ShardOp::Configure { object, changes, policies: None, mode }
+pub fn configure(object: Entity, changes: Settings, mode: ConfigureMode) -> VhostOp {
+    VhostOp::Configure { object, changes, policies: None, mode }
 }
 
 /// Changes some settings, even if that deletes messages.
-pub fn configure_queue(name: &str, changes: Settings) -> ShardOp {
+pub fn configure_queue(name: &str, changes: Settings) -> VhostOp {
     configure(Entity::Queue(super::queue_name(name)), changes, ConfigureMode::AllowDeletion)
 }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quorate_machine::{
     Answer, Commit, CommitSettle, ConfigureMode, ConsumerIdentity, ConsumerMode, ConsumerToken, ConsumerView,
     DeadLetterRange, Declare, DeleteConditions, Entity, KeyHash, MessageOptions, MqttConnect, MqttOp,
-    MqttOptions, MqttUser, NewMessage, PublishBatch, QueueView, SeekTo, Settlement, ShardOp, Start, Verdict,
+    MqttOptions, MqttUser, NewMessage, PublishBatch, QueueView, SeekTo, Settlement, Start, Verdict, VhostOp,
 };
 use quorate_topology::generate::{SettingsGenerator, payload_bytes};
 use quorate_topology::{
@@ -18,7 +18,7 @@ use quorate_topology::{
 use quorate_types::mqtt::{
     self, ClientId, Qos, RetainHandling, Subscription, SubscriptionOptions, TopicFilter,
 };
-use quorate_types::{ConsumerId, QueueName, ShardPlace, Shards};
+use quorate_types::{ConsumerId, QueueName};
 
 /// The topic that routes by the names of queues.
 pub(super) const BY_NAME: &str = "names";
@@ -35,14 +35,7 @@ pub(super) const DEVICES: [&str; 2] = ["careful", CARELESS_DEVICE];
 
 impl Host {
     pub(super) fn set_up(&mut self) {
-        if self.is_sharded {
-            self.run(ShardOp::OpenShard {
-                revision: 1,
-                place: ShardPlace { shard: 0, shards: Shards::new(2).unwrap() },
-            });
-        }
-
-        let plain = Declaration::new(&Settings::new().spread(self.is_sharded));
+        let plain = Declaration::new(&Settings::new());
         assert!(self.run(Declare::topic(topic(mqtt::TOPIC), plain.clone())));
         assert!(self.run(Declare::topic(topic(BY_NAME), plain.or_type(TopicConfig::BY_NAME_TYPE))));
 
@@ -94,7 +87,7 @@ impl Host {
         let consumer = self.new_consumer();
         let identity = Some(ConsumerIdentity { token: token_of(consumer), epoch: 1 });
 
-        self.run(ShardOp::Attach {
+        self.run(VhostOp::Attach {
             consumer,
             queue: queue.name.clone(),
             credit,
@@ -135,7 +128,7 @@ impl Host {
     pub(super) fn settle(&mut self, consumer: &ConsumerView, settlement: Settlement) -> bool {
         let requests = settling(consumer, &settlement);
 
-        self.request(ShardOp::Settle { consumer: consumer.consumer, settlements: vec![settlement] }, requests)
+        self.request(VhostOp::Settle { consumer: consumer.consumer, settlements: vec![settlement] }, requests)
     }
 
     /// Reports that the users of all sessions may read their new messages.
@@ -181,7 +174,6 @@ impl Host {
         for name in TOPICS {
             if self.snapshot.topic_named(name).is_none() {
                 let settings = GENERATOR.declaration(ObjectType::Topic, &mut |end| self.below(end));
-                let settings = if self.is_sharded { settings.spread(true) } else { settings };
                 self.run_with(&settings, Declare::topic(topic(name), Declaration::new(&settings)).into());
             }
         }
@@ -206,7 +198,7 @@ impl Host {
         self.run(reader);
     }
 
-    fn run_with(&mut self, settings: &Settings, op: ShardOp) {
+    fn run_with(&mut self, settings: &Settings, op: VhostOp) {
         if self.run(op) {
             self.probes.extend(settings.iter().map(|(key, _)| key.to_owned()));
         }
@@ -226,7 +218,7 @@ impl Host {
 
         if !queue_type.is_internal() && self.below(2) == 0 {
             let changes = GENERATOR.changes(object_type, &mut |end| self.below(end));
-            self.run(ShardOp::Configure { object, changes, policies: None, mode });
+            self.run(VhostOp::Configure { object, changes, policies: None, mode });
         } else if !queue_type.is_internal() || queue_type.is_mqtt() {
             let definition = GENERATOR.policy(object_type, &mut |end| self.below(end));
             let policies = Some(Box::new(AppliedPolicies {
@@ -235,7 +227,7 @@ impl Host {
             }));
             self.run_with(
                 &definition,
-                ShardOp::Configure { object, changes: Settings::new(), policies, mode },
+                VhostOp::Configure { object, changes: Settings::new(), policies, mode },
             );
         }
     }
@@ -248,7 +240,7 @@ impl Host {
 
         if self.below(4) == 0 {
             let to = topic(self.pick(&["t", "u", mqtt::TOPIC, STREAM_TOPIC]));
-            self.run(ShardOp::BindTopic { from: topic(from), to, selectors: vec![common::selector(filter)] });
+            self.run(VhostOp::BindTopic { from: topic(from), to, selectors: vec![common::selector(filter)] });
         } else {
             let start = self.pick(&[Start::Latest, Start::Latest, Start::Offset(0)]);
             let op = common::bind_from(from, self.pick(&QUEUES), &[filter], start);
@@ -265,13 +257,13 @@ impl Host {
         let op = match self.below(12) {
             0 => {
                 self.ledger.purges.insert(view.id, view.next_position);
-                ShardOp::Purge { queue, before: None }.into()
+                VhostOp::Purge { queue, before: None }.into()
             }
             1 => {
                 self.ledger.purges.insert(view.id, view.next_position);
                 requests.sought = Some(view.id);
                 requests.starts_replay = true;
-                ShardOp::Seek {
+                VhostOp::Seek {
                     queue,
                     to: SeekTo::Start(self.pick(&[Start::Latest, Start::Time(Default::default())])),
                 }
@@ -295,24 +287,24 @@ impl Host {
             }
             6 => {
                 requests.deleted = Some(queue.to_string());
-                ShardOp::DeleteQueue { queue, conditions: DeleteConditions::default() }.into()
+                VhostOp::DeleteQueue { queue, conditions: DeleteConditions::default() }.into()
             }
             7 => {
                 let name = self.pick(&["t", "u", STREAM_TOPIC]);
                 requests.deleted = Some(name.to_owned());
-                ShardOp::DeleteTopic { topic: topic(name), if_unused: false }.into()
+                VhostOp::DeleteTopic { topic: topic(name), if_unused: false }.into()
             }
             8 => {
                 let copies = Vec::from_iter(self.snapshot.copies().map(|copy| copy.stored.place()));
                 let Some((id, offset)) = self.pick_if_any(&copies) else { return };
                 let Some(source) = self.snapshot.topic(id) else { return };
                 requests.cancelled = Some((id, offset));
-                ShardOp::Cancel { topic: source.view.name.clone(), offset }.into()
+                VhostOp::Cancel { topic: source.view.name.clone(), offset }.into()
             }
-            9 => ShardOp::SetPaused { queue, paused: view.pause.is_none(), user: None }.into(),
+            9 => VhostOp::SetPaused { queue, paused: view.pause.is_none(), user: None }.into(),
             _ => {
                 let Some(binding) = self.pick_if_any(&view.bindings) else { return };
-                ShardOp::Unbind { topic: binding.topic, queue, selector: binding.selector }.into()
+                VhostOp::Unbind { topic: binding.topic, queue, selector: binding.selector }.into()
             }
         };
         self.request(op, requests);
@@ -329,14 +321,14 @@ impl Host {
     }
 
     fn begin_timeline(&mut self) {
-        assert!(self.run(ShardOp::BeginTimeline { at: self.driver.machine.now(), is_copy: true }));
+        assert!(self.run(VhostOp::BeginTimeline { at: self.driver.machine.now(), is_copy: true }));
     }
 
     fn consume(&mut self) {
         let Some(consumer) = self.pick_if_any(&self.driver.consumers()) else { return };
         if self.below(6) == 0 {
             let is_lost = consumer.consumer.number.is_multiple_of(2);
-            self.run(ShardOp::Detach { consumer: consumer.consumer, written: u64::MAX, is_lost });
+            self.run(VhostOp::Detach { consumer: consumer.consumer, written: u64::MAX, is_lost });
             return;
         }
 
@@ -409,7 +401,7 @@ impl Host {
             link.as_ref().map_or_else(Requests::default, |(consumer, ack)| settling(consumer, ack));
         let is_moved = link.as_ref().is_some_and(|(consumer, _)| consumer.mode == ConsumerMode::Mover);
         let op = match link {
-            None => ShardOp::Publish(publishes.clone()),
+            None => VhostOp::Publish(publishes.clone()),
             Some((consumer, ack)) => {
                 let settle = CommitSettle {
                     queue: consumer.queue_name,
@@ -417,7 +409,7 @@ impl Host {
                     epoch: 0,
                     settlements: vec![ack],
                 };
-                ShardOp::Commit(Box::new(Commit {
+                VhostOp::Commit(Box::new(Commit {
                     settles: vec![settle],
                     publishes: publishes.clone(),
                     must_store: self.below(2) == 0,

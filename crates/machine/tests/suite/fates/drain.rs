@@ -1,4 +1,4 @@
-//! The end of a case: the consumers take everything, and the shard must come to rest.
+//! The end of a case: the consumers take everything, and the virtual host must come to rest.
 
 use super::actions::{BY_NAME, DEVICES};
 use super::host::Host;
@@ -6,7 +6,7 @@ use super::oracle::{cycle_of, leads_nowhere, needs_route};
 use super::snapshot::{QueueContent, QueuedCopy};
 use crate::common::{self, queue_name};
 use quorate_machine::{
-    ConfigureMode, ConsumerMode, Declare, Entity, Settlement, ShardOp, TopicBindingView, Verdict,
+    ConfigureMode, ConsumerMode, Declare, Entity, Settlement, TopicBindingView, Verdict, VhostOp,
     delayed_topic,
 };
 use quorate_topology::{AppliedPolicies, Declaration, QueueType, Settings, table};
@@ -142,7 +142,7 @@ impl Host {
                     ..AppliedPolicies::default()
                 }));
                 let object = Entity::Queue(view.name.clone());
-                self.run(ShardOp::Configure {
+                self.run(VhostOp::Configure {
                     object,
                     changes: Settings::new(),
                     policies,
@@ -167,12 +167,12 @@ impl Host {
         let forwards =
             self.snapshot.topic_named(topic).map(|view| view.topic_bindings.clone()).unwrap_or_default();
         for TopicBindingView { from, to, selector } in forwards {
-            self.run(ShardOp::UnbindTopic { from, to, selector });
+            self.run(VhostOp::UnbindTopic { from, to, selector });
         }
 
         for view in self.driver.state().queues().into_iter().filter(|view| view.name.as_str() != LAST_STOP) {
             for binding in view.bindings.into_iter().filter(|binding| binding.topic.as_str() == topic) {
-                self.run(ShardOp::Unbind {
+                self.run(VhostOp::Unbind {
                     topic: binding.topic,
                     queue: view.name.clone(),
                     selector: binding.selector,
@@ -186,7 +186,7 @@ impl Host {
         self.screen(false);
 
         for view in self.driver.state().queues() {
-            self.run(ShardOp::SetPaused { queue: view.name.clone(), paused: false, user: None });
+            self.run(VhostOp::SetPaused { queue: view.name.clone(), paused: false, user: None });
             self.attach(&view, 1_000, ConsumerMode::Normal);
         }
     }

@@ -1,12 +1,12 @@
-//! A shard with the tasks of its leader. The oracle checks every log entry.
+//! A virtual host with the tasks of its leader. The oracle checks every log entry.
 
 use super::oracle::{Change, Ledger, Requests};
 use super::snapshot::{self, Snapshot};
-use crate::common::{self, Driver, SHARD, Step};
+use crate::common::{self, Driver, Step, VHOST};
 use bytes::Bytes;
 use quorate_machine::{Answer, Cause, SEQUENCES_SKIPPED};
 use quorate_machine::{
-    DeadLetterRun, Envelope, Match, MeasuredRun, Op, Origin, PendingRun, Reply, Scan, ShardOp,
+    DeadLetterRun, Envelope, Match, MeasuredRun, Op, Origin, PendingRun, Reply, Scan, VhostOp,
 };
 use quorate_types::message::Headers;
 use quorate_types::{Limits, QueueId, SessionId};
@@ -14,7 +14,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeSet;
 
-/// The leader of so small a shard has finished long before this many entries.
+/// The leader of so small a virtual host has finished long before this many entries.
 const LEADER_ENTRIES_MAX: usize = 20_000;
 
 pub(super) struct Host {
@@ -23,7 +23,6 @@ pub(super) struct Host {
     pub(super) ledger: Ledger,
     pub(super) snapshot: Snapshot,
     pub(super) probes: BTreeSet<String>,
-    pub(super) is_sharded: bool,
     /// Number of moves that the leader has proposed.
     pub(super) moves: usize,
     last_moved: Option<QueueId>,
@@ -42,14 +41,13 @@ impl Host {
             ..Limits::default()
         };
 
-        let mut driver = Driver::with_limits(SHARD, limits);
+        let mut driver = Driver::with_limits(VHOST, limits);
         Self {
             session: driver.open_node_session(1, 1),
             driver,
             ledger: Ledger::default(),
             snapshot: Snapshot::default(),
             probes: BTreeSet::new(),
-            is_sharded: random.random_bool(0.1),
             moves: 0,
             last_moved: None,
             random,
@@ -88,7 +86,7 @@ impl Host {
         let reply = self.driver.apply(std::slice::from_ref(&step)).replies.remove(0);
 
         // After a publish that was too much work, the session expects the rest of it under a later number.
-        if let (Op::Shard(ShardOp::Publish(publishes)), Ok(Answer::Published { outcomes, .. })) =
+        if let (Op::Vhost(VhostOp::Publish(publishes)), Ok(Answer::Published { outcomes, .. })) =
             (&step.envelope.op, &reply)
             && publishes.is_interrupted(outcomes)
         {
@@ -143,7 +141,7 @@ impl Host {
             payload_bytes: message.payload_bytes,
         });
 
-        self.propose(ShardOp::Measure { queue: unmeasured.queue, runs: runs.collect() }, &Requests::default())
+        self.propose(VhostOp::Measure { queue: unmeasured.queue, runs: runs.collect() }, &Requests::default())
     }
 
     pub(super) fn scan(&mut self) -> bool {
@@ -166,7 +164,7 @@ impl Host {
             }
         }
 
-        self.propose(ShardOp::Backfill { topic, queue, version, from, to, matches }, &Requests::default())
+        self.propose(VhostOp::Backfill { topic, queue, version, from, to, matches }, &Requests::default())
     }
 
     pub(super) fn move_messages(&mut self, max: u64) -> bool {
@@ -203,7 +201,7 @@ impl Host {
         }
 
         let requests = Requests { moved: Some(pending.queue), ..Requests::default() };
-        self.propose(ShardOp::MoveDeadLetters { queue: pending.queue, runs }, &requests)
+        self.propose(VhostOp::MoveDeadLetters { queue: pending.queue, runs }, &requests)
     }
 
     /// Copies messages out of sparse or small log entries. Returns whether there were any.

@@ -51,32 +51,6 @@ fn rule_1_every_message_arrives_or_has_a_cause_that_its_user_chose() {
     assert_eq!(missing, [""; 0], "never occurred");
 }
 
-#[test]
-fn higher_limit_of_a_stream_keeps_no_trimmed_message_on_disk() {
-    run(1_349_799_070);
-}
-
-#[test]
-fn unbound_reader_may_lose_the_messages_of_a_deleted_stream() {
-    run(2_664_658_739);
-}
-
-#[test]
-fn purge_of_the_last_delayed_messages_ends_an_unused_topic() {
-    run(2_664_662_980);
-}
-
-#[test]
-fn size_limit_drops_the_first_dead_letter_before_later_ones_end_by_age() {
-    run(2_664_670_369);
-}
-
-#[test]
-fn queue_or_stream_that_took_an_attempt_skips_its_retry_on_every_path() {
-    run(2_664_674_610);
-    run(2_664_693_062);
-}
-
 /// `SEED` chooses the first seed.
 #[test]
 #[ignore = "takes ten minutes"]

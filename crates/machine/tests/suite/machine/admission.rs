@@ -7,7 +7,7 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
-use quorate_machine::{MeasuredRun, MessageOptions, NewMessage, PublishBatch, ShardOp};
+use quorate_machine::{MeasuredRun, MessageOptions, NewMessage, PublishBatch, VhostOp};
 use quorate_topology::{BacklogLimit, QueueConfig, Settings, WhenFull};
 use quorate_types::{ConsumerId, SessionId};
 
@@ -92,7 +92,7 @@ fn publish_step(driver: &mut Driver, session: SessionId, sizes: &[u8]) -> Step {
     }
 
     let (publishes, fragment) = batch.encode();
-    Step { fragment, ..driver.step(session, ShardOp::Publish(publishes)) }
+    Step { fragment, ..driver.step(session, VhostOp::Publish(publishes)) }
 }
 
 fn create(driver: &mut Driver, session: SessionId, index: usize, queue: &PlainQueue) -> ConsumerId {
@@ -108,7 +108,7 @@ fn create(driver: &mut Driver, session: SessionId, index: usize, queue: &PlainQu
 }
 
 fn compare(mut queues: [PlainQueue; 2], actions: Vec<Action>) {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     let consumers = [0, 1].map(|index| create(&mut driver, session, index, &queues[index]));
 
@@ -137,7 +137,7 @@ fn compare(mut queues: [PlainQueue; 2], actions: Vec<Action>) {
                 queues[index].deliver();
                 steps.push(driver.step(
                     session,
-                    ShardOp::SetCredit { consumer: consumers[index], credit: queues[index].credit },
+                    VhostOp::SetCredit { consumer: consumers[index], credit: queues[index].credit },
                 ));
             }
             Action::EndEntry => {
@@ -205,7 +205,7 @@ proptest! {
 
 #[test]
 fn new_byte_limit_evicts_by_the_measured_sizes() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     driver.subscribe(session, "q", "t", "#");
     let step = publish_step(&mut driver, session, &[100, 3, 3, 3]);
@@ -223,7 +223,7 @@ fn new_byte_limit_evicts_by_the_measured_sizes() {
         MeasuredRun { position: 0, count: 1, payload_bytes: 100 },
         MeasuredRun { position: 1, count: 3, payload_bytes: 3 },
     ];
-    driver.run_leader(ShardOp::Measure { queue, runs }).0.unwrap();
+    driver.run_leader(VhostOp::Measure { queue, runs }).0.unwrap();
 
     assert_eq!(driver.queue("q").counters.ready, 3);
     assert!(!driver.state().has_unmeasured());

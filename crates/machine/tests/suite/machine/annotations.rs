@@ -1,15 +1,15 @@
 //! The limits of annotations, and their way through rows and backups.
 
-use crate::common::{Driver, SHARD, configure, queue_name, reason, topic};
+use crate::common::{Driver, VHOST, configure, queue_name, reason, topic};
 use crate::properties::backup::backup_and_restore;
 use proptest::prelude::*;
-use quorate_machine::{ConfigureMode, Declare, DeleteConditions, Entity, Shard, ShardOp};
+use quorate_machine::{ConfigureMode, Declare, DeleteConditions, Entity, VhostOp, VhostState};
 use quorate_topology::{Declaration, Settings};
 use quorate_types::{Limits, Reason};
 use std::collections::BTreeMap;
 
-/// Room for two and a half of the largest maps, so that four owners reach the limit of the shard.
-const SHARD_BYTES_MAX: u32 = 160 << 10;
+/// Room for two and a half of the largest maps, so that four owners reach the limit of the virtual host.
+const VHOST_BYTES_MAX: u32 = 160 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
@@ -45,7 +45,7 @@ fn any_action() -> impl Strategy<Value = Action> {
 }
 
 impl Owner {
-    fn operation(self, action: &Action) -> ShardOp {
+    fn operation(self, action: &Action) -> VhostOp {
         match *action {
             Action::Create { key, value_bytes } => {
                 self.create(&Settings::new().annotation(key, Some(&"v".repeat(value_bytes))))
@@ -53,22 +53,22 @@ impl Owner {
             Action::Set { key, value_bytes } => self.change(key, Some(&"v".repeat(value_bytes))),
             Action::Remove { key } => self.change(key, None),
             Action::Delete => match self {
-                Self::Topic(name) => ShardOp::DeleteTopic { topic: topic(name), if_unused: false },
+                Self::Topic(name) => VhostOp::DeleteTopic { topic: topic(name), if_unused: false },
                 Self::Queue(name) => {
-                    ShardOp::DeleteQueue { queue: queue_name(name), conditions: DeleteConditions::default() }
+                    VhostOp::DeleteQueue { queue: queue_name(name), conditions: DeleteConditions::default() }
                 }
             },
         }
     }
 
-    fn create(self, annotations: &Settings) -> ShardOp {
+    fn create(self, annotations: &Settings) -> VhostOp {
         match self {
             Self::Topic(name) => Declare::topic(topic(name), Declaration::new(annotations)).into(),
             Self::Queue(name) => Declare::queue(queue_name(name), Declaration::new(annotations)).into(),
         }
     }
 
-    fn change(self, key: &str, value: Option<&str>) -> ShardOp {
+    fn change(self, key: &str, value: Option<&str>) -> VhostOp {
         let object = match self {
             Self::Topic(name) => Entity::Topic(topic(name)),
             Self::Queue(name) => Entity::Queue(queue_name(name)),
@@ -98,15 +98,15 @@ fn expected(mut model: Model, owner: Owner, action: &Action) -> Result<Model, Re
     let sizes =
         model.values().map(|map| map.iter().map(|(key, bytes)| key.len() + bytes + 64).sum::<usize>());
     let fits =
-        sizes.clone().all(|bytes| bytes <= 64 << 10) && sizes.sum::<usize>() <= SHARD_BYTES_MAX as usize;
+        sizes.clone().all(|bytes| bytes <= 64 << 10) && sizes.sum::<usize>() <= VHOST_BYTES_MAX as usize;
     if fits { Ok(model) } else { Err(Reason::LimitReached) }
 }
 
-fn assert_matches_model(shard: &Shard, model: &Model) {
+fn assert_matches_model(vhost: &VhostState, model: &Model) {
     for owner in OWNERS {
         let found = match owner {
-            Owner::Topic(name) => shard.topic_declaration(name),
-            Owner::Queue(name) => shard.queue_declaration(name),
+            Owner::Topic(name) => vhost.topic_declaration(name),
+            Owner::Queue(name) => vhost.queue_declaration(name),
         };
         let lengths =
             found.map(|found| found.current.annotations().map(|(key, value)| (key, value.len())).collect());
@@ -121,8 +121,8 @@ proptest! {
     fn annotations_match_a_model_and_survive_a_restart_and_a_restore(
         actions in prop::collection::vec((prop::sample::select(&OWNERS[..]), any_action()), 1..40),
     ) {
-        let limits = Limits { annotation_bytes_max: SHARD_BYTES_MAX, ..Limits::default() };
-        let mut driver = Driver::with_limits(SHARD, limits);
+        let limits = Limits { annotation_bytes_max: VHOST_BYTES_MAX, ..Limits::default() };
+        let mut driver = Driver::with_limits(VHOST, limits);
         let session = driver.open_node_session(1, 1);
         let mut model = Model::new();
 
@@ -136,7 +136,7 @@ proptest! {
             driver.check();
         }
 
-        assert_eq!(driver.reloaded().shard(), Some(driver.state()));
+        assert_eq!(driver.reloaded().vhost(), Some(driver.state()));
         let (restored, _) = backup_and_restore(&driver, 2, 100);
         assert_matches_model(restored.state(), &model);
     }

@@ -2,7 +2,7 @@
 //!
 //! `docs/operations/install.md` gives these figures to operators.
 
-use crate::common::{self, Driver, SHARD, Step, topic};
+use crate::common::{self, Driver, Step, VHOST, topic};
 use quorate_fuzz::freed_bytes;
 use quorate_machine::{KeyHash, Machine, MessageOptions, Verdict};
 use quorate_machine::{Publish, block};
@@ -25,7 +25,7 @@ struct Backlog {
 
 impl Backlog {
     fn new(topic_config: TopicConfig, config: QueueConfig) -> Self {
-        let (mut driver, session) = Driver::shard();
+        let (mut driver, session) = Driver::vhost();
         driver.run_ok(session, common::create_topic("t", topic_config));
         driver.run_ok(session, common::create_queue("s", config));
         driver.run_ok(session, common::bind("t", "s", "a"));
@@ -161,7 +161,7 @@ fn slow_publisher_with_a_time_to_live_while_one_queue_of_many_is_down() {
     backlog.assert_bytes_per_message(20, |backlog| {
         let others = u32::try_from(1 + backlog.random(200)).unwrap();
         backlog.publish(&[("b", others, plain())]);
-        let purge = quorate_machine::ShardOp::Purge { queue: common::queue_name("others"), before: None };
+        let purge = quorate_machine::VhostOp::Purge { queue: common::queue_name("others"), before: None };
         backlog.driver.run_ok(backlog.session, purge);
 
         backlog.publish(&[("a", 1, plain())]);
@@ -171,7 +171,7 @@ fn slow_publisher_with_a_time_to_live_while_one_queue_of_many_is_down() {
 #[test]
 fn idle_queue_that_was_used_takes_at_most_five_kilobytes() {
     const QUEUES: u64 = 500;
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
 
     for number in 0..QUEUES {
@@ -187,7 +187,7 @@ fn idle_queue_that_was_used_takes_at_most_five_kilobytes() {
     driver.machine.take_changes();
     assert_eq!(driver.state().topic(&topic("t")).unwrap().messages, 0);
 
-    let bytes = freed_bytes(std::mem::replace(&mut driver.machine, Machine::new(SHARD))) as u64 / QUEUES;
+    let bytes = freed_bytes(std::mem::replace(&mut driver.machine, Machine::new(VHOST))) as u64 / QUEUES;
     println!("{bytes} bytes for each queue");
     assert!(bytes <= 5_000);
 }

@@ -4,13 +4,13 @@
 //! A tombstone is an empty message that deletes its key.
 
 use crate::common::{
-    self, Driver, SHARD, Step, compaction_proposal, create_queue, create_topic, queue_name, topic,
+    self, Driver, Step, VHOST, compaction_proposal, create_queue, create_topic, queue_name, topic,
 };
 use crate::machine::events::{Event, any_event, apply_event};
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_fuzz::cases;
-use quorate_machine::{Answer, KeyHash, MessageOptions, Publish, PublishRun, Reply, ShardOp, Verdict, block};
+use quorate_machine::{Answer, KeyHash, MessageOptions, Publish, PublishRun, Reply, Verdict, VhostOp, block};
 use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{Limits, Millis, Reason, RoutingKey, SessionId};
 use std::collections::BTreeMap;
@@ -121,7 +121,7 @@ fn any_action() -> impl Strategy<Value = Action> {
 /// Runs the actions and checks the newest messages after each. The topic has a queue that dead-letters, and
 /// forwards to a second compacted topic.
 fn check_actions(actions: Vec<Action>, age: Option<u64>, transitions_max: u32) {
-    let mut driver = Driver::with_limits(SHARD, Limits { transitions_max, ..Limits::default() });
+    let mut driver = Driver::with_limits(VHOST, Limits { transitions_max, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
     driver.run_ok(session, create_topic("t", compacted_config(age)));
     driver.run_ok(session, create_topic("copy", compacted_config(None)));
@@ -130,7 +130,7 @@ fn check_actions(actions: Vec<Action>, age: Option<u64>, transitions_max: u32) {
         create_topic("dead", TopicConfig { retention_bytes: Some(200), ..TopicConfig::default() }),
     );
     let selectors = vec![common::selector("#")];
-    driver.run_ok(session, ShardOp::BindTopic { from: topic("t"), to: topic("copy"), selectors });
+    driver.run_ok(session, VhostOp::BindTopic { from: topic("t"), to: topic("copy"), selectors });
     let config = QueueConfig { dead_letter_topic: Some(topic("dead")), ..QueueConfig::default() };
     driver.run_ok(session, create_queue("s", config));
     driver.run_ok(session, common::bind("t", "s", "#"));
@@ -151,7 +151,7 @@ fn check_actions(actions: Vec<Action>, age: Option<u64>, transitions_max: u32) {
                 }
             }
             Action::Purge => {
-                drop(driver.run(session, ShardOp::Purge { queue: queue_name("s"), before: None }))
+                drop(driver.run(session, VhostOp::Purge { queue: queue_name("s"), before: None }))
             }
             Action::Event(event) => apply_event(&mut driver, consumer, &event),
         }
@@ -167,7 +167,7 @@ fn check_actions(actions: Vec<Action>, age: Option<u64>, transitions_max: u32) {
 fn check_late_reader(driver: &mut Driver, session: SessionId, published: &Published) {
     let names: Vec<_> = driver.state().queues().iter().map(|s| s.name.clone()).collect();
     for queue in names {
-        driver.run_ok(session, ShardOp::Purge { queue, before: None });
+        driver.run_ok(session, VhostOp::Purge { queue, before: None });
     }
     driver.advance(DAY);
     driver.subscribe_from(session, "t", "all", 0);
@@ -220,7 +220,7 @@ struct Writer {
 
 impl Writer {
     fn new(limits: Limits) -> Self {
-        let mut driver = Driver::with_limits(SHARD, limits);
+        let mut driver = Driver::with_limits(VHOST, limits);
         let session = driver.open_node_session(1, 1);
         driver.run_ok(session, create_topic("t", compacted_config(None)));
         Self { driver, session, next: 0 }
@@ -303,7 +303,7 @@ fn key_limit_refuses_new_keys_but_accepts_existing_ones() {
     let Writer { mut driver, session, .. } = writer;
     driver.create_topic(session, "from");
     let selectors = vec![common::selector("#")];
-    driver.run_ok(session, ShardOp::BindTopic { from: topic("from"), to: topic("t"), selectors });
+    driver.run_ok(session, VhostOp::BindTopic { from: topic("from"), to: topic("t"), selectors });
     let part = |name: &str, key: u64| {
         let options = MessageOptions { key: KeyHash::of(&key.to_le_bytes()), ..MessageOptions::default() };
         common::publish_with(name, &[("a", 1, options)])
@@ -347,7 +347,7 @@ fn keys_are_removed_in_bounded_steps_after_compaction_is_disabled() {
     driver.run_ok(session, common::configure_topic(topic("t"), compacted_config(None)));
     driver.advance(0);
     assert_eq!(driver.topic_view("t").keys, 90, "re-enabling compaction keeps the remaining keys");
-    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t"), if_unused: false });
+    driver.run_ok(session, VhostOp::DeleteTopic { topic: topic("t"), if_unused: false });
     driver.advance(0);
     driver.check();
     assert_eq!(driver.machine.live_blocks(), [] as [u64; 0]);
@@ -356,7 +356,7 @@ fn keys_are_removed_in_bounded_steps_after_compaction_is_disabled() {
 
 #[test]
 fn delayed_tombstones_leave_room_for_new_keys() {
-    let mut driver = Driver::with_limits(SHARD, Limits::default());
+    let mut driver = Driver::with_limits(VHOST, Limits::default());
     let session = driver.open_node_session(1, 1);
     // Retention by size keeps all blocks, including the first, whose superseded message delays the tombstones.
     driver.run_ok(

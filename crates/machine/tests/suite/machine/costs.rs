@@ -1,12 +1,12 @@
 //! Tests of the estimates of memory and of routing, by which nodes keep one client from harming others.
 
 use crate::common::{Driver, bind, bind_from, delete_queue, identity, queue_name, reason};
-use quorate_machine::{ConsumerIdentity, ConsumerMode, Growth, Settlement, ShardOp, Start, Verdict};
+use quorate_machine::{ConsumerIdentity, ConsumerMode, Growth, Settlement, Start, Verdict, VhostOp};
 use quorate_types::{ConsumerId, Reason};
 
 #[test]
 fn footprint_follows_objects_and_declaring_them_again_is_free() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     let empty = driver.machine.footprint().object_bytes;
     driver.subscribe(session, "s", "t", "#");
@@ -25,7 +25,7 @@ fn footprint_follows_objects_and_declaring_them_again_is_free() {
 
 #[test]
 fn long_patterns_with_few_wildcards_are_limited_too() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     driver.subscribe(session, "s", "t", "#");
 
@@ -42,7 +42,7 @@ fn long_patterns_with_few_wildcards_are_limited_too() {
 #[test]
 #[ignore = "run by `cargo xtask check properties`"]
 fn bound_of_a_publish_covers_all_patterns_that_are_accepted() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     driver.subscribe(session, "s", "t", "#");
 
@@ -67,13 +67,13 @@ fn bound_of_a_publish_covers_all_patterns_that_are_accepted() {
 #[test]
 fn only_an_unanswered_ack_of_a_consumer_with_unused_credit_can_wait() {
     let can_wait = |credit, epoch, verdict| {
-        let (mut driver, session) = Driver::shard();
+        let (mut driver, session) = Driver::vhost();
         driver.create_topic(session, "t");
         driver.subscribe(session, "s", "t", "#");
         driver.publish(session, "t", &[("a", 1)]);
 
         let consumer = ConsumerId { session, number: 1 };
-        let attach = ShardOp::Attach {
+        let attach = VhostOp::Attach {
             consumer,
             queue: queue_name("s"),
             credit,
@@ -85,7 +85,7 @@ fn only_an_unanswered_ack_of_a_consumer_with_unused_credit_can_wait() {
         driver.run_ok(session, attach);
 
         let settlements = vec![Settlement { first: 0, last: 0, attempt: 1, verdict, failure: None }];
-        driver.state().can_wait(&ShardOp::Settle { consumer, settlements })
+        driver.state().can_wait(&VhostOp::Settle { consumer, settlements })
     };
 
     assert!(can_wait(2, ConsumerIdentity::LAST_EPOCH, Verdict::Ack));

@@ -1,13 +1,13 @@
 //! Checks that counted work is real work: the limits on an entry protect the replicas only if the steps are honest.
 //!
-//! Each kind of operation is applied to each kind of large object, in a small and in a large shard. The further CPU time in
-//! the large one must be covered by its further steps.
+//! Each kind of operation is applied to each kind of large object, in a small and in a large virtual host. The further CPU
+//! time in the large one must be covered by its further steps.
 
 use crate::common::{self, Driver, Step, cpu_time, queue_name, topic};
 use bytes::Bytes;
 use quorate_machine::{
     Batch, ConsumerMode, DeadLetterRange, Declare, Envelope, MessageOptions, MqttConnect, MqttOp,
-    MqttOptions, Op, Origin, Publishes, RetainedChange, SeekTo, Settlement, ShardOp, Start, Verdict,
+    MqttOptions, Op, Origin, Publishes, RetainedChange, SeekTo, Settlement, Start, Verdict, VhostOp,
 };
 use quorate_topology::{Declaration, Settings};
 use quorate_types::mqtt::{
@@ -33,7 +33,7 @@ const QUEUES: [&str; 9] =
 /// The levels of a long topic name.
 const LEVELS: u64 = 120;
 
-struct LargeShard {
+struct LargeVhost {
     driver: Driver,
     session: SessionId,
     size: u64,
@@ -53,18 +53,18 @@ struct Work {
     steps: u64,
 }
 
-impl LargeShard {
+impl LargeVhost {
     fn new(size: u64) -> Self {
-        // With small pages, the small shard has packed ones too.
+        // With small pages, the small virtual host has packed ones too.
         let mut driver =
-            Driver::with_limits(common::SHARD, Limits { page_records_max: 16, ..Limits::default() });
+            Driver::with_limits(common::VHOST, Limits { page_records_max: 16, ..Limits::default() });
         let session = driver.open_node_session(1, 1);
-        let mut shard = Self { driver, session, size };
+        let mut vhost = Self { driver, session, size };
 
-        shard.add_queues();
-        shard.add_devices();
-        shard.driver.machine.take_changes();
-        shard
+        vhost.add_queues();
+        vhost.add_devices();
+        vhost.driver.machine.take_changes();
+        vhost
     }
 
     fn run(&mut self, op: impl Into<Op>) {
@@ -148,7 +148,7 @@ impl LargeShard {
             self.run(subscribe(absent, &format!("d/{}/z", levels.join("/")), Qos::AtMostOnce));
         }
         self.run(subscribe(absent, "d/#", Qos::AtLeastOnce));
-        self.run(ShardOp::Detach { consumer: absent, written: 0, is_lost: false });
+        self.run(VhostOp::Detach { consumer: absent, written: 0, is_lost: false });
     }
 
     fn trials(&self) -> Vec<Trial> {
@@ -202,20 +202,20 @@ impl LargeShard {
         let to_start = || SeekTo::Start(Start::Offset(0));
 
         let mut ops = vec![
-            ShardOp::Purge { queue: queue(), before: None },
-            ShardOp::Purge { queue: queue(), before: Some(u64::MAX) },
-            ShardOp::Seek { queue: queue(), to: to_start() },
-            ShardOp::PreviewSeek { queue: queue(), to: to_start() },
-            ShardOp::Mark { queue: queue(), mark: common::mark("m") },
-            ShardOp::SetPaused { queue: queue(), paused: true, user: None },
-            ShardOp::RenewQueue { queue: queue(), is_poll: false },
-            ShardOp::Detach { consumer, written: u64::MAX, is_lost: false },
-            ShardOp::MakePassive { consumer },
-            ShardOp::SetCredit { consumer, credit: 10_000 },
-            ShardOp::Cancel { topic: topic(source), offset: 20 },
-            ShardOp::DeleteTopic { topic: topic(source), if_unused: false },
-            ShardOp::Unbind { topic: topic(source), queue: queue(), selector: common::selector("x") },
-            ShardOp::BindTopic {
+            VhostOp::Purge { queue: queue(), before: None },
+            VhostOp::Purge { queue: queue(), before: Some(u64::MAX) },
+            VhostOp::Seek { queue: queue(), to: to_start() },
+            VhostOp::PreviewSeek { queue: queue(), to: to_start() },
+            VhostOp::Mark { queue: queue(), mark: common::mark("m") },
+            VhostOp::SetPaused { queue: queue(), paused: true, user: None },
+            VhostOp::RenewQueue { queue: queue(), is_poll: false },
+            VhostOp::Detach { consumer, written: u64::MAX, is_lost: false },
+            VhostOp::MakePassive { consumer },
+            VhostOp::SetCredit { consumer, credit: 10_000 },
+            VhostOp::Cancel { topic: topic(source), offset: 20 },
+            VhostOp::DeleteTopic { topic: topic(source), if_unused: false },
+            VhostOp::Unbind { topic: topic(source), queue: queue(), selector: common::selector("x") },
+            VhostOp::BindTopic {
                 from: topic("full"),
                 to: topic(source),
                 selectors: vec![common::selector("#")],
@@ -223,7 +223,7 @@ impl LargeShard {
         ];
 
         for mode in [ConsumerMode::Normal, ConsumerMode::Exclusive, ConsumerMode::Passive] {
-            ops.push(ShardOp::Attach {
+            ops.push(VhostOp::Attach {
                 consumer: self.consumer(999),
                 queue: queue(),
                 credit: 100,
@@ -236,7 +236,7 @@ impl LargeShard {
         for verdict in [Verdict::Ack, Verdict::Nack, Verdict::Reject] {
             let ranges =
                 [0, LARGE].map(|last| Settlement { first: 0, last, attempt: 1, verdict, failure: None });
-            ops.extend(ranges.map(|range| ShardOp::Settle { consumer, settlements: vec![range] }));
+            ops.extend(ranges.map(|range| VhostOp::Settle { consumer, settlements: vec![range] }));
         }
 
         let evicting = Settings::new().overflow("drop-head");
@@ -259,7 +259,7 @@ impl LargeShard {
         ops.into_iter().map(Op::from).chain(others).collect()
     }
 
-    /// Applies an operation to a copy of the shard.
+    /// Applies an operation to a copy of the virtual host.
     fn measure(&self, trial: &Trial) -> Work {
         let mut machine = self.driver.machine.clone();
         let mut apply = |number: u64, op: Op, block: Bytes, after_ms: u64| {
@@ -282,12 +282,12 @@ impl LargeShard {
         };
 
         // The copy shares the filters of a session with the original until they change.
-        if matches!(trial.op, Op::Shard(ShardOp::Mqtt(_))) {
+        if matches!(trial.op, Op::Vhost(VhostOp::Mqtt(_))) {
             apply(0, subscribe(self.consumer(100), "own", Qos::AtMostOnce).into(), Bytes::new(), 0);
         } else {
             apply(
                 0,
-                ShardOp::RenewQueue { queue: queue_name("full"), is_poll: false }.into(),
+                VhostOp::RenewQueue { queue: queue_name("full"), is_poll: false }.into(),
                 Bytes::new(),
                 0,
             );
@@ -354,8 +354,8 @@ fn retain(consumer: ConsumerId, routing_key: &str) -> (MqttOp, Bytes) {
 #[test]
 #[ignore = "run by `cargo xtask check properties`"]
 fn work_of_no_operation_grows_faster_than_its_steps() {
-    let small = LargeShard::new(SMALL);
-    let large = LargeShard::new(LARGE);
+    let small = LargeVhost::new(SMALL);
+    let large = LargeVhost::new(LARGE);
     let (publish, fragment) = common::publish("fan-out", &[("x", 1)]);
     let reference = Trial::new("reference", publish.into(), fragment);
 
@@ -363,7 +363,7 @@ fn work_of_no_operation_grows_faster_than_its_steps() {
     let mut failures = Vec::new();
     for trial in large.trials() {
         // A packet can have thousands of filters. The leader spreads them over entries by their estimates.
-        if matches!(trial.op, Op::Shard(ShardOp::Mqtt(_))) {
+        if matches!(trial.op, Op::Vhost(VhostOp::Mqtt(_))) {
             let estimate = large.driver.machine.steps_of(&trial.op);
             let steps = large.measure(&trial).steps;
             failures.extend(
@@ -378,7 +378,7 @@ fn work_of_no_operation_grows_faster_than_its_steps() {
                 unit = large.measure(&reference);
             }
 
-            let [before, after] = [&small, &large].map(|shard| shard.measure(&trial));
+            let [before, after] = [&small, &large].map(|vhost| vhost.measure(&trial));
             let steps = u32::try_from(after.steps.saturating_sub(before.steps) + FREE_STEPS).unwrap();
             let allowed = before.time * SLOWDOWN_MAX
                 + unit.time * steps / u32::try_from(unit.steps).unwrap() * STEP_TOLERANCE;

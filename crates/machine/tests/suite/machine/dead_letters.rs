@@ -1,14 +1,14 @@
 //! Tests of the dead letters that a queue retains.
 
-use crate::common::{self, Driver, SHARD, bind, bind_from, queue_name, selector, topic};
-use quorate_machine::{Answer, DeadLetterRange, Op, SeekTo, ShardOp, Start, Verdict};
+use crate::common::{self, Driver, VHOST, bind, bind_from, queue_name, selector, topic};
+use quorate_machine::{Answer, DeadLetterRange, Op, SeekTo, Start, Verdict, VhostOp};
 use quorate_topology::QueueConfig;
 use quorate_types::{Limits, SessionId};
 
 /// Creates 20 dead letters, each in its own block, with a budget of 4 transitions per entry. They stay in queue
 /// `s`, or wait in queue `triage` if `use_topic` is set.
 fn twenty_dead_letters(use_topic: bool) -> (Driver, SessionId) {
-    let mut driver = Driver::with_limits(SHARD, Limits { transitions_max: 4, ..Limits::default() });
+    let mut driver = Driver::with_limits(VHOST, Limits { transitions_max: 4, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
     driver.create_topic(session, "t");
     driver.create_topic(session, "failed");
@@ -63,13 +63,13 @@ fn one_wide_range_selects_exactly_the_dead_letters_up_to_its_end() {
 
 #[test]
 fn seek_removes_dead_letters_of_messages_that_were_routed_twice() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     driver.subscribe(session, "s", "t", "#");
     driver.publish(session, "t", &[("a", 5)]);
     driver.run_ok(
         session,
-        ShardOp::Unbind { topic: topic("t"), queue: queue_name("s"), selector: selector("#") },
+        VhostOp::Unbind { topic: topic("t"), queue: queue_name("s"), selector: selector("#") },
     );
     driver.run_ok(session, bind_from("t", "s", &["#"], Start::Offset(0)));
     // Offsets 0 to 4 are now at positions 0 to 4, and again at positions 5 to 9.
@@ -77,7 +77,7 @@ fn seek_removes_dead_letters_of_messages_that_were_routed_twice() {
     driver.settle(consumer, 0, 4, 1, Verdict::Reject);
     driver.settle(consumer, 6, 6, 1, Verdict::Reject);
     assert_eq!(driver.queue("s").counters.dead, 6);
-    driver.run_ok(session, ShardOp::Seek { queue: queue_name("s"), to: SeekTo::Start(Start::Offset(3)) });
+    driver.run_ok(session, VhostOp::Seek { queue: queue_name("s"), to: SeekTo::Start(Start::Offset(3)) });
     assert_eq!(driver.queue("s").counters.dead, 4, "offsets 3 and 4 are delivered again");
     driver.check();
 }

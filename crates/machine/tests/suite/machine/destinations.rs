@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_machine::{
-    Appended, DeadLetterRange, KeyHash, MessageOptions, NewMessage, Op, PublishBatch, ShardOp, VhostSetting,
+    Appended, DeadLetterRange, KeyHash, MessageOptions, NewMessage, Op, PublishBatch, VhostOp, VhostSetting,
 };
 use quorate_topology::{BacklogLimit, QueueConfig, QueueType, Routing, TopicConfig};
 use quorate_types::{Reason, SessionId};
@@ -25,7 +25,7 @@ struct Host {
 impl Host {
     /// Has the topic `t` with these settings, and the topic `dead`.
     fn new(config: TopicConfig) -> Self {
-        let (driver, session) = Driver::shard();
+        let (driver, session) = Driver::vhost();
         let mut host = Self { driver, session };
 
         host.run(common::create_topic("t", config));
@@ -67,7 +67,7 @@ impl Host {
         });
 
         let (publishes, fragment) = batch.encode();
-        let step = Step { fragment, ..self.driver.step(self.session, ShardOp::Publish(publishes)) };
+        let step = Step { fragment, ..self.driver.step(self.session, VhostOp::Publish(publishes)) };
         common::appended(&self.driver.run_step(&step).0).clone()
     }
 
@@ -100,7 +100,7 @@ impl Host {
                 payload_bytes: None,
             });
             self.driver
-                .run_leader(ShardOp::MoveDeadLetters { queue: pending.queue, runs: runs.collect() })
+                .run_leader(VhostOp::MoveDeadLetters { queue: pending.queue, runs: runs.collect() })
                 .0
                 .unwrap();
         }
@@ -148,7 +148,7 @@ fn dead_letter_waits_for_its_destinations_and_reaches_each_once() {
         "archive",
         TopicConfig { retention_age: Some(HOUR), ..Default::default() },
     ));
-    host.run(ShardOp::BindTopic {
+    host.run(VhostOp::BindTopic {
         from: topic("dead"),
         to: topic("archive"),
         selectors: vec![common::selector("#")],
@@ -160,7 +160,7 @@ fn dead_letter_waits_for_its_destinations_and_reaches_each_once() {
             [host.routed("small"), host.routed("large"), host.driver.topic_view("archive").messages],
             [expected; 3]
         );
-        host.run(ShardOp::Purge { queue: queue_name("small"), before: None });
+        host.run(VhostOp::Purge { queue: queue_name("small"), before: None });
     }
     assert_eq!(host.driver.queue("source").counters.dead, 0);
 }
@@ -287,7 +287,7 @@ fn delayed_message_follows_the_bindings_at_its_due_time() {
     assert_eq!(host.routed("late"), 3);
 
     assert_eq!(host.refusal(common::delete_queue("amq.delayed.t")), Some(Reason::InvalidArgument));
-    host.run(ShardOp::DeleteTopic { topic: topic("t"), if_unused: false });
+    host.run(VhostOp::DeleteTopic { topic: topic("t"), if_unused: false });
     assert!(host.driver.state().queue_state("amq.delayed.t").is_none());
 }
 
@@ -369,7 +369,7 @@ fn quorum_queue_delivers_two_urgent_messages_for_each_normal_one() {
 #[test]
 fn queue_limit_counts_streams_but_no_internal_queues() {
     let mut host = Host::new(TopicConfig { has_delays: true, ..Default::default() });
-    host.run(ShardOp::ConfigureVhost(vec![VhostSetting::QueuesMax(Some(1))]));
+    host.run(VhostOp::ConfigureVhost(vec![VhostSetting::QueuesMax(Some(1))]));
     host.run(common::create_topic("amq.stream.s", TopicConfig::default()));
     host.wait(0);
 
@@ -389,7 +389,7 @@ fn retry_keeps_the_order_and_stores_each_message_in_a_stream_once() {
         "amq.stream.s",
         TopicConfig { retention_age: Some(HOUR), ..Default::default() },
     ));
-    host.run(ShardOp::BindTopic {
+    host.run(VhostOp::BindTopic {
         from: topic("dead"),
         to: topic("amq.stream.s"),
         selectors: vec![common::selector("#")],
@@ -402,7 +402,7 @@ fn retry_keeps_the_order_and_stores_each_message_in_a_stream_once() {
         "amq.stream.s",
         QueueConfig { queue_type: QueueType::StreamReader, ..Default::default() },
     );
-    host.run(ShardOp::Purge { queue: queue_name("small"), before: None });
+    host.run(VhostOp::Purge { queue: queue_name("small"), before: None });
     host.publish(1, MessageOptions::default(), BODY);
     host.wait(10);
 
@@ -436,7 +436,7 @@ fn delayed_duplicate_does_not_pass_a_topic_that_deduplicates() {
         content: Some(DELAYED_BODY.into()),
         payload_bytes: None,
     };
-    host.driver.run_leader(ShardOp::MoveDeadLetters { queue, runs: vec![first_two] }).0.unwrap();
+    host.driver.run_leader(VhostOp::MoveDeadLetters { queue, runs: vec![first_two] }).0.unwrap();
     host.wait(0);
 
     let removals = host.driver.state().stats(0).removals;
@@ -464,7 +464,7 @@ fn due_messages_enter_a_full_queue_until_it_is_far_over_its_limit() {
         host.run(common::create_topic("other", TopicConfig { has_delays: true, ..Default::default() }));
         assert_eq!(host.offer("other", 1).refused, []);
 
-        host.run(ShardOp::Purge { queue: queue_name("full"), before: Some(1) });
+        host.run(VhostOp::Purge { queue: queue_name("full"), before: Some(1) });
         assert_eq!(host.offer("t", 2).refused, []);
     }
 }
@@ -509,7 +509,7 @@ fn dead_letter_waits_after_its_delay_unless_another_queue_has_it() {
     for has_other_queue in [false, true] {
         let mut host = Host::new(TopicConfig::default());
         host.run(common::create_topic("later", TopicConfig { has_delays: true, ..Default::default() }));
-        host.run(ShardOp::BindTopic {
+        host.run(VhostOp::BindTopic {
             from: topic("dead"),
             to: topic("later"),
             selectors: vec![common::selector("#")],
@@ -548,7 +548,7 @@ fn dead_letter_for_two_busy_queues_is_not_overtaken_forever() {
 
     // The first queue fills up again, and then has no consumer. It takes only one message too many.
     for (name, unmoved) in [("first", 10), ("second", 9), ("second", 9)] {
-        host.run(ShardOp::Purge { queue: queue_name(name), before: None });
+        host.run(VhostOp::Purge { queue: queue_name(name), before: None });
         host.wait(0);
         host.offer(name, 1);
         assert_eq!(host.driver.queue("source").dead_letters.unmoved, unmoved);
@@ -588,7 +588,7 @@ fn dead_letter_enters_no_delay_that_leads_nowhere() {
         };
         let queue = host.driver.queue("source").id;
 
-        host.driver.run_leader(ShardOp::MoveDeadLetters { queue, runs: vec![read] }).0.unwrap();
+        host.driver.run_leader(VhostOp::MoveDeadLetters { queue, runs: vec![read] }).0.unwrap();
         assert_eq!(host.driver.queue("source").dead_letters.stall, stall);
     }
 }
@@ -602,7 +602,7 @@ fn dead_letters_continue_when_the_full_queue_is_unbound() {
     host.publish(3, MessageOptions::default(), BODY);
     host.wait(10);
 
-    host.run(ShardOp::Unbind {
+    host.run(VhostOp::Unbind {
         topic: topic("dead"),
         queue: queue_name("small"),
         selector: common::selector("#"),
@@ -648,7 +648,7 @@ fn waiting_dead_letters_name_their_obstacle_and_need_no_work() {
         (None, false)
     );
 
-    host.run(ShardOp::Purge { queue: queue_name("small"), before: None });
+    host.run(VhostOp::Purge { queue: queue_name("small"), before: None });
     let next = host.driver.state().pending_dead_letters(None, 10_000).unwrap();
     assert!(next.runs.iter().map(|run| run.count).sum::<u64>() < 100, "the leader reads far more than fits");
 }
@@ -670,7 +670,7 @@ fn proposal_from_before_a_change_lets_no_dead_letter_overtake() {
         let change = if is_unrouted {
             common::bind("dead", "small", "#")
         } else {
-            ShardOp::Purge { queue: queue_name("small"), before: None }.into()
+            VhostOp::Purge { queue: queue_name("small"), before: None }.into()
         };
 
         let before = host.routed("small");
@@ -730,7 +730,7 @@ fn host_with_destinations(destinations: &[Destination]) -> Host {
         let name = format!("t{number}");
         let retention_age = (number % 2 == 1).then_some(HOUR);
         host.run(common::create_topic(&name, TopicConfig { retention_age, ..Default::default() }));
-        host.run(ShardOp::BindTopic {
+        host.run(VhostOp::BindTopic {
             from: topic("dead"),
             to: topic(&name),
             selectors: vec![common::selector("#")],
@@ -756,7 +756,7 @@ fn host_with_window(destinations: &[Destination], retention_age: Option<Duration
     ));
 
     for (from, to) in [("t", "once"), ("once", "dead"), ("dead", "amq.stream.s")] {
-        host.run(ShardOp::BindTopic {
+        host.run(VhostOp::BindTopic {
             from: topic(from),
             to: topic(to),
             selectors: vec![common::selector("#")],
@@ -781,7 +781,7 @@ proptest! {
 
         for (is_forwarded, id, purged) in steps {
             if purged < destinations.len() {
-                host.run(ShardOp::Purge { queue: queue_name(&format!("q{purged}")), before: None });
+                host.run(VhostOp::Purge { queue: queue_name(&format!("q{purged}")), before: None });
             }
             for (number, (_, max)) in destinations.iter().enumerate() {
                 if host.driver.queue(&format!("q{number}")).counters.ready < *max {
@@ -811,7 +811,7 @@ proptest! {
     ) {
         let mut host = host_with_destinations(&destinations);
         let queues: Vec<_> = (0..destinations.len()).map(|number| format!("q{number}")).collect();
-        let purge = |name: &str| ShardOp::Purge { queue: queue_name(name), before: None };
+        let purge = |name: &str| VhostOp::Purge { queue: queue_name(name), before: None };
         let mut published = 0;
 
         for (count, purged, millis) in steps {

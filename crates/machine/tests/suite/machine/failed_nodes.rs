@@ -1,7 +1,7 @@
 //! Tests of the consumers of a node that has failed, while its session is still open.
 
 use crate::common::{self, Driver, bind, create_queue, identity, positions, queue_name};
-use quorate_machine::{ConsumerIdentity, ConsumerMode, Effect, NodeFailure, SessionOp, ShardOp};
+use quorate_machine::{ConsumerIdentity, ConsumerMode, Effect, NodeFailure, SessionOp, VhostOp};
 use quorate_topology::QueueConfig;
 use quorate_types::{ConsumerId, Limits, SessionId};
 
@@ -13,7 +13,7 @@ struct TwoNodes {
 
 impl TwoNodes {
     fn new(config: QueueConfig, limits: Limits) -> Self {
-        let mut driver = Driver::with_limits(common::SHARD, limits);
+        let mut driver = Driver::with_limits(common::VHOST, limits);
         let failing = driver.open_node_session(1, 1);
         let healthy = driver.open_node_session(2, 1);
 
@@ -25,7 +25,7 @@ impl TwoNodes {
 
     fn attach_to_failing(&mut self, number: u8, epoch: u64) -> ConsumerId {
         let consumer = ConsumerId { session: self.failing, number: number.into() };
-        let op = ShardOp::Attach {
+        let op = VhostOp::Attach {
             consumer,
             queue: queue_name("s"),
             credit: 100,

@@ -1,13 +1,13 @@
 //! Tests of the limits on forwarding messages from topic to topic.
 
-use crate::common::{self, Driver, SHARD, create_topic, reason, topic};
-use quorate_machine::{Op, ShardOp, Verdict};
+use crate::common::{self, Driver, VHOST, create_topic, reason, topic};
+use quorate_machine::{Op, Verdict, VhostOp};
 use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{Filter, Limits, Reason, SessionId};
 
 fn bind_topic(from: &str, to: &str, filters: &[&str]) -> Op {
     let selectors = filters.iter().map(|filter| Filter::parse(filter).unwrap().into()).collect();
-    Op::Shard(ShardOp::BindTopic { from: topic(from), to: topic(to), selectors })
+    Op::Vhost(VhostOp::BindTopic { from: topic(from), to: topic(to), selectors })
 }
 
 fn retain_all() -> TopicConfig {
@@ -26,7 +26,7 @@ fn topics(driver: &mut Driver, session: SessionId, count: usize) -> Vec<String> 
 
 #[test]
 fn work_of_a_publish_does_not_grow_with_bindings_that_it_does_not_match() {
-    let mut driver = Driver::with_limits(SHARD, Limits { steps_max: 100, ..Limits::default() });
+    let mut driver = Driver::with_limits(VHOST, Limits { steps_max: 100, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
     for name in topics(&mut driver, session, 300) {
         driver.run_ok(session, bind_topic("t0", &name, &[&name]));
@@ -41,7 +41,7 @@ fn work_of_a_publish_does_not_grow_with_bindings_that_it_does_not_match() {
 
 #[test]
 fn batch_along_too_long_a_chain_is_refused_as_a_whole() {
-    let mut driver = Driver::with_limits(SHARD, Limits { steps_max: 2_000, ..Limits::default() });
+    let mut driver = Driver::with_limits(VHOST, Limits { steps_max: 2_000, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
     for pair in topics(&mut driver, session, 300).windows(2) {
         driver.run_ok(session, bind_topic(&pair[0], &pair[1], &["#"]));
@@ -56,7 +56,7 @@ fn batch_along_too_long_a_chain_is_refused_as_a_whole() {
 /// The topology of NServiceBus: every endpoint is behind a chain of delay topics.
 #[test]
 fn hundreds_of_topics_can_follow_a_long_chain() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     let names = topics(&mut driver, session, 229);
     let (chain, endpoints) = names.split_at(29);
     for pair in chain.windows(2) {
@@ -74,8 +74,8 @@ fn hundreds_of_topics_can_follow_a_long_chain() {
 
 /// An operation that visited every topic or queue would use up the steps of the entry.
 #[test]
-fn work_of_declarations_does_not_grow_with_the_shard() {
-    let mut driver = Driver::with_limits(SHARD, Limits { steps_max: 300, ..Limits::default() });
+fn work_of_declarations_does_not_grow_with_the_vhost() {
+    let mut driver = Driver::with_limits(VHOST, Limits { steps_max: 300, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
     for name in topics(&mut driver, session, 300) {
         driver.subscribe(session, &name, "t0", &name);
@@ -84,7 +84,7 @@ fn work_of_declarations_does_not_grow_with_the_shard() {
     let ops = [
         create_topic("new", with_alternate("t1")),
         bind_topic("t2", "new", &["#"]),
-        Op::Shard(ShardOp::DeleteTopic { topic: topic("new"), if_unused: false }),
+        Op::Vhost(VhostOp::DeleteTopic { topic: topic("new"), if_unused: false }),
         create_topic("new", retain_all()),
     ];
     let steps = ops.map(|op| driver.step(session, op));
@@ -94,7 +94,7 @@ fn work_of_declarations_does_not_grow_with_the_shard() {
 
 #[test]
 fn bound_of_a_publish_counts_only_the_bindings_that_one_routing_key_can_match() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     topics(&mut driver, session, 2);
     for number in 0..100 {
         driver.subscribe(session, &format!("direct{number}"), "t0", &format!("key{number}"));
@@ -111,7 +111,7 @@ fn bound_of_a_publish_counts_only_the_bindings_that_one_routing_key_can_match() 
 
 #[test]
 fn message_reaches_each_topic_once_over_many_paths() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     let names = topics(&mut driver, session, 16);
     // Bind each topic to all later topics with overlapping filters, which creates thousands of paths.
     for (n, from) in names.iter().enumerate() {
@@ -128,7 +128,7 @@ fn message_reaches_each_topic_once_over_many_paths() {
 #[test]
 fn binding_limit_applies_to_each_operation_and_not_to_the_total() {
     let limits = Limits { bindings_max: 2, ..Limits::default() };
-    let mut driver = Driver::with_limits(SHARD, limits);
+    let mut driver = Driver::with_limits(VHOST, limits);
     let session = driver.open_node_session(1, 1);
     topics(&mut driver, session, 2);
     driver.run_ok(session, common::create_queue("s", QueueConfig::default()));
@@ -145,7 +145,7 @@ fn binding_limit_applies_to_each_operation_and_not_to_the_total() {
 
 #[test]
 fn dead_letter_stays_pending_if_a_new_binding_needs_its_headers() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     topics(&mut driver, session, 2);
     let config = QueueConfig { dead_letter_topic: Some(topic("t1")), ..QueueConfig::default() };
     driver.run_ok(session, common::create_queue("s", config));

@@ -1,6 +1,6 @@
 //! Tests of a key-ordered queue whose backlog is longer than its key window.
 
-use crate::common::{self, Driver, SHARD};
+use crate::common::{self, Driver, VHOST};
 use crate::properties::backup::backup_and_restore;
 use quorate_machine::{KeyHash, MessageOptions, Verdict};
 use quorate_topology::{QueueConfig, QueueKind};
@@ -8,7 +8,7 @@ use quorate_types::{ConsumerId, Limits, SessionId};
 
 fn key_ordered_with_window(runs: u32) -> (Driver, SessionId) {
     let mut driver = Driver::with_limits(
-        SHARD,
+        VHOST,
         Limits { key_window_runs_max: runs, page_records_max: 4, ..Limits::default() },
     );
     let session = driver.open_node_session(1, 1);

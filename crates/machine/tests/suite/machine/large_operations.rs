@@ -4,9 +4,9 @@
 //! also hold between those entries.
 
 use crate::common::{
-    self, Driver, SHARD, bind, bind_from, create_topic, positions, queue_name, route_by_routing_key, topic,
+    self, Driver, VHOST, bind, bind_from, create_topic, positions, queue_name, route_by_routing_key, topic,
 };
-use quorate_machine::{Answer, Effect, MessageOptions, Op, SeekTo, SessionOp, ShardOp, Start, Verdict};
+use quorate_machine::{Answer, Effect, MessageOptions, Op, SeekTo, SessionOp, Start, Verdict, VhostOp};
 use quorate_topology::{BacklogLimit, QueueConfig, TopicConfig, WhenFull};
 use quorate_types::{ConsumerId, Limits, SessionId};
 use std::time::Duration;
@@ -18,7 +18,7 @@ const LEASE_MS: u64 = 10_000;
 
 /// Creates a topic `t` and a queue `s` that selects routing key `a`.
 fn setup() -> (Driver, SessionId) {
-    let (mut driver, session) = Driver::shard_with(common::without_send_window());
+    let (mut driver, session) = Driver::vhost_with(common::without_send_window());
     driver.create_topic(session, "t");
     let config =
         QueueConfig { lease_timeout: Some(Duration::from_millis(LEASE_MS)), ..common::without_backoff() };
@@ -118,7 +118,7 @@ fn queue_can_be_deleted_while_leases_of_a_dead_node_are_requeued() {
 #[test]
 fn ending_session_is_forgotten_when_its_last_queue_is_deleted() {
     let limits = Limits { transitions_max: 1, ..Limits::default() };
-    let mut driver = Driver::with_limits(SHARD, limits);
+    let mut driver = Driver::with_limits(VHOST, limits);
     let (session, other) = (driver.open_node_session(1, 1), driver.open_node_session(2, 1));
     let config =
         QueueConfig { lease_timeout: Some(Duration::from_millis(LEASE_MS)), ..QueueConfig::default() };
@@ -132,7 +132,7 @@ fn ending_session_is_forgotten_when_its_last_queue_is_deleted() {
 
 #[test]
 fn overdue_tasks_run_in_the_same_order_after_a_snapshot() {
-    let mut driver = Driver::with_limits(SHARD, Limits { transitions_max: 1, ..Limits::default() });
+    let mut driver = Driver::with_limits(VHOST, Limits { transitions_max: 1, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
     for (name, age) in [("later", 2_000), ("sooner", 1_000)] {
         let config =
@@ -155,7 +155,7 @@ fn messages_are_not_delivered_while_being_purged() {
     driver.create_topic(session, "u");
     driver.run_ok(session, bind("u", "s", "a"));
     publish_separate_runs(&mut driver, session, "u");
-    driver.run_ok(session, ShardOp::Purge { queue: queue_name("s"), before: None });
+    driver.run_ok(session, VhostOp::Purge { queue: queue_name("s"), before: None });
     assert_ne!(driver.queue("s").counters.ready, 0, "the purge must still be in progress");
     driver.publish(session, "u", &[("a", 1)]);
     let (first, effects) = driver.attach(session, 1, "s", 10);
@@ -170,7 +170,7 @@ fn large_purge_spares_messages_that_are_requeued_later() {
     let (mut driver, session) = setup();
     (0..3).for_each(|_| drop(driver.publish(session, "t", &[("a", 10_000)])));
     let (consumer, _) = driver.attach(session, 1, "s", 5);
-    let (reply, _) = driver.run(session, ShardOp::Purge { queue: queue_name("s"), before: None });
+    let (reply, _) = driver.run(session, VhostOp::Purge { queue: queue_name("s"), before: None });
     assert!(matches!(reply, Ok(Answer::Purged { .. })));
     finish_timer_tasks(&mut driver);
     let counters = driver.queue("s").counters;
@@ -186,7 +186,7 @@ fn large_purge_before_a_position_counts_each_message_once_and_keeps_later_messag
     let (mut driver, session) = setup();
     publish_separate_runs(&mut driver, session, "t");
     let purge = |driver: &mut Driver, position| {
-        let reply = driver.run(session, ShardOp::Purge { queue: queue_name("s"), before: Some(position) }).0;
+        let reply = driver.run(session, VhostOp::Purge { queue: queue_name("s"), before: Some(position) }).0;
         driver.check();
         reply
     };
@@ -209,9 +209,9 @@ fn large_purge_before_a_position_counts_each_message_once_and_keeps_later_messag
 fn purge_before_a_position_does_not_shorten_a_seek() {
     let (mut driver, session) = setup();
     publish_separate_runs(&mut driver, session, "t");
-    driver.run_ok(session, ShardOp::Seek { queue: queue_name("s"), to: SeekTo::Start(Start::Latest) });
+    driver.run_ok(session, VhostOp::Seek { queue: queue_name("s"), to: SeekTo::Start(Start::Latest) });
     assert!(driver.queue("s").counters.ready > 1, "the seek must still be in progress");
-    let (reply, _) = driver.run(session, ShardOp::Purge { queue: queue_name("s"), before: Some(MANY - 1) });
+    let (reply, _) = driver.run(session, VhostOp::Purge { queue: queue_name("s"), before: Some(MANY - 1) });
     assert_eq!(reply, Ok(Answer::Purged { messages: 0 }));
     finish_timer_tasks(&mut driver);
     assert_eq!(driver.queue("s").counters.purged, MANY);
@@ -232,7 +232,7 @@ fn one_settle_of_many_leases_settles_each_once() {
 
 #[test]
 fn large_backfill_proceeds_in_steps_and_keeps_order() {
-    let (mut driver, session) = Driver::shard_with(common::without_send_window());
+    let (mut driver, session) = Driver::vhost_with(common::without_send_window());
     let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
     driver.run_ok(session, create_topic("t", config));
     (0..MANY).for_each(|_| drop(driver.publish(session, "t", &[("a", 1)])));
@@ -267,7 +267,7 @@ fn large_backfill_proceeds_in_steps_and_keeps_order() {
 #[test]
 #[ignore = "run by `cargo xtask check properties`"]
 fn large_seek_pauses_delivery_and_then_delivers_in_order() {
-    let (mut driver, session) = Driver::shard_with(common::without_send_window());
+    let (mut driver, session) = Driver::vhost_with(common::without_send_window());
     let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
     driver.run_ok(session, create_topic("t", config));
     driver.run_ok(session, create_topic("letters", TopicConfig::default()));
@@ -285,7 +285,7 @@ fn large_seek_pauses_delivery_and_then_delivers_in_order() {
     let acked = driver.queue("s").counters.acked;
 
     let (reply, _) =
-        driver.run(session, ShardOp::Seek { queue: queue_name("s"), to: SeekTo::Start(Start::Offset(10)) });
+        driver.run(session, VhostOp::Seek { queue: queue_name("s"), to: SeekTo::Start(Start::Offset(10)) });
     assert_eq!(reply, Ok(Answer::Purged { messages: MANY - acked }));
     driver.check();
     assert_ne!(driver.queue("s").counters.leased, 0, "one entry must not remove all leases");
@@ -297,7 +297,7 @@ fn large_seek_pauses_delivery_and_then_delivers_in_order() {
         let (result, _) = driver.settle(second, 0, MANY, 1, verdict);
         assert_eq!(result.settled, 0);
     }
-    driver.run_ok(session, ShardOp::Detach { consumer: first, written: u64::MAX, is_lost: false });
+    driver.run_ok(session, VhostOp::Detach { consumer: first, written: u64::MAX, is_lost: false });
     driver.check();
     assert_eq!(driver.reloaded().image(), driver.machine.image());
     let (_, effects) = finish_timer_tasks(&mut driver);
@@ -313,11 +313,11 @@ fn large_seek_pauses_delivery_and_then_delivers_in_order() {
 fn seek_and_purge_during_a_seek_leave_consistent_counters() {
     let (mut driver, session) = setup();
     many_leases(&mut driver, session);
-    let seek = |to| Op::Shard(ShardOp::Seek { queue: queue_name("s"), to: SeekTo::Start(to) });
+    let seek = |to| Op::Vhost(VhostOp::Seek { queue: queue_name("s"), to: SeekTo::Start(to) });
     drop(driver.run(session, seek(Start::Offset(0))));
     drop(driver.run(session, seek(Start::Offset(1))));
     driver.check();
-    drop(driver.run(session, ShardOp::Purge { queue: queue_name("s"), before: None }));
+    drop(driver.run(session, VhostOp::Purge { queue: queue_name("s"), before: None }));
     driver.check();
     while driver.state().has_scan() || driver.machine.next_due().is_some_and(|at| at.get() <= driver.time) {
         finish_timer_tasks(&mut driver);
@@ -340,7 +340,7 @@ fn mark_over_budget_falls_back_to_the_oldest_retained_offset() {
     driver.run_ok(session, create_topic("u", config));
     driver.publish(session, "u", &[("a", 7)]);
     driver.run_ok(session, bind("u", "s", "#"));
-    let mark = |name: &str| Op::Shard(ShardOp::Mark { queue: queue_name("s"), mark: common::mark(name) });
+    let mark = |name: &str| Op::Vhost(VhostOp::Mark { queue: queue_name("s"), mark: common::mark(name) });
     let marked = |driver: &Driver| {
         let marks = driver.queue("s").marks;
         marks
@@ -372,8 +372,8 @@ fn mark_during_purge() -> u64 {
     driver.publish(session, "u", &[("a", 3)]);
     let (consumer, _) = driver.attach(session, 1, "v", 2);
     driver.settle(consumer, 0, 1, 1, Verdict::Ack);
-    let mark = Op::Shard(ShardOp::Mark { queue: queue_name("v"), mark: common::mark("m") });
-    let steps = [Op::Shard(ShardOp::Purge { queue: queue_name("s"), before: None }), mark]
+    let mark = Op::Vhost(VhostOp::Mark { queue: queue_name("v"), mark: common::mark("m") });
+    let steps = [Op::Vhost(VhostOp::Purge { queue: queue_name("s"), before: None }), mark]
         .map(|op| driver.step(session, op));
     driver.apply(&steps);
     driver.check();
@@ -408,7 +408,7 @@ fn overflow_during_purge() -> (u64, u64) {
     }
     ["a", "c"].iter().for_each(|to| drop(driver.publish(session, to, &[("a", 1)])));
     let steps = [
-        driver.step(session, ShardOp::Purge { queue: queue_name("s"), before: None }),
+        driver.step(session, VhostOp::Purge { queue: queue_name("s"), before: None }),
         driver.publish_step(session, "a", &[("a", 1)]),
         driver.publish_step(session, "c", &[("a", 1)]),
     ];
@@ -448,7 +448,7 @@ fn create_full_queue(driver: &mut Driver, session: SessionId, name: &str, from: 
 #[test]
 #[ignore = "run by `cargo xtask check properties`"]
 fn dead_letter_cycle_of_full_queues_ends_and_drops_nothing() {
-    let (mut driver, session) = Driver::shard_with(common::without_send_window());
+    let (mut driver, session) = Driver::vhost_with(common::without_send_window());
     ["a", "b"].iter().for_each(|name| driver.create_topic(session, name));
     create_full_queue(&mut driver, session, "one", "a", "b");
     create_full_queue(&mut driver, session, "two", "b", "a");
@@ -465,7 +465,7 @@ fn dead_letter_cycle_of_full_queues_ends_and_drops_nothing() {
 
 #[test]
 fn backfill_with_a_backlog_limit_drops_the_oldest_in_steps() {
-    let (mut driver, session) = Driver::shard_with(common::without_send_window());
+    let (mut driver, session) = Driver::vhost_with(common::without_send_window());
     let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
     driver.run_ok(session, create_topic("t", config));
     (0..MANY).for_each(|_| drop(driver.publish(session, "t", &[("a", 3)])));

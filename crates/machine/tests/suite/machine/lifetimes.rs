@@ -2,7 +2,7 @@
 
 use crate::common::{self, Driver, bind, create_queue, delete_queue, queue_name, reason};
 use crate::properties::backup::backup_and_restore;
-use quorate_machine::{Answer, ConsumerMode, DeleteConditions, Op, SessionOp, ShardOp, Verdict};
+use quorate_machine::{Answer, ConsumerMode, DeleteConditions, Op, SessionOp, Verdict, VhostOp};
 use quorate_topology::{Lifetime, Owner, QueueConfig};
 use quorate_types::{ConsumerId, Limits, Reason, SessionId};
 use std::time::Duration;
@@ -16,9 +16,9 @@ fn owned_by(session: SessionId) -> Lifetime {
     Lifetime { owner: Some(Owner { session, connection: 1 }), ..Lifetime::default() }
 }
 
-/// Creates a shard with these limits, a node session, and a topic `t`.
-fn shard_with(limits: Limits) -> (Driver, SessionId) {
-    let (mut driver, session) = Driver::shard_with(limits);
+/// Creates a virtual host with these limits, a node session, and a topic `t`.
+fn vhost_with(limits: Limits) -> (Driver, SessionId) {
+    let (mut driver, session) = Driver::vhost_with(limits);
     driver.create_topic(session, "t");
     (driver, session)
 }
@@ -43,7 +43,7 @@ fn names(driver: &Driver) -> Vec<String> {
 
 #[test]
 fn deletions_beyond_the_work_of_one_entry_continue_in_ticks() {
-    let (mut driver, session) = shard_with(Limits { steps_max: 1_000, ..Limits::default() });
+    let (mut driver, session) = vhost_with(Limits { steps_max: 1_000, ..Limits::default() });
     for number in 0..20 {
         subscribe(&mut driver, session, &format!("owned{number}"), owned_by(session));
         subscribe(&mut driver, session, &format!("used{number}"), owned_by(session));
@@ -66,14 +66,14 @@ fn deletions_beyond_the_work_of_one_entry_continue_in_ticks() {
 
 #[test]
 fn every_detach_that_an_entry_accepts_deletes_its_queue_in_that_entry() {
-    let (mut driver, session) = shard_with(Limits { steps_max: 1_000, ..Limits::default() });
+    let (mut driver, session) = vhost_with(Limits { steps_max: 1_000, ..Limits::default() });
     for number in 0..30 {
         subscribe(&mut driver, session, &format!("s{number}"), WHEN_UNUSED);
         driver.attach(session, number, &format!("s{number}"), 1);
     }
 
     let detach =
-        |number| ShardOp::Detach { consumer: ConsumerId { session, number }, written: 0, is_lost: false };
+        |number| VhostOp::Detach { consumer: ConsumerId { session, number }, written: 0, is_lost: false };
     let steps: Vec<_> = (0..30).map(|number| driver.step(session, detach(number))).collect();
     let accepted = driver.apply(&steps).replies.iter().filter(|reply| reply.is_ok()).count();
 
@@ -83,7 +83,7 @@ fn every_detach_that_an_entry_accepts_deletes_its_queue_in_that_entry() {
 
 #[test]
 fn queue_expires_only_after_all_its_expired_messages_are_dead_lettered() {
-    let (mut driver, session) = shard_with(Limits { transitions_max: 3, ..Limits::default() });
+    let (mut driver, session) = vhost_with(Limits { transitions_max: 3, ..Limits::default() });
     driver.create_topic(session, "due");
     driver.subscribe(session, "worker", "due", "#");
 
@@ -110,7 +110,7 @@ fn queue_expires_only_after_all_its_expired_messages_are_dead_lettered() {
 
 #[test]
 fn restore_drops_owned_queues_and_gives_the_others_their_full_lifetime() {
-    let (mut driver, session) = shard_with(Limits::default());
+    let (mut driver, session) = vhost_with(Limits::default());
     subscribe(&mut driver, session, "owned", owned_by(session));
     subscribe(&mut driver, session, "used", WHEN_UNUSED);
     subscribe(&mut driver, session, "expiring", EXPIRING);
@@ -121,7 +121,7 @@ fn restore_drops_owned_queues_and_gives_the_others_their_full_lifetime() {
     }
     driver.advance(59_000);
 
-    // The restored shard has a node session with the same ID as the owner's.
+    // The restored virtual host has a node session with the same ID as the owner's.
     let (mut restored, _) = backup_and_restore(&driver, 2, 10);
     assert_eq!(restored.machine.node_sessions()[0].session, session);
     assert_eq!(names(&restored), ["expiring", "used"]);
@@ -130,7 +130,7 @@ fn restore_drops_owned_queues_and_gives_the_others_their_full_lifetime() {
     restored.time = restored.machine.now().get();
     // The rest of the backup takes longer than the expiry.
     (0..300).for_each(|_| _ = restored.advance(250));
-    restored.run_leader(ShardOp::BeginTimeline { at: restored.machine.now(), is_copy: true }).0.unwrap();
+    restored.run_leader(VhostOp::BeginTimeline { at: restored.machine.now(), is_copy: true }).0.unwrap();
     assert!(restored.state().awaits_users(restored.machine.now()));
     restored.advance(59_999);
     assert_eq!(names(&restored), ["expiring", "used"]);
@@ -138,44 +138,44 @@ fn restore_drops_owned_queues_and_gives_the_others_their_full_lifetime() {
     assert_eq!(names(&restored), ["used"]);
 
     let (consumer, _) = restored.attach(session, 1, "used", 1);
-    restored.run_ok(session, ShardOp::Detach { consumer, written: 0, is_lost: false });
+    restored.run_ok(session, VhostOp::Detach { consumer, written: 0, is_lost: false });
     assert_eq!(names(&restored), [""; 0]);
     restored.check();
 }
 
 #[test]
 fn counts_leave_out_passive_consumers_and_messages_that_a_purge_covers() {
-    let (mut driver, session) = shard_with(Limits { transitions_max: 3, ..Limits::default() });
+    let (mut driver, session) = vhost_with(Limits { transitions_max: 3, ..Limits::default() });
     subscribe(&mut driver, session, "s", Lifetime::default());
     publish_separate_runs(&mut driver, session, 20);
     driver.attach(session, 1, "s", 1);
     let (consumer, _) = driver.attach(session, 2, "s", 1);
-    driver.run_ok(session, ShardOp::MakePassive { consumer });
+    driver.run_ok(session, VhostOp::MakePassive { consumer });
 
     let state = driver.state().queue_state("s").unwrap();
     assert_eq!((state.ready, state.consumers), (18, 1));
     assert_eq!(driver.state().stats(1).consumers, 1);
     assert_eq!(driver.queue("s").credit, 1);
 
-    driver.run_ok(session, ShardOp::Purge { queue: queue_name("s"), before: None });
+    driver.run_ok(session, VhostOp::Purge { queue: queue_name("s"), before: None });
     assert!(driver.queue("s").counters.ready > 0, "the purge must be unfinished");
     assert_eq!(driver.state().queue_state("s").unwrap().ready, 0);
 
     let conditions = DeleteConditions { if_empty: true, ..Default::default() };
-    let (reply, _) = driver.run(session, ShardOp::DeleteQueue { queue: queue_name("s"), conditions });
+    let (reply, _) = driver.run(session, VhostOp::DeleteQueue { queue: queue_name("s"), conditions });
     assert_eq!(reply, Ok(Answer::Purged { messages: 0 }));
     assert_eq!(driver.state().queue_state("s"), None);
 }
 
 #[test]
 fn passive_consumer_holds_more_than_any_credit_but_no_more_than_a_detach_can_requeue() {
-    let (mut driver, session) = shard_with(Limits { credit_max: 2, steps_max: 100, ..Limits::default() });
+    let (mut driver, session) = vhost_with(Limits { credit_max: 2, steps_max: 100, ..Limits::default() });
     subscribe(&mut driver, session, "s", Lifetime::default());
     driver.publish(session, "t", &[("s", 20)]);
 
     let consumer = ConsumerId { session, number: 1 };
     let mode = ConsumerMode::Passive;
-    let attach = ShardOp::Attach {
+    let attach = VhostOp::Attach {
         consumer,
         queue: queue_name("s"),
         credit: 0,
@@ -187,18 +187,18 @@ fn passive_consumer_holds_more_than_any_credit_but_no_more_than_a_detach_can_req
     driver.run_ok(session, attach);
 
     for _ in 0..10 {
-        driver.run_ok(session, ShardOp::Pull { consumer });
+        driver.run_ok(session, VhostOp::Pull { consumer });
     }
     assert_eq!(driver.state().outstanding_of(consumer), 10);
-    assert_eq!(reason(&driver.run(session, ShardOp::Pull { consumer }).0), Some(Reason::LimitReached));
+    assert_eq!(reason(&driver.run(session, VhostOp::Pull { consumer }).0), Some(Reason::LimitReached));
 
-    driver.run_ok(session, ShardOp::Detach { consumer, written: 10, is_lost: false });
+    driver.run_ok(session, VhostOp::Detach { consumer, written: 10, is_lost: false });
     assert_eq!(driver.queue("s").counters.ready, 20);
 }
 
 #[test]
 fn attach_is_charged_for_the_leases_that_it_can_create() {
-    let (mut driver, session) = shard_with(Limits::default());
+    let (mut driver, session) = vhost_with(Limits::default());
     subscribe(&mut driver, session, "s", Lifetime::default());
     let steps = |driver: &Driver, credit| {
         driver.machine.steps_of(&common::attach(ConsumerId { session, number: 1 }, "s", credit))
@@ -213,7 +213,7 @@ fn attach_is_charged_for_the_leases_that_it_can_create() {
 
 #[test]
 fn cost_of_a_delete_does_not_depend_on_other_topics_and_queues() {
-    let (mut driver, session) = shard_with(Limits::default());
+    let (mut driver, session) = vhost_with(Limits::default());
     subscribe(&mut driver, session, "s", Lifetime::default());
     let delete: Op = delete_queue("s");
     let alone = driver.machine.steps_of(&delete);
@@ -231,7 +231,7 @@ fn largest_prefetch_of_separate_leases_is_granted_and_requeued() {
     const PREFETCH: u16 = u16::MAX;
     let limits = Limits { credit_max: PREFETCH.into(), ..common::without_send_window() };
     let steps_max = u64::from(limits.steps_max);
-    let (mut driver, session) = shard_with(limits);
+    let (mut driver, session) = vhost_with(limits);
     subscribe(&mut driver, session, "s", Lifetime::default());
     publish_separate_runs(&mut driver, session, PREFETCH.into());
 
@@ -241,7 +241,7 @@ fn largest_prefetch_of_separate_leases_is_granted_and_requeued() {
     // One entry has room for the detach, and for granting all messages to the next consumer.
     let other = driver.open_node_session(2, 1);
     let (next, _) = driver.attach(other, 1, "s", PREFETCH.into());
-    let detach: Op = ShardOp::Detach { consumer, written: u64::MAX, is_lost: false }.into();
+    let detach: Op = VhostOp::Detach { consumer, written: u64::MAX, is_lost: false }.into();
     assert!(driver.machine.steps_of(&detach) < steps_max);
     driver.run_ok(session, detach);
     assert_eq!(driver.state().outstanding_of(next), u64::from(PREFETCH));
@@ -256,15 +256,15 @@ fn largest_prefetch_of_separate_leases_is_granted_and_requeued() {
 #[test]
 fn leases_beyond_the_work_of_one_operation_are_requeued_by_ticks() {
     let (mut driver, session) =
-        shard_with(Limits { credit_max: 2, steps_max: 1_000, transitions_max: 20, ..Limits::default() });
+        vhost_with(Limits { credit_max: 2, steps_max: 1_000, transitions_max: 20, ..Limits::default() });
     subscribe(&mut driver, session, "s", Lifetime::default());
     let (consumer, _) = driver.attach(session, 1, "s", 2);
-    driver.run_ok(session, ShardOp::SetCredit { consumer, credit: 200 });
+    driver.run_ok(session, VhostOp::SetCredit { consumer, credit: 200 });
     for _ in 0..200 {
         driver.publish(session, "t", &[("s", 1)]);
     }
 
-    driver.run_ok(session, ShardOp::Detach { consumer, written: 190, is_lost: false });
+    driver.run_ok(session, VhostOp::Detach { consumer, written: 190, is_lost: false });
     assert!(driver.queue("s").counters.leased > 0);
     driver.machine = driver.reloaded();
     driver.advance(0);
@@ -276,7 +276,7 @@ fn leases_beyond_the_work_of_one_operation_are_requeued_by_ticks() {
 
 #[test]
 fn outage_does_not_count_towards_an_expiry() {
-    let (mut driver, session) = shard_with(Limits::default());
+    let (mut driver, session) = vhost_with(Limits::default());
     subscribe(&mut driver, session, "s", EXPIRING);
     driver.advance(50_000);
 
@@ -293,7 +293,7 @@ fn outage_does_not_count_towards_an_expiry() {
 
 #[test]
 fn queue_expires_although_every_tick_is_late() {
-    let (mut driver, session) = shard_with(Limits::default());
+    let (mut driver, session) = vhost_with(Limits::default());
     subscribe(&mut driver, session, "s", EXPIRING);
 
     for _ in 0..100 {
@@ -304,28 +304,28 @@ fn queue_expires_although_every_tick_is_late() {
 }
 
 #[test]
-fn restore_does_not_replace_a_shard_that_works_with_expiring_queues() {
-    let (mut driver, session) = shard_with(Limits::default());
+fn restore_does_not_replace_a_vhost_that_works_with_expiring_queues() {
+    let (mut driver, session) = vhost_with(Limits::default());
     subscribe(&mut driver, session, "s", EXPIRING);
     driver.attach(session, 1, "s", 1);
     driver.publish(session, "t", &[("s", 1)]);
     driver.settle(ConsumerId { session, number: 1 }, 0, 0, 1, Verdict::Ack);
 
-    let close = ShardOp::CloseForRestore { revision: 1, dry_run: false };
+    let close = VhostOp::CloseForRestore { revision: 1, dry_run: false };
     assert_eq!(driver.run(session, close).0.unwrap_err().reason(), Reason::VhostNotEmpty);
 }
 
 #[test]
 fn durable_queue_waits_five_minutes_for_a_consumer_that_the_broker_has_lost() {
     for is_drained in [false, true] {
-        let (mut driver, session) = shard_with(Limits::default());
+        let (mut driver, session) = vhost_with(Limits::default());
         subscribe(&mut driver, session, "s", WHEN_UNUSED);
         driver.attach(session, 1, "s", 1);
 
         if is_drained {
             driver.run_ok(
                 session,
-                ShardOp::Detach { consumer: ConsumerId { session, number: 1 }, written: 0, is_lost: true },
+                VhostOp::Detach { consumer: ConsumerId { session, number: 1 }, written: 0, is_lost: true },
             );
         } else {
             driver.run_leader(SessionOp::ExpireNode { session }).0.unwrap();
@@ -343,7 +343,7 @@ fn durable_queue_waits_five_minutes_for_a_consumer_that_the_broker_has_lost() {
 
 #[test]
 fn burst_reaches_all_waiting_consumers_before_it_expires() {
-    let (mut driver, session) = shard_with(Limits { credit_max: 2, ..Limits::default() });
+    let (mut driver, session) = vhost_with(Limits { credit_max: 2, ..Limits::default() });
     for number in 1..=30 {
         let name = format!("q{number}");
         driver.run_ok(

@@ -1,7 +1,7 @@
 //! Tests of the rows of links.
 
 use crate::common::{Driver, reason};
-use quorate_machine::{Answer, Link, LinkChange, LinkKey, LinkKind, LinkPause, Reply, ShardOp};
+use quorate_machine::{Answer, Link, LinkChange, LinkKey, LinkKind, LinkPause, Reply, VhostOp};
 use quorate_types::Reason;
 use std::sync::Arc;
 
@@ -14,12 +14,12 @@ fn key(name: &str) -> LinkKey {
 }
 
 fn change(driver: &mut Driver, change: LinkChange) -> Reply {
-    driver.run_leader(ShardOp::ChangeLink(change)).0
+    driver.run_leader(VhostOp::ChangeLink(change)).0
 }
 
 #[test]
 fn new_definition_keeps_the_id_and_the_pause() {
-    let (mut driver, _) = Driver::shard();
+    let (mut driver, _) = Driver::vhost();
     assert_eq!(
         change(&mut driver, LinkChange::Put(link("a", 1, "old"))),
         Ok(Answer::Created { is_new: true })
@@ -34,13 +34,13 @@ fn new_definition_keeps_the_id_and_the_pause() {
 
     let expected =
         Link { pause: LinkPause::DestinationGone, restarts: 1, ..Link::clone(&link("a", 1, "new")) };
-    assert_eq!(driver.reloaded().shard().unwrap().links().get(&key("a")), Some(&Arc::new(expected)));
+    assert_eq!(driver.reloaded().vhost().unwrap().links().get(&key("a")), Some(&Arc::new(expected)));
     driver.check();
 }
 
 #[test]
 fn finished_link_does_not_delete_its_successor() {
-    let (mut driver, _) = Driver::shard();
+    let (mut driver, _) = Driver::vhost();
     change(&mut driver, LinkChange::Put(link("a", 1, "first"))).unwrap();
 
     for (finished, remains) in
@@ -54,7 +54,7 @@ fn finished_link_does_not_delete_its_successor() {
 
 #[test]
 fn deleted_link_keeps_a_row_until_the_leader_has_deleted_its_queues() {
-    let (mut driver, _) = Driver::shard();
+    let (mut driver, _) = Driver::vhost();
     for id in 1..=3 {
         change(&mut driver, LinkChange::Put(link("a", id, "{}"))).unwrap();
         change(&mut driver, LinkChange::Delete(key("a"))).unwrap();
@@ -66,7 +66,7 @@ fn deleted_link_keeps_a_row_until_the_leader_has_deleted_its_queues() {
     }
 
     let reloaded = driver.reloaded();
-    let links = reloaded.shard().unwrap().links();
+    let links = reloaded.vhost().unwrap().links();
     assert_eq!(Vec::from_iter(links.deleted().map(|link| link.id)), [[2; 16]]);
     assert_eq!(Vec::from_iter(links.iter().map(|link| link.id)), [[4; 16]]);
     driver.check();
@@ -74,7 +74,7 @@ fn deleted_link_keeps_a_row_until_the_leader_has_deleted_its_queues() {
 
 #[test]
 fn links_are_limited_in_number_and_size() {
-    let (mut driver, _) = Driver::shard();
+    let (mut driver, _) = Driver::vhost();
     let puts: Vec<_> = (0..1_000).map(|number| LinkChange::Put(link(&number.to_string(), 1, "{}"))).collect();
     for put in puts {
         change(&mut driver, put).unwrap();
@@ -91,7 +91,7 @@ fn links_are_limited_in_number_and_size() {
 
 #[test]
 fn restored_link_is_paused() {
-    let (mut driver, _) = Driver::shard();
+    let (mut driver, _) = Driver::vhost();
     change(&mut driver, LinkChange::Put(link("a", 1, "secret"))).unwrap();
     change(&mut driver, LinkChange::Put(link("b", 2, "{}"))).unwrap();
     change(&mut driver, LinkChange::Delete(key("b"))).unwrap();
@@ -107,12 +107,12 @@ fn restored_link_is_paused() {
 
 #[test]
 fn pausing_all_links_also_gives_up_the_queues_of_deleted_ones() {
-    let (mut driver, _) = Driver::shard();
+    let (mut driver, _) = Driver::vhost();
     change(&mut driver, LinkChange::Put(link("a", 1, "kept"))).unwrap();
     change(&mut driver, LinkChange::Put(link("b", 2, "deleted"))).unwrap();
     change(&mut driver, LinkChange::Delete(key("b"))).unwrap();
 
-    driver.run_leader(ShardOp::BeginTimeline { at: Default::default(), is_copy: true }).0.unwrap();
+    driver.run_leader(VhostOp::BeginTimeline { at: Default::default(), is_copy: true }).0.unwrap();
 
     assert!(driver.state().links().get(&key("a")).unwrap().is_paused());
     assert_eq!(driver.state().links().deleted().count(), 0);

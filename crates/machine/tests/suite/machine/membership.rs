@@ -33,9 +33,15 @@ pub(super) fn join(driver: &mut Driver, node: u64, incarnation: u64, zone: &str)
         .0
 }
 
-pub(super) fn create_vhost(driver: &mut Driver, name: &str, shards: u32) {
+pub(super) fn create_vhost(driver: &mut Driver, name: &str) {
     let vhost = VhostName::parse(name).unwrap();
-    driver.run_leader(SystemOp::CreateVhost { vhost, shards, silent_nodes: Vec::new() }).0.unwrap();
+    driver.run_leader(SystemOp::CreateVhost { vhost, silent_nodes: Vec::new() }).0.unwrap();
+}
+
+fn create_vhosts(driver: &mut Driver, prefix: &str, count: u32) {
+    for number in 0..count {
+        create_vhost(driver, &format!("{prefix}-{number}"));
+    }
 }
 
 fn reason(reply: Reply) -> Option<Reason> {
@@ -61,7 +67,7 @@ pub(super) fn rebalance(driver: &mut Driver, usable: &[u64]) -> usize {
 #[test]
 fn node_must_join_as_new_and_then_gets_its_share_of_replicas() {
     let mut driver = Driver::formed_cluster(3);
-    create_vhost(&mut driver, "orders", 9);
+    create_vhosts(&mut driver, "orders", 9);
     let unknown = Op::System(SystemOp::JoinNode {
         node: node_record(4, 4),
         zone: "a".to_owned(),
@@ -79,7 +85,7 @@ fn node_must_join_as_new_and_then_gets_its_share_of_replicas() {
 #[test]
 fn unreachable_node_gets_no_replicas() {
     let mut driver = Driver::formed_cluster(3);
-    create_vhost(&mut driver, "orders", 9);
+    create_vhosts(&mut driver, "orders", 9);
     join(&mut driver, 4, 4, "").unwrap();
     assert_eq!(rebalance(&mut driver, &[1, 2, 3]), 0);
 }
@@ -102,11 +108,11 @@ fn replicas_are_spread_over_all_zones() {
     for node in 1..=3 {
         join(&mut driver, node, node, "a").unwrap();
     }
-    create_vhost(&mut driver, "orders", 4);
+    create_vhosts(&mut driver, "orders", 4);
     join(&mut driver, 4, 4, "b").unwrap();
     join(&mut driver, 5, 5, "c").unwrap();
     rebalance(&mut driver, &[1, 2, 3, 4, 5]);
-    create_vhost(&mut driver, "later", 4);
+    create_vhosts(&mut driver, "later", 4);
     for placement in system(&driver).groups() {
         assert_eq!(system(&driver).zone_count(&placement.nodes), 3, "{placement:?}");
     }
@@ -120,7 +126,7 @@ fn replicas_are_spread_over_all_zones() {
 #[test]
 fn removed_node_is_forgotten_only_after_its_replicas_moved() {
     let mut driver = Driver::formed_cluster(4);
-    create_vhost(&mut driver, "orders", 8);
+    create_vhosts(&mut driver, "orders", 8);
     driver.run_leader(SystemOp::RemoveNode { node: id(2) }).0.unwrap();
     assert_eq!(reason(driver.run_leader(SystemOp::ForgetNode { node: id(2) }).0), Some(Reason::QuorumAtRisk));
     assert_eq!(system(&driver).system_voters(&ids(&[1, 2, 3])), ids(&[1, 3, 4]));
@@ -174,7 +180,7 @@ fn stale_moves_are_ignored_and_a_moved_group_has_no_initial_voters() {
 #[test]
 fn move_to_a_removed_node_is_retargeted() {
     let mut driver = Driver::formed_cluster(3);
-    create_vhost(&mut driver, "orders", 9);
+    create_vhosts(&mut driver, "orders", 9);
     join(&mut driver, 4, 4, "").unwrap();
     // Start the maximum number of concurrent moves to node 4, which then fails.
     let usable = |lost: u64| move |n: NodeId| n.get() != lost;
@@ -246,7 +252,7 @@ fn new_vhost_on_two_nodes_has_as_many_replicas_as_the_others() {
 
     let mut growing = Driver::formed_cluster(1);
     join(&mut growing, 2, 2, "").unwrap();
-    create_vhost(&mut growing, "orders", 1);
+    create_vhost(&mut growing, "orders");
     assert_eq!(replicas(&growing), [1, 1]);
 
     join(&mut growing, 3, 3, "").unwrap();
@@ -254,7 +260,7 @@ fn new_vhost_on_two_nodes_has_as_many_replicas_as_the_others() {
     assert_eq!(replicas(&growing), [3, 3]);
 
     let mut pair = Driver::formed_cluster(2);
-    create_vhost(&mut pair, "orders", 1);
+    create_vhost(&mut pair, "orders");
     assert_eq!(replicas(&pair), [2, 2]);
 }
 
@@ -292,7 +298,7 @@ fn new_virtual_host_avoids_silent_nodes_if_there_are_enough_others() {
     for (silent, expected) in [(&[4, 5][..], [1, 2, 3]), (&[3, 4, 5], [1, 2, 4])] {
         let mut driver = Driver::formed_cluster(5);
         let vhost = VhostName::parse("new").unwrap();
-        driver.run_leader(SystemOp::CreateVhost { vhost, shards: 1, silent_nodes: ids(silent) }).0.unwrap();
+        driver.run_leader(SystemOp::CreateVhost { vhost, silent_nodes: ids(silent) }).0.unwrap();
 
         assert_eq!(system(&driver).voters_of(GroupId::new(2)), Some(&ids(&expected)[..]));
     }

@@ -1,7 +1,7 @@
 //! Tests of deduplication by message id: a topic remembers a bounded number of ids, and expires them in bounded steps.
 
-use crate::common::{self, Driver, SHARD, create_topic, publish_with, topic};
-use quorate_machine::{KeyHash, MessageOptions, Op, Reply, ShardOp};
+use crate::common::{self, Driver, VHOST, create_topic, publish_with, topic};
+use quorate_machine::{KeyHash, MessageOptions, Op, Reply, VhostOp};
 use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{Limits, Reason, SessionId};
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ fn is_new(reply: &Reply) -> bool {
 
 #[test]
 fn publish_beyond_the_id_limit_is_refused() {
-    let mut driver = Driver::with_limits(SHARD, Limits { message_ids_max: 3, ..Limits::default() });
+    let mut driver = Driver::with_limits(VHOST, Limits { message_ids_max: 3, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
     driver.run_ok(session, create_topic("t", config_with_window(1_000)));
     for id in 0..3 {
@@ -59,7 +59,7 @@ fn publish_beyond_the_id_limit_is_refused() {
 
 #[test]
 fn expired_ids_never_match_and_are_removed_in_bounded_steps() {
-    let mut driver = Driver::with_limits(SHARD, Limits { transitions_max: 10, ..Limits::default() });
+    let mut driver = Driver::with_limits(VHOST, Limits { transitions_max: 10, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
     driver.run_ok(session, create_topic("t", config_with_window(1_000)));
     for id in 0..100 {
@@ -79,7 +79,7 @@ fn expired_ids_never_match_and_are_removed_in_bounded_steps() {
     driver.run_ok(session, common::configure_topic(topic("t"), config_with_window(1_000_000)));
     assert!(remembered(&driver) > 10);
     assert!(is_new(&publish(&mut driver, session, 95)));
-    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t"), if_unused: false });
+    driver.run_ok(session, VhostOp::DeleteTopic { topic: topic("t"), if_unused: false });
     driver.run_ok(session, create_topic("t", config_with_window(1_000_000)));
     assert!(is_new(&publish(&mut driver, session, 95)));
     driver.advance(0);
@@ -89,7 +89,7 @@ fn expired_ids_never_match_and_are_removed_in_bounded_steps() {
 
 /// The topic `t` forwards everything to a topic with a window, whose queue `q` receives only the routing key `bound`.
 fn forwarding_to_a_window() -> (Driver, SessionId) {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     let window = TopicConfig { retention_bytes: None, ..config_with_window(1_000) };
 
     driver.run_ok(session, create_topic("t", TopicConfig::default()));
@@ -98,7 +98,7 @@ fn forwarding_to_a_window() -> (Driver, SessionId) {
     driver.run_ok(session, common::bind("once", "q", "bound"));
     driver.run_ok(
         session,
-        ShardOp::BindTopic { from: topic("t"), to: topic("once"), selectors: vec![common::selector("#")] },
+        VhostOp::BindTopic { from: topic("t"), to: topic("once"), selectors: vec![common::selector("#")] },
     );
 
     (driver, session)
@@ -171,7 +171,7 @@ fn window_remembers_an_id_only_if_a_queue_behind_it_has_the_message() {
         driver.run_ok(session, create_topic("behind", TopicConfig::default()));
         for (from, to) in [("once", "behind"), ("behind", "once")] {
             let selectors = vec![common::selector("#")];
-            driver.run_ok(session, ShardOp::BindTopic { from: topic(from), to: topic(to), selectors });
+            driver.run_ok(session, VhostOp::BindTopic { from: topic(from), to: topic(to), selectors });
         }
         for (source, queue, filter) in [("t", "audit", "#"), ("behind", "far", "far")] {
             driver.run_ok(session, common::create_queue(queue, QueueConfig::default()));

@@ -1,12 +1,12 @@
 //! Tests of moving the blocks of small entries into one entry. A move must not change the offsets, bodies or timestamps
 //! of messages; it only changes which log entries are retained.
 
-use crate::common::{self, Driver, SHARD, Step, create_queue, create_topic, move_proposal, topic};
+use crate::common::{self, Driver, Step, VHOST, create_queue, create_topic, move_proposal, topic};
 use crate::machine::events::{Event, any_event, apply_event};
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_fuzz::cases;
-use quorate_machine::{MessageOptions, Publish, PublishRun, Settlement, ShardOp, Verdict, block};
+use quorate_machine::{MessageOptions, Publish, PublishRun, Settlement, Verdict, VhostOp, block};
 use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{Limits, Millis, RoutingKey, SessionId};
 use std::time::Duration;
@@ -89,7 +89,7 @@ proptest! {
     fn moving_preserves_bodies_and_timestamps(
         actions in prop::collection::vec(any_action(), 1..80), age in 500u64..20_000, transitions_max in prop_oneof![Just(10_000u32), 3u32..30],
     ) {
-        let mut driver = Driver::with_limits(SHARD, Limits { transitions_max, page_records_max: 4, ..Limits::default() });
+        let mut driver = Driver::with_limits(VHOST, Limits { transitions_max, page_records_max: 4, ..Limits::default() });
         let session = driver.open_node_session(1, 1);
         driver.run_ok(session, create_topic("t", config(false, age)));
         driver.create_topic(session, "dead");
@@ -141,7 +141,7 @@ proptest! {
 
 /// Creates a topic with a queue and publishes one message per entry, 100 ms apart.
 fn trickle(messages: u64, settings: QueueConfig) -> (Driver, SessionId) {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     driver.run_ok(session, create_queue("s", settings));
     driver.run_ok(session, common::bind("t", "s", "#"));
@@ -167,11 +167,11 @@ fn single_messages_are_moved_and_released_when_settled() {
 
     let (consumer, _) = driver.attach(session, 1, "s", 1_000);
     let ack = |first, last| Settlement { first, last, attempt: 1, verdict: Verdict::Ack, failure: None };
-    driver.run_ok(session, ShardOp::Settle { consumer, settlements: vec![ack(0, 4), ack(6, 999)] });
+    driver.run_ok(session, VhostOp::Settle { consumer, settlements: vec![ack(0, 4), ack(6, 999)] });
     driver.check();
     assert_eq!(retained_messages(&driver, "t").len(), 1);
 
-    driver.run_ok(session, ShardOp::Settle { consumer, settlements: vec![ack(5, 5)] });
+    driver.run_ok(session, VhostOp::Settle { consumer, settlements: vec![ack(5, 5)] });
     assert_eq!(driver.machine.live_blocks(), [] as [u64; 0]);
 }
 

@@ -1,13 +1,13 @@
 //! Tests that an operator's move costs no message.
 
 use crate::common::{Driver, bind, create_queue, identity, queue_name, reason};
-use quorate_machine::{CommitSettle, ConsumerMode, Settlement, ShardOp, Verdict};
+use quorate_machine::{CommitSettle, ConsumerMode, Settlement, Verdict, VhostOp};
 use quorate_topology::{BacklogLimit, Lifetime, QueueConfig, WhenFull};
 use quorate_types::{ConsumerId, Reason};
 
 /// A mover that holds the three messages of the queue `from`. They have one attempt, and the queue ends with its last consumer. The queue `to` evicts its third message.
 fn start_move(mode: ConsumerMode) -> (Driver, ConsumerId) {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     let lifetime = Lifetime { delete_when_unused: true, ..Default::default() };
     let one_attempt =
         QueueConfig { max_attempts: Some(1), isolate_last_attempt: false, lifetime, ..Default::default() };
@@ -22,7 +22,7 @@ fn start_move(mode: ConsumerMode) -> (Driver, ConsumerId) {
     driver.publish(session, "t", &[("from", 3)]);
 
     let consumer = ConsumerId { session, number: 1 };
-    let attach = ShardOp::Attach {
+    let attach = VhostOp::Attach {
         consumer,
         queue: queue_name("from"),
         credit: 10,
@@ -40,7 +40,7 @@ fn crashed_mover_uses_up_no_attempt_and_deletes_no_queue() {
     for mode in [ConsumerMode::Mover, ConsumerMode::Link] {
         let (mut driver, consumer) = start_move(mode);
 
-        driver.run_ok(consumer.session, ShardOp::Detach { consumer, written: 3, is_lost: false });
+        driver.run_ok(consumer.session, VhostOp::Detach { consumer, written: 3, is_lost: false });
         assert_eq!(driver.queue("from").counters.ready, 3);
         driver.check();
     }

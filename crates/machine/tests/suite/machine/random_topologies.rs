@@ -5,7 +5,7 @@ use bytes::BytesMut;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
-use quorate_machine::{Answer, MessageOptions, ShardOp, Start, block};
+use quorate_machine::{Answer, MessageOptions, Start, VhostOp, block};
 use quorate_topology::TopicConfig;
 use quorate_types::message::{Header, Properties, TableBuilder, Value};
 use quorate_types::{HeaderMatch, MatchRule, Selector, SessionId};
@@ -92,7 +92,7 @@ impl Binding {
             }
     }
 
-    fn operation(&self) -> ShardOp {
+    fn operation(&self) -> VhostOp {
         let headers = self.headers.as_ref().map(|(rule, wanted)| {
             HeaderMatch::new(
                 *rule,
@@ -104,9 +104,9 @@ impl Binding {
             vec![Selector { filter: common::filter(self.filter), headers, arguments: Box::default() }];
 
         if TOPICS.contains(&self.to) {
-            ShardOp::BindTopic { from: topic(self.from), to: topic(self.to), selectors }
+            VhostOp::BindTopic { from: topic(self.from), to: topic(self.to), selectors }
         } else {
-            ShardOp::Bind {
+            VhostOp::Bind {
                 topic: topic(self.from),
                 queue: queue_name(self.to),
                 selectors,
@@ -200,7 +200,7 @@ proptest! {
         batches in vec(vec(messages(), 1..8), 1..4),
         is_atomic: bool,
     ) {
-        let (mut driver, session) = Driver::shard();
+        let (mut driver, session) = Driver::vhost();
         topology.create(&mut driver, session);
         driver.machine = driver.reloaded();
         let routes: Vec<_> = (0..).zip(batches.iter().flatten().map(|message| topology.route(message))).collect();

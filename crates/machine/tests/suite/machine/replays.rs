@@ -1,8 +1,8 @@
 //! Tests that a replay pauses while its queue has enough ready messages, so that it needs bounded memory.
 
-use crate::common::{self, Driver, SHARD, queue_name};
+use crate::common::{self, Driver, VHOST, queue_name};
 use crate::properties::backup::backup_and_restore;
-use quorate_machine::{MessageOptions, SeekTo, ShardOp, Start, Verdict};
+use quorate_machine::{MessageOptions, SeekTo, Start, Verdict, VhostOp};
 use quorate_topology::TopicConfig;
 use quorate_types::{Limits, SessionId};
 
@@ -12,7 +12,7 @@ const MESSAGES_PER_SCAN: u64 = 4;
 
 /// A queue that replays every second message of a topic, so that each of its messages is a run.
 fn start_replay() -> (Driver, SessionId) {
-    let mut driver = Driver::with_limits(SHARD, Limits { replay_runs_max: RUNS_MAX, ..Limits::default() });
+    let mut driver = Driver::with_limits(VHOST, Limits { replay_runs_max: RUNS_MAX, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
 
     let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
@@ -80,7 +80,7 @@ fn replay_pauses_and_delivers_everything_in_order_as_a_consumer_settles() {
 #[test]
 fn seek_restarts_or_ends_a_paused_replay() {
     let (mut driver, session) = start_replay();
-    let seek = |start| ShardOp::Seek { queue: queue_name("s"), to: SeekTo::Start(start) };
+    let seek = |start| VhostOp::Seek { queue: queue_name("s"), to: SeekTo::Start(start) };
     scan(&mut driver);
 
     driver.run_ok(session, seek(Start::Offset(100)));
@@ -97,7 +97,7 @@ fn paused_replay_of_a_removed_binding_continues_after_a_restore() {
     let (mut driver, session) = start_replay();
     scan(&mut driver);
 
-    let delete = ShardOp::DeleteTopic { topic: common::topic("t"), if_unused: false };
+    let delete = VhostOp::DeleteTopic { topic: common::topic("t"), if_unused: false };
     driver.run_ok(session, delete);
 
     let (mut restored, _) = backup_and_restore(&driver, 50, 10_000);

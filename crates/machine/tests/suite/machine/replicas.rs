@@ -27,7 +27,7 @@ fn remove(driver: &mut Driver, node: u64) -> Reply {
 }
 
 fn voters(driver: &Driver, vhost: &str) -> Vec<NodeId> {
-    let group = *system(driver).vhost(&name(vhost)).unwrap().groups.first().unwrap();
+    let group = system(driver).vhost(&name(vhost)).unwrap().group;
     system(driver).voters_of(group).unwrap().to_vec()
 }
 
@@ -48,7 +48,7 @@ fn five_replicas_need_five_nodes_that_can_vote() {
 #[test]
 fn system_group_has_five_voters_while_one_vhost_has() {
     let mut driver = Driver::formed_cluster(5);
-    create_vhost(&mut driver, "orders", 1);
+    create_vhost(&mut driver, "orders");
     set_replicas(&mut driver, Some("orders"), FIVE).unwrap();
     rebalance(&mut driver, &[1, 2, 3, 4, 5]);
 
@@ -79,13 +79,8 @@ fn restore_keeps_the_replica_count_of_the_vhost_that_it_replaces() {
     let replaced = system(&driver).vhost(&name("/")).unwrap();
 
     let replaces = Some((replaced.id, replaced.revision));
-    let begin = VhostRestore::Begin {
-        vhost: replaced.name,
-        shards: 1,
-        token: [1; 16],
-        replaces,
-        silent_nodes: Vec::new(),
-    };
+    let begin =
+        VhostRestore::Begin { vhost: replaced.name, token: [1; 16], replaces, silent_nodes: Vec::new() };
     driver.run_leader(SystemOp::RestoreVhost(Box::new(begin))).0.unwrap();
 
     assert_eq!(voters(&driver, "/").len(), 5);
@@ -125,7 +120,7 @@ enum Change {
 }
 
 fn any_change() -> impl Strategy<Value = Change> {
-    let vhost = || prop::sample::select(&["/", "a", "b"][..]);
+    let vhost = || prop::sample::select(&["/", "a", "b", "c", "d"][..]);
     let count = prop::sample::select(&[None, Some(ReplicaCount::Three), FIVE, FIVE][..]);
 
     prop_oneof![
@@ -149,9 +144,7 @@ fn apply(driver: &mut Driver, change: &Change) -> bool {
             standby,
         },
         Change::Remove(node) => SystemOp::RemoveNode { node: id(node) },
-        Change::CreateVhost(vhost) => {
-            SystemOp::CreateVhost { vhost: name(vhost), shards: 2, silent_nodes: Vec::new() }
-        }
+        Change::CreateVhost(vhost) => SystemOp::CreateVhost { vhost: name(vhost), silent_nodes: Vec::new() },
         Change::SetReplicas(vhost, count) => SystemOp::SetReplicas { vhost: vhost.map(name), count },
         Change::StartMove => {
             let Some(Move { group, from, to }) = system(driver).next_move(|_| true) else { return false };
@@ -193,13 +186,11 @@ proptest! {
         for vhost in system.vhosts() {
             let wanted = usize::from(vhost.replicas.unwrap_or(system.default_replicas()).get());
 
-            for group in vhost.groups {
-                let voters = system.voters_of(group).unwrap();
-                prop_assert!(voters.iter().all(|node| !system.is_leaving(*node)));
-                prop_assert!(voters.len() == wanted || (staying < wanted && voters.len() + 1 >= staying), "{voters:?}");
-                prop_assert!(staying < wanted || system_voters >= wanted);
-                prop_assert!(system.standbys().iter().all(|standby| system.has_replica_on(group, standby.node) != system.is_leaving(standby.node)));
-            }
+            let voters = system.voters_of(vhost.group).unwrap();
+            prop_assert!(voters.iter().all(|node| !system.is_leaving(*node)));
+            prop_assert!(voters.len() == wanted || (staying < wanted && voters.len() + 1 >= staying), "{voters:?}");
+            prop_assert!(staying < wanted || system_voters >= wanted);
+            prop_assert!(system.standbys().iter().all(|standby| system.has_replica_on(vhost.group, standby.node) != system.is_leaving(standby.node)));
         }
     }
 }

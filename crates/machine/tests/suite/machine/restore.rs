@@ -1,25 +1,25 @@
-//! Tests of restoring a backup: which operations a shard and the system group refuse during a restore, and what happens
-//! to an aborted restore.
+//! Tests of restoring a backup: which operations a virtual host and the system group refuse during a restore, and what
+//! happens to an aborted restore.
 //!
-//! A shard is restored in numbered steps. A token identifies the restore that a step belongs to.
+//! A virtual host is restored in numbered steps. A token identifies the restore that a step belongs to.
 
-use crate::common::{self, Driver, SHARD, Step};
+use crate::common::{self, Driver, Step, VHOST};
 use crate::properties::backup::backup_and_restore;
 use bytes::Bytes;
 use quorate_machine::{
     Answer, EncodedRow, Envelope, KeyHash, MessageOptions, Op, Origin, Reply, Restore, RestoreError,
-    RestoreStep, RestoreToken, SessionOp, SessionOwner, ShardBackup, ShardOp, SystemOp, Verdict,
+    RestoreStep, RestoreToken, SessionOp, SessionOwner, SystemOp, Verdict, VhostBackup, VhostOp,
     VhostRestore,
 };
 use quorate_topology::{QueueConfig, QueueKind, TopicConfig};
-use quorate_types::{ConsumerId, ProducerName, Reason, ShardPlace, VhostId, VhostName};
+use quorate_types::{ConsumerId, ProducerName, Reason, VhostId, VhostName};
 use std::time::Duration;
 
 const TOKEN: RestoreToken = [1; 16];
 const OTHER: RestoreToken = [2; 16];
 
 fn step(target: &mut Driver, token: RestoreToken, number: u64, step: RestoreStep) -> Reply {
-    let op = Op::Shard(ShardOp::Restore(Box::new(Restore { token, number, step })));
+    let op = Op::Vhost(VhostOp::Restore(Box::new(Restore { token, number, step })));
     target.run_leader(op).0
 }
 
@@ -27,10 +27,10 @@ fn reason(reply: Reply) -> Reason {
     reply.unwrap_err().reason()
 }
 
-/// Backs up a shard with a topic, a queue with two messages, and a producer. Also returns the block of each log
+/// Backs up a virtual host with a topic, a queue with two messages, and a producer. Also returns the block of each log
 /// entry.
-fn make_backup() -> (ShardBackup, Vec<Bytes>) {
-    let (mut driver, session) = Driver::shard();
+fn make_backup() -> (VhostBackup, Vec<Bytes>) {
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     driver.subscribe(session, "s", "t", "#");
     driver.publish(session, "t", &[("a", 2)]);
@@ -47,21 +47,21 @@ fn make_backup() -> (ShardBackup, Vec<Bytes>) {
 }
 
 #[test]
-fn restoring_shard_accepts_only_its_restore_steps_in_order() {
+fn restoring_vhost_accepts_only_its_restore_steps_in_order() {
     let (backup, _) = make_backup();
-    let mut target = Driver::new(SHARD);
+    let mut target = Driver::new(VHOST);
     let session = target.open_node_session(1, 1);
     step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header.clone())).unwrap();
     let create = common::create_topic("other", TopicConfig::default());
     assert_eq!(reason(target.run(session, create).0), Reason::VhostRestoring);
-    assert_eq!(reason(target.run_leader(ShardOp::CloseShard { revision: 9 }).0), Reason::VhostRestoring);
+    assert_eq!(reason(target.run_leader(VhostOp::Close { revision: 9 }).0), Reason::VhostRestoring);
     assert_eq!(reason(step(&mut target, OTHER, 1, RestoreStep::End)), Reason::InvalidArgument);
     assert_eq!(reason(step(&mut target, TOKEN, 2, RestoreStep::End)), Reason::InvalidArgument);
     assert_eq!(
         reason(step(&mut target, TOKEN, 1, RestoreStep::Begin(backup.header))),
         Reason::InvalidArgument
     );
-    assert!(target.machine.clone().into_backup().is_none(), "a partly restored shard has no backup");
+    assert!(target.machine.clone().into_backup().is_none(), "a partly restored virtual host has no backup");
     // Node restarts and timer tasks do not disturb the restore.
     target.open_node_session(1, 2);
     target.advance(3_600_000);
@@ -75,7 +75,7 @@ fn state_with_several_pages_of_each_kind_is_restored() {
     // The largest pages cover 1,024 messages.
     const MESSAGES: u64 = 2_100;
 
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     let message_id_window = Some(Duration::from_secs(3_600));
     let topic = TopicConfig { message_id_window, compacted: true, ..TopicConfig::default() };
     let queue = QueueConfig { kind: QueueKind::KeyOrdered, ..common::without_backoff() };
@@ -113,7 +113,7 @@ fn state_with_several_pages_of_each_kind_is_restored() {
 #[test]
 fn inconsistent_rows_abort_the_restore() {
     let (backup, _) = make_backup();
-    let mut target = Driver::new(SHARD);
+    let mut target = Driver::new(VHOST);
     step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header)).unwrap();
     // Restore a queue without the rows of its messages, so that its counters contradict its pages.
     let queues: Vec<EncodedRow> = backup.rows.into_iter().filter(|row| row.key[0] == 7).collect();
@@ -127,9 +127,9 @@ fn inconsistent_rows_abort_the_restore() {
 #[test]
 fn restore_cannot_be_completed_after_a_step_failed_midway() {
     let (backup, _) = make_backup();
-    let mut target = Driver::new(SHARD);
+    let mut target = Driver::new(VHOST);
     step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header)).unwrap();
-    // The topic's row is loaded before the unknown row is refused. A shard with only that topic would be consistent.
+    // The topic's row is loaded before the unknown row is refused. A virtual host with only that topic would be consistent.
     let mut rows: Vec<EncodedRow> = backup.rows.into_iter().filter(|row| row.key[0] == 4).collect();
     rows.push(EncodedRow { key: vec![99], value: vec![1].into() });
     assert_eq!(reason(step(&mut target, TOKEN, 1, RestoreStep::Rows(rows))), Reason::InvalidArgument);
@@ -149,7 +149,7 @@ fn backup_with_huge_counters_is_refused() {
             2 => head.last_binding = u64::MAX,
             _ => head.now = quorate_types::Millis::new(u64::MAX),
         }
-        let refused = step(&mut Driver::new(SHARD), TOKEN, 0, RestoreStep::Begin(head)).unwrap_err();
+        let refused = step(&mut Driver::new(VHOST), TOKEN, 0, RestoreStep::Begin(head)).unwrap_err();
         assert_eq!(refused.reason(), Reason::InvalidArgument);
         assert_eq!(refused, RestoreError::CounterTooLarge.into());
     }
@@ -158,9 +158,9 @@ fn backup_with_huge_counters_is_refused() {
 #[test]
 fn duplicate_and_invalid_rows_are_refused() {
     let (backup, blocks) = make_backup();
-    // A refused step ends the restore, so each case needs its own shard.
+    // A refused step ends the restore, so each case needs its own virtual host.
     let with_rows = || {
-        let mut target = Driver::new(SHARD);
+        let mut target = Driver::new(VHOST);
         step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header.clone())).unwrap();
         step(&mut target, TOKEN, 1, RestoreStep::Rows(backup.rows.clone())).unwrap();
         target
@@ -181,7 +181,7 @@ fn duplicate_and_invalid_rows_are_refused() {
     let block = blocks[usize::try_from(entry.index()).unwrap()].clone();
     let cut = entry.extract(&block).unwrap().remove(0);
     let short = quorate_machine::RestoreEntry { rows: cut.rows, fragment_bytes: 3 };
-    let op = Op::Shard(ShardOp::Restore(Box::new(Restore {
+    let op = Op::Vhost(VhostOp::Restore(Box::new(Restore {
         token: TOKEN,
         number: 2,
         step: RestoreStep::Blocks(vec![short]),
@@ -210,7 +210,7 @@ fn damaged_page_is_refused_and_names_its_row() {
         let mut rows = backup.rows.clone();
         rows[page].value = damaged.into();
 
-        let mut target = Driver::new(SHARD);
+        let mut target = Driver::new(VHOST);
         step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header.clone())).unwrap();
         let refused = step(&mut target, TOKEN, 1, RestoreStep::Rows(rows));
         assert_eq!(refused, Err(RestoreError::UnreadableRow(backup.rows[page].key.clone()).into()));
@@ -220,7 +220,7 @@ fn damaged_page_is_refused_and_names_its_row() {
 #[test]
 fn block_with_lost_payloads_can_be_restored() {
     let (mut backup, _) = make_backup();
-    let mut target = Driver::new(SHARD);
+    let mut target = Driver::new(VHOST);
     step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header.clone())).unwrap();
     step(&mut target, TOKEN, 1, RestoreStep::Rows(backup.rows.clone())).unwrap();
 
@@ -229,7 +229,7 @@ fn block_with_lost_payloads_can_be_restored() {
         rows: lost.rows,
         fragment_bytes: lost.payload.len().try_into().unwrap(),
     };
-    let op = ShardOp::Restore(Box::new(Restore {
+    let op = VhostOp::Restore(Box::new(Restore {
         token: TOKEN,
         number: 2,
         step: RestoreStep::Blocks(vec![entry]),
@@ -245,47 +245,45 @@ fn block_with_lost_payloads_can_be_restored() {
 }
 
 #[test]
-fn restore_into_a_used_or_different_shard_is_refused() {
+fn restore_into_a_used_vhost_is_refused() {
     let (backup, _) = make_backup();
-    let mut used = Driver::new(SHARD);
+    let mut used = Driver::new(VHOST);
     let session = used.open_node_session(1, 1);
     used.create_topic(session, "mine");
-    assert_eq!(
-        reason(step(&mut used, TOKEN, 0, RestoreStep::Begin(backup.header.clone()))),
-        Reason::InvalidArgument
-    );
-    let shards = quorate_types::Shards::new(2).unwrap();
-    let other_shard = ShardPlace { shard: 1, shards };
-    let mut target = Driver::new(SHARD);
-    let head = quorate_machine::ShardHeader { place: other_shard, ..backup.header };
-    assert_eq!(reason(step(&mut target, TOKEN, 0, RestoreStep::Begin(head))), Reason::InvalidArgument);
+    assert_eq!(reason(step(&mut used, TOKEN, 0, RestoreStep::Begin(backup.header))), Reason::InvalidArgument);
 }
 
 fn name(name: &str) -> VhostName {
     VhostName::parse(name).unwrap()
 }
 
-fn begin(system: &mut Driver, vhost: &str, token: RestoreToken, emptied: Option<(VhostId, u64)>) -> Reply {
-    begin_with(system, vhost, 2 - u32::from(vhost == VhostName::DEFAULT), token, emptied)
-}
-
-fn begin_with(
-    system: &mut Driver,
-    vhost: &str,
-    shards: u32,
-    token: RestoreToken,
-    replaces: Option<(VhostId, u64)>,
-) -> Reply {
-    run_restore(
-        system,
-        VhostRestore::Begin { vhost: name(vhost), shards, token, replaces, silent_nodes: Vec::new() },
-    )
+fn begin(system: &mut Driver, vhost: &str, token: RestoreToken, replaces: Option<(VhostId, u64)>) -> Reply {
+    run_restore(system, VhostRestore::Begin { vhost: name(vhost), token, replaces, silent_nodes: Vec::new() })
 }
 
 fn run_restore(system: &mut Driver, restore: VhostRestore) -> Reply {
     let reply = system.run_leader(SystemOp::RestoreVhost(Box::new(restore))).0;
     system.check();
     reply
+}
+
+#[test]
+fn vhost_whose_creation_was_interrupted_is_complete() {
+    let mut system = Driver::formed_cluster(1);
+    let created =
+        system.run_leader(SystemOp::CreateVhost { vhost: name("shop"), silent_nodes: Vec::new() }).0;
+    let Ok(Answer::VhostCreated { group, .. }) = created else { panic!("{created:?}") };
+
+    // The group never receives `VhostOp::Open`.
+    let mut driver = Driver::new(group);
+    let session = driver.open_node_session(1, 1);
+    driver.create_topic(session, "t");
+    driver.subscribe(session, "s", "t", "#");
+    driver.publish(session, "t", &[("a", 2)]);
+    driver.check();
+
+    let (restored, _) = backup_and_restore(&driver, 1_000, 10_000);
+    assert_eq!(restored.queue("s").counters.ready, 2);
 }
 
 #[test]
@@ -296,8 +294,7 @@ fn vhost_is_closed_until_its_restore_opens_it() {
     assert!(is_restoring(&system));
     assert_eq!(begin(&mut system, "shop", TOKEN, None).map(drop), Ok(()), "a retry must succeed");
     assert_eq!(reason(begin(&mut system, "shop", OTHER, None)), Reason::VhostRestoring);
-    let create =
-        Op::System(SystemOp::CreateVhost { vhost: name("shop"), shards: 2, silent_nodes: Vec::new() });
+    let create = Op::System(SystemOp::CreateVhost { vhost: name("shop"), silent_nodes: Vec::new() });
     assert_eq!(reason(system.run_leader(create).0), Reason::VhostRestoring);
     let delete = Op::System(SystemOp::DeleteVhost { vhost: name("shop"), id, revision: 1 });
     assert_eq!(reason(system.run_leader(delete).0), Reason::VhostRestoring);
@@ -332,16 +329,12 @@ fn default_vhost_is_restored_only_when_empty_and_is_recreated_on_abort() {
     let default_vhost = |system: &Driver| system.machine.system().unwrap().vhost(&name("/")).unwrap();
     let before = default_vhost(&system);
     assert_eq!(reason(begin(&mut system, "/", TOKEN, None)), Reason::VhostExists);
-    // A client creates the virtual host again after its shards were closed, which raises its revision.
-    system
-        .run_leader(SystemOp::CreateVhost { vhost: name("/"), shards: 1, silent_nodes: Vec::new() })
-        .0
-        .unwrap();
+    // A client creates the virtual host again after it was closed, which raises its revision.
+    system.run_leader(SystemOp::CreateVhost { vhost: name("/"), silent_nodes: Vec::new() }).0.unwrap();
     let stale = Some((before.id, before.revision));
     assert_eq!(reason(begin(&mut system, "/", TOKEN, stale)), Reason::VhostExists);
     let closed = default_vhost(&system);
     let closed_now = Some((closed.id, closed.revision));
-    assert_eq!(reason(begin_with(&mut system, "/", 2, TOKEN, closed_now)), Reason::InvalidArgument);
     begin(&mut system, "/", TOKEN, closed_now).unwrap();
     let restored = default_vhost(&system);
     assert!(restored.id != closed.id && system.machine.system().unwrap().is_restoring(restored.id));
@@ -351,19 +344,19 @@ fn default_vhost_is_restored_only_when_empty_and_is_recreated_on_abort() {
 }
 
 #[test]
-fn restore_replaces_declarations_but_no_shard_in_which_work_was_done() {
-    let (mut driver, session) = Driver::shard();
+fn restore_replaces_declarations_but_no_vhost_in_which_work_was_done() {
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     driver.subscribe(session, "s", "t", "#");
     driver.attach(session, 1, "s", 1);
 
-    driver.run_ok(session, ShardOp::CloseForRestore { revision: 1, dry_run: false });
+    driver.run_ok(session, VhostOp::CloseForRestore { revision: 1, dry_run: false });
     let publish = driver.publish_step(session, "t", &[("a", 1)]);
     assert_eq!(reason(driver.run_step(&publish).0), Reason::VhostRestoring);
 
-    driver.run_ok(session, ShardOp::OpenShard { revision: 2, place: Default::default() });
+    driver.run_ok(session, VhostOp::Open { revision: 2 });
     driver.publish(session, "t", &[("a", 1)]);
-    let close = ShardOp::CloseForRestore { revision: 2, dry_run: false };
+    let close = VhostOp::CloseForRestore { revision: 2, dry_run: false };
     assert_eq!(reason(driver.run(session, close.clone()).0), Reason::VhostNotEmpty);
 
     driver.settle(ConsumerId { session, number: 1 }, 0, 0, 1, Verdict::Ack);

@@ -6,7 +6,7 @@ use crate::common::{
 };
 use quorate_machine::{
     Answer, Appended, Batch, BlockSlice, Effect, Envelope, KeyHash, LeaseRun, Machine, Op, Origin, Reply,
-    SessionOp, SessionOwner, SettleResult, Settlement, ShardOp, Verdict,
+    SessionOp, SessionOwner, SettleResult, Settlement, Verdict, VhostOp,
 };
 use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{BootId, ConsumerId, Limits, LogId, Millis, NodeId, Reason, SessionId};
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// Creates a topic `t` and a queue `s` that selects all its messages.
 fn setup() -> (Driver, SessionId) {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     driver.subscribe(session, "s", "t", "#");
     (driver, session)
@@ -46,7 +46,7 @@ fn rule_2_acked_message_is_never_redelivered() {
     assert_eq!(result, SettleResult { settled: 2, stale: 0 });
     let (result, _) = driver.settle(consumer, 0, 3, 1, Verdict::Nack);
     assert_eq!(result, SettleResult { settled: 2, stale: 2 }, "a nack after the ack does not undo it");
-    driver.run_ok(session, ShardOp::Detach { consumer, written: 8, is_lost: false });
+    driver.run_ok(session, VhostOp::Detach { consumer, written: 8, is_lost: false });
     let (second, effects) = driver.attach(session, 2, "s", 10);
     assert_eq!(positions(&effects, second), [(0, 3), (3, 3)]);
     driver.settle(second, 0, 3, 3, Verdict::Ack);
@@ -97,13 +97,13 @@ fn rule_3_a_settle_under_another_session_is_refused() {
     let settlements =
         vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack, failure: None }];
     for op in [
-        Op::Shard(ShardOp::Settle { consumer, settlements: settlements.clone() }),
-        Op::Shard(ShardOp::Detach { consumer, written: 0, is_lost: false }),
-        Op::Shard(ShardOp::SetCredit { consumer, credit: 5 }),
+        Op::Vhost(VhostOp::Settle { consumer, settlements: settlements.clone() }),
+        Op::Vhost(VhostOp::Detach { consumer, written: 0, is_lost: false }),
+        Op::Vhost(VhostOp::SetCredit { consumer, credit: 5 }),
     ] {
         assert_eq!(reason(&driver.run(other, op).0), Some(Reason::ConsumerNotFound));
     }
-    let unnumbered = driver.run_leader(ShardOp::Settle { consumer, settlements }).0;
+    let unnumbered = driver.run_leader(VhostOp::Settle { consumer, settlements }).0;
     assert!(unnumbered.is_err());
     assert_eq!(driver.queue("s").counters.leased, 1);
     driver.check();
@@ -111,7 +111,7 @@ fn rule_3_a_settle_under_another_session_is_refused() {
 
 #[test]
 fn rule_3_expired_lease_is_redelivered_and_its_settle_is_stale() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     let config = QueueConfig { lease_timeout: Some(Duration::from_secs(5)), ..common::without_backoff() };
     driver.run_ok(session, common::create_queue("s", config));
@@ -147,7 +147,7 @@ fn rule_3_granted_run_is_held_only_while_leased_in_that_attempt() {
     let [run, _] = delivered(&again, consumer)[..] else { panic!("{again:?}") };
     assert_eq!((run.count, run.attempt), (2, 2));
     assert_eq!(held(&driver, run), [(0, 0, 2, 10)]);
-    driver.run_ok(session, ShardOp::Detach { consumer, written: 0, is_lost: false });
+    driver.run_ok(session, VhostOp::Detach { consumer, written: 0, is_lost: false });
     assert_eq!(held(&driver, run), []);
     driver.check();
 }
@@ -162,7 +162,7 @@ fn rule_4_leader_change_redelivers_nothing() {
     let (reply, effects) = driver.run_leader(Op::Tick);
     assert_eq!((reply, effects), (Ok(Answer::Done), vec![]));
     assert_eq!(driver.state().leases_of(consumer), held);
-    assert_eq!(driver.reloaded().shard().unwrap().leases_of(consumer), held, "leases survive a restart");
+    assert_eq!(driver.reloaded().vhost().unwrap().leases_of(consumer), held, "leases survive a restart");
     driver.check();
 }
 
@@ -173,7 +173,7 @@ fn rule_5_requeued_message_is_delivered_before_later_ones() {
     driver.publish(session, "t", &[("a", 9)]);
     let (_, effects) = driver.settle(consumer, 1, 1, 1, Verdict::Nack);
     assert_eq!(positions(&effects, consumer), [(1, 2)], "the requeued message is delivered first");
-    driver.run_ok(session, ShardOp::Detach { consumer, written: 4, is_lost: false });
+    driver.run_ok(session, VhostOp::Detach { consumer, written: 4, is_lost: false });
     let (next, effects) = driver.attach(session, 2, "s", 9);
     let order: Vec<u64> = positions(&effects, next).iter().map(|(p, _)| *p).collect();
     assert_eq!(order, (0..9).collect::<Vec<_>>());
@@ -212,7 +212,7 @@ fn rule_7_an_entry_carries_settles_and_publishes_together() {
     driver.publish(session, "t", &[("a", 1)]);
     let settlements =
         vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack, failure: None }];
-    let settle = driver.step(session, ShardOp::Settle { consumer, settlements });
+    let settle = driver.step(session, VhostOp::Settle { consumer, settlements });
     let publish = driver.publish_step(session, "t", &[("b", 1)]);
     let applied = driver.apply(&[settle, publish]);
     assert!(applied.replies.iter().all(|reply| common::flatten(reply.clone()).is_ok()));
@@ -236,7 +236,7 @@ fn rule_8_retry_gets_the_original_result_and_changes_nothing() {
 
 #[test]
 fn rule_8_retry_gets_the_original_refusal() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     let step = driver.publish_step(session, "t", &[("a", 1)]);
     let (first, _) = driver.run_step(&step);
     assert_eq!(reason(&first), Some(Reason::TopicNotFound));
@@ -308,7 +308,7 @@ fn rule_8_reopened_producer_keeps_its_original_results() {
 #[test]
 fn rule_8_producer_retry_beyond_the_reply_cache_is_refused_as_duplicate() {
     let limits = Limits { reply_cache_entries_max: 5, ..Limits::default() };
-    let mut driver = Driver::with_limits(common::SHARD, limits);
+    let mut driver = Driver::with_limits(common::VHOST, limits);
     let node = driver.open_node_session(1, 1);
     driver.create_topic(node, "t");
     let (session, _) = opened_producer(&driver.run_leader(common::open_producer("p", 1, 0)).0);
@@ -373,7 +373,7 @@ fn rule_8_expired_producer_is_refused_until_it_is_reopened() {
 #[test]
 fn producers_have_a_limit_of_their_own() {
     let limits = Limits { producers_max: 2, ..Limits::default() };
-    let mut driver = Driver::with_limits(common::SHARD, limits);
+    let mut driver = Driver::with_limits(common::VHOST, limits);
     let node = driver.open_node_session(1, 1);
     for name in ["p", "q", "p"] {
         opened_producer(&driver.run_leader(common::open_producer(name, 0, 0)).0);
@@ -409,7 +409,7 @@ fn rule_8_node_restart_closes_the_old_session_and_requeues_its_leases() {
     assert_eq!(reason(&driver.run_leader(stale).0), Some(Reason::StaleBoot));
     let session = driver.open_node_session(1, 2);
     assert_eq!(driver.queue("s").counters.ready, 5);
-    let (late, _) = driver.run(consumer.session, ShardOp::Detach { consumer, written: 0, is_lost: false });
+    let (late, _) = driver.run(consumer.session, VhostOp::Detach { consumer, written: 0, is_lost: false });
     assert_eq!(reason(&late), Some(Reason::SessionNotFound));
     let (next, effects) = driver.attach(session, 1, "s", 5);
     assert_eq!(positions(&effects, next).first(), Some(&(0, 2)));
@@ -423,8 +423,8 @@ fn rule_9_every_routed_message_is_in_exactly_one_state() {
     driver.publish(session, "t", &[("a", 10)]);
     driver.settle(consumer, 0, 1, 1, Verdict::Ack);
     driver.settle(consumer, 2, 2, 1, Verdict::Reject);
-    driver.run_ok(session, ShardOp::SetCredit { consumer, credit: 1 });
-    let (reply, _) = driver.run(session, ShardOp::Purge { queue: queue_name("s"), before: None });
+    driver.run_ok(session, VhostOp::SetCredit { consumer, credit: 1 });
+    let (reply, _) = driver.run(session, VhostOp::Purge { queue: queue_name("s"), before: None });
     assert_eq!(reply, Ok(Answer::Purged { messages: 1 }));
     let counters = driver.queue("s").counters;
     assert_eq!(
@@ -473,7 +473,7 @@ fn rule_11_an_entry_is_kept_while_any_topic_needs_it() {
 
 #[test]
 fn rule_11_a_message_that_settles_in_its_own_entry_does_not_drop_its_neighbours() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.run_ok(
         session,
         common::create_topic("t", TopicConfig { retention_bytes: Some(1), ..TopicConfig::default() }),
@@ -508,7 +508,7 @@ fn an_unsent_grant_is_not_an_attempt() {
     let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 10);
     driver.publish(session, "t", &[("a", 10)]);
-    driver.run_ok(session, ShardOp::Detach { consumer, written: 4, is_lost: false });
+    driver.run_ok(session, VhostOp::Detach { consumer, written: 4, is_lost: false });
     let (next, effects) = driver.attach(session, 2, "s", 10);
     let attempts: Vec<u32> = positions(&effects, next).iter().map(|(_, attempt)| *attempt).collect();
     assert_eq!(attempts, [2, 2, 2, 2, 1, 1, 1, 1, 1, 1]);
@@ -520,7 +520,7 @@ fn deleted_topic_disappears_at_once_and_its_messages_stay() {
     let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 3);
     driver.publish(session, "t", &[("a", 5)]);
-    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t"), if_unused: false });
+    driver.run_ok(session, VhostOp::DeleteTopic { topic: topic("t"), if_unused: false });
     assert_eq!(driver.state().topic(&topic("t")), None);
 
     driver.create_topic(session, "t");
@@ -537,7 +537,7 @@ fn deleted_topic_disappears_at_once_and_its_messages_stay() {
 
 #[test]
 fn time_never_runs_backwards() {
-    let (mut driver, _) = Driver::shard();
+    let (mut driver, _) = Driver::vhost();
     driver.time = 5_000;
     driver.run_leader(Op::Tick).0.unwrap();
     driver.time = 10;
@@ -587,7 +587,7 @@ fn consumer_must_be_attached_by_its_own_session() {
 #[test]
 fn rule_3_reused_consumer_number_does_not_inherit_leases() {
     let limits = Limits { transitions_max: 1, ..Limits::default() };
-    let mut driver = Driver::with_limits(common::SHARD, limits);
+    let mut driver = Driver::with_limits(common::VHOST, limits);
     let session = driver.open_node_session(1, 1);
     driver.create_topic(session, "t");
     driver.subscribe(session, "s", "t", "x");
@@ -604,18 +604,18 @@ fn rule_3_reused_consumer_number_does_not_inherit_leases() {
 }
 
 #[test]
-fn shard_closes_only_after_pending_deletions_finish() {
-    let mut driver = Driver::with_limits(common::SHARD, Limits { transitions_max: 3, ..Limits::default() });
+fn vhost_closes_only_after_pending_deletions_finish() {
+    let mut driver = Driver::with_limits(common::VHOST, Limits { transitions_max: 3, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
     driver.create_topic(session, "t");
     driver.subscribe(session, "s", "t", "#");
     (0..20).for_each(|_| drop(driver.publish(session, "t", &[("a", 1)])));
-    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t"), if_unused: false });
+    driver.run_ok(session, VhostOp::DeleteTopic { topic: topic("t"), if_unused: false });
     driver.run_ok(session, common::delete_queue("s"));
-    let close = Op::Shard(ShardOp::CloseShard { revision: 1 });
+    let close = Op::Vhost(VhostOp::Close { revision: 1 });
     assert_eq!(reason(&driver.run(session, close.clone()).0), Some(Reason::NotReady));
     assert!(!driver.state().is_closed());
     driver.advance(1);
     driver.run_ok(session, close);
-    assert!(driver.state().is_closed() && driver.reloaded().shard().unwrap().is_closed());
+    assert!(driver.state().is_closed() && driver.reloaded().vhost().unwrap().is_closed());
 }

@@ -1,7 +1,7 @@
 //! Tests the limits on the messages that are leased to a consumer, but not yet sent to it.
 
 use crate::common::{self, Driver};
-use quorate_machine::{ShardOp, Verdict};
+use quorate_machine::{Verdict, VhostOp};
 use quorate_topology::{BacklogLimit, QueueConfig, QueueKind, WhenFull};
 use quorate_types::{ConsumerId, Limits, Reason, SessionId};
 
@@ -16,8 +16,8 @@ fn small_windows() -> [Limits; 2] {
     ]
 }
 
-fn shard_with(limits: Limits, config: QueueConfig) -> (Driver, SessionId) {
-    let (mut driver, session) = Driver::shard_with(limits);
+fn vhost_with(limits: Limits, config: QueueConfig) -> (Driver, SessionId) {
+    let (mut driver, session) = Driver::vhost_with(limits);
 
     driver.create_topic(session, "t");
     driver.run_ok(session, common::create_queue("s", config));
@@ -35,14 +35,14 @@ fn send_window_limits_unsent_messages() {
     for limits in small_windows() {
         for kind in [QueueKind::Shared, QueueKind::KeyOrdered] {
             let (mut driver, session) =
-                shard_with(limits.clone(), QueueConfig { kind, ..Default::default() });
+                vhost_with(limits.clone(), QueueConfig { kind, ..Default::default() });
             let (hung, _) = driver.attach(session, 1, "s", 1_000);
             driver.publish(session, "t", &[("a", 100)]);
             assert_eq!(held(&driver, hung), 8);
 
             let (other, _) = driver.attach(session, 2, "s", 1_000);
             assert!(driver.state().needs_sent_report(other, 0, 4));
-            driver.run_ok(session, ShardOp::ReportSent { consumer: other, sent: 4 });
+            driver.run_ok(session, VhostOp::ReportSent { consumer: other, sent: 4 });
             assert_eq!((held(&driver, hung), held(&driver, other)), (8, 12));
 
             driver.settle(other, 8, 15, 1, Verdict::Ack);
@@ -55,14 +55,14 @@ fn send_window_limits_unsent_messages() {
 #[test]
 fn message_that_exceeds_the_window_is_leased_alone() {
     let (mut driver, session) =
-        shard_with(Limits { unsent_bytes_max: 1, ..Limits::default() }, QueueConfig::default());
+        vhost_with(Limits { unsent_bytes_max: 1, ..Limits::default() }, QueueConfig::default());
     driver.publish(session, "t", &[("a", 3)]);
     let (consumer, _) = driver.attach(session, 1, "s", 1_000);
 
     for sent in 1..=3 {
         assert_eq!(held(&driver, consumer), sent);
         assert!(driver.state().needs_sent_report(consumer, sent - 1, sent));
-        driver.run_ok(session, ShardOp::ReportSent { consumer, sent });
+        driver.run_ok(session, VhostOp::ReportSent { consumer, sent });
     }
 }
 
@@ -76,7 +76,7 @@ fn full_queue_does_not_count_on_credit_beyond_the_window() {
     };
 
     for limits in small_windows() {
-        let (mut driver, session) = shard_with(limits, QueueConfig { backlog, ..Default::default() });
+        let (mut driver, session) = vhost_with(limits, QueueConfig { backlog, ..Default::default() });
         driver.attach(session, 1, "s", 1_000);
 
         let (refused, _) = driver.try_publish(session, "t", &[("a", 11)]);

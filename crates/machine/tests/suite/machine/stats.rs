@@ -1,11 +1,11 @@
-//! Tests that a shard's stats agree with its views, and list no more topics than requested.
+//! Tests that a virtual host's stats agree with its views, and list no more topics than requested.
 
 use crate::common::{Driver, bind, create_queue, queue_name, topic};
-use quorate_machine::{QueueStats, ShardOp, TopicStats};
+use quorate_machine::{QueueStats, TopicStats, VhostOp};
 use quorate_topology::{BacklogLimit, QueueConfig};
 
 fn setup() -> Driver {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     for name in ["z", "m", "a"] {
         driver.create_topic(session, name);
     }
@@ -19,7 +19,7 @@ fn setup() -> Driver {
     driver.time += 100;
     driver.publish(session, "m", &[("a", 1)]);
     driver.attach(session, 1, "plain", 4);
-    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("a"), if_unused: false });
+    driver.run_ok(session, VhostOp::DeleteTopic { topic: topic("a"), if_unused: false });
     driver
 }
 

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use crate::common::{Driver, bind, create_queue, delete_queue, discard_queued, queue_name, redrive, topic};
 use quorate_machine::{
-    ConsumerMode, DeadLetterRange, MessageOptions, QueuePurpose, QueueSummary, ShardOp, Verdict,
+    ConsumerMode, DeadLetterRange, MessageOptions, QueuePurpose, QueueSummary, Verdict, VhostOp,
 };
 use quorate_topology::{QueueConfig, QueueKind, QueueType};
 use quorate_types::{ConsumerId, Millis, SessionId};
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// A shard with the topic `t` and its queue `s`.
+/// A virtual host with the topic `t` and its queue `s`.
 fn setup() -> (Driver, SessionId) {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     driver.subscribe(session, "s", "t", "#");
     (driver, session)
@@ -94,7 +94,7 @@ fn messages_with_different_delays_form_one_run_that_ages_from_its_first_message(
         assert_eq!(age_secs(&driver, "s"), Some(age), "later messages must not hide a stuck queue");
     }
     let reloaded = driver.reloaded();
-    assert_eq!(reloaded.shard().unwrap().queue_summary("s", reloaded.now()), Some(summary(&driver, "s")));
+    assert_eq!(reloaded.vhost().unwrap().queue_summary("s", reloaded.now()), Some(summary(&driver, "s")));
 
     let (consumer, _) = driver.attach(session, 1, "s", 10);
     assert_eq!(driver.state().leases_of(consumer).len(), 1);
@@ -225,7 +225,7 @@ fn attach_as(driver: &mut Driver, session: SessionId, mode: ConsumerMode) -> Con
 
     driver.run_ok(
         session,
-        ShardOp::Attach { consumer, queue, credit: 10, priority: 0, identity: None, mode, held: Vec::new() },
+        VhostOp::Attach { consumer, queue, credit: 10, priority: 0, identity: None, mode, held: Vec::new() },
     );
     consumer
 }
@@ -282,10 +282,10 @@ fn application_that_pulls_makes_a_work_queue_but_a_move_does_not() {
 
         let consumer = attach_as(&mut driver, session, mode);
         if mode == ConsumerMode::Passive {
-            driver.run_ok(session, ShardOp::Pull { consumer });
+            driver.run_ok(session, VhostOp::Pull { consumer });
         }
         driver.settle(consumer, 0, 0, 1, verdict);
-        driver.run_ok(session, ShardOp::Detach { consumer, written: 1, is_lost: false });
+        driver.run_ok(session, VhostOp::Detach { consumer, written: 1, is_lost: false });
 
         assert_eq!(purpose(&driver, "delay"), expected, "{mode:?} {verdict:?}");
     }
@@ -293,7 +293,7 @@ fn application_that_pulls_makes_a_work_queue_but_a_move_does_not() {
 
 #[test]
 fn delay_queue_without_a_destination_is_a_dead_end() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     driver.subscribe(session, "s", "t", "paid");
     driver.attach(session, 1, "s", 1);
@@ -346,7 +346,7 @@ fn activity_is_counted_and_survives_a_restart() {
     driver.settle(consumer, 2, 2, 1, Verdict::Reject);
     driver.settle(consumer, 3, 3, 1, Verdict::Nack);
 
-    let activity = driver.reloaded().shard().unwrap().queue(&queue_name("s")).unwrap().activity;
+    let activity = driver.reloaded().vhost().unwrap().queue(&queue_name("s")).unwrap().activity;
     let counts = activity.intervals.iter().map(|(_, counts)| {
         [counts.routed, counts.acked, counts.redelivered, counts.failed(QueuePurpose::Work)]
     });

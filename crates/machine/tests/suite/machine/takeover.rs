@@ -2,7 +2,7 @@
 
 use crate::common::{self, Driver, identity, queue_name};
 use quorate_machine::{
-    Answer, ConsumerMode, Effect, LeaseRange, LeaseRun, Op, Reply, SessionOp, ShardOp, Verdict,
+    Answer, ConsumerMode, Effect, LeaseRange, LeaseRun, Op, Reply, SessionOp, Verdict, VhostOp,
 };
 use quorate_topology::{QueueConfig, QueueKind};
 use quorate_types::{ConsumerId, Limits, NodeId, Reason, SessionId};
@@ -11,7 +11,7 @@ const CREDIT: u32 = 10_000;
 
 fn attach(session: SessionId, number: u64, identity_number: u8, epoch: u64) -> Op {
     let consumer = ConsumerId { session, number };
-    Op::Shard(ShardOp::Attach {
+    Op::Vhost(VhostOp::Attach {
         consumer,
         queue: queue_name("s"),
         credit: CREDIT,
@@ -24,7 +24,7 @@ fn attach(session: SessionId, number: u64, identity_number: u8, epoch: u64) -> O
 
 /// Opens sessions for two nodes, and creates a topic and a queue that selects all its messages.
 fn two_nodes(limits: Limits) -> (Driver, [SessionId; 2]) {
-    let mut driver = Driver::with_limits(common::SHARD, limits);
+    let mut driver = Driver::with_limits(common::VHOST, limits);
     let sessions = [driver.open_node_session(1, 1), driver.open_node_session(2, 1)];
     driver.create_topic(sessions[0], "t");
     driver.subscribe(sessions[0], "s", "t", "#");
@@ -96,7 +96,7 @@ fn takeover_keeps_the_leases_that_the_consumer_still_holds() {
     driver.publish(one, "t", &[("a", 6)]);
 
     let mut op = attach(two, 1, 1, 2);
-    if let Op::Shard(ShardOp::Attach { held, .. }) = &mut op {
+    if let Op::Vhost(VhostOp::Attach { held, .. }) = &mut op {
         held.push(LeaseRange { first: 1, last: 2, attempt: 1 });
         held.push(LeaseRange { first: 4, last: 4, attempt: 2 });
     }
@@ -111,7 +111,7 @@ fn takeover_keeps_the_leases_that_the_consumer_still_holds() {
 
 #[test]
 fn passive_consumer_that_returns_as_active_does_not_hold_messages_next_to_the_active_one() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     let config = QueueConfig { kind: QueueKind::Failover, ..common::without_backoff() };
     driver.create_topic(session, "t");
     driver.run_ok(session, common::create_queue("s", config));
@@ -119,12 +119,12 @@ fn passive_consumer_that_returns_as_active_does_not_hold_messages_next_to_the_ac
 
     driver.run_ok(session, attach(session, 1, 1, 1));
     driver.publish(session, "t", &[("a", 1)]);
-    driver.run_ok(session, ShardOp::MakePassive { consumer: ConsumerId { session, number: 1 } });
+    driver.run_ok(session, VhostOp::MakePassive { consumer: ConsumerId { session, number: 1 } });
     driver.run_ok(session, attach(session, 2, 2, 1));
     driver.publish(session, "t", &[("a", 1)]);
 
     let mut op = attach(session, 3, 1, 2);
-    if let Op::Shard(ShardOp::Attach { held, .. }) = &mut op {
+    if let Op::Vhost(VhostOp::Attach { held, .. }) = &mut op {
         held.push(LeaseRange { first: 0, last: 0, attempt: 1 });
     }
 
@@ -169,7 +169,7 @@ fn rule_3_replaced_consumer_cannot_settle_in_the_takeover_entry() {
     let settle = |consumer, attempt| {
         let settlement =
             quorate_machine::Settlement { first: 0, last: 2, attempt, verdict: Verdict::Ack, failure: None };
-        Op::Shard(ShardOp::Settle { consumer, settlements: vec![settlement] })
+        Op::Vhost(VhostOp::Settle { consumer, settlements: vec![settlement] })
     };
     let steps = [driver.step(two, attach(two, 1, 1, 2)), driver.step(one, settle(former, 1))];
     let applied = driver.apply(&steps);

@@ -1,18 +1,18 @@
-//! The numbers that clients remember when a shard goes back in time. The packet identifiers are tested with MQTT.
+//! The numbers that clients remember when a virtual host goes back in time. The packet identifiers are tested with MQTT.
 
 use crate::common::{Driver, queue_name, topic};
-use quorate_machine::{ConsumerIdentity, ConsumerMode, LeaseRange, ShardOp};
+use quorate_machine::{ConsumerIdentity, ConsumerMode, LeaseRange, VhostOp};
 use quorate_types::{ConsumerId, Millis};
 
 fn begin_timeline(driver: &mut Driver, at_ms: u64) {
-    driver.run_leader(ShardOp::BeginTimeline { at: Millis::new(at_ms), is_copy: false }).0.unwrap();
+    driver.run_leader(VhostOp::BeginTimeline { at: Millis::new(at_ms), is_copy: false }).0.unwrap();
     driver.machine = driver.reloaded();
     driver.check();
 }
 
 #[test]
 fn no_offset_is_used_again_even_by_a_topic_that_was_lost() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "kept");
     driver.publish(session, "kept", &[("k", 2)]);
 
@@ -28,10 +28,10 @@ fn no_offset_is_used_again_even_by_a_topic_that_was_lost() {
 
 #[test]
 fn returning_consumer_keeps_no_lease() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     driver.subscribe(session, "q", "t", "#");
-    let attach = |number, held| ShardOp::Attach {
+    let attach = |number, held| VhostOp::Attach {
         consumer: ConsumerId { session, number },
         queue: queue_name("q"),
         credit: 5,

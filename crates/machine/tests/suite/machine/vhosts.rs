@@ -1,14 +1,14 @@
 //! Property tests of concurrent creation and deletion of a virtual host, with delayed, duplicated and lost requests.
 //!
-//! A deletion closes every shard and then removes the virtual host from the system group. A creation adds the virtual host
-//! and then opens every shard. The shards of a removed virtual host must be closed and empty, and stay so.
+//! A deletion closes the virtual host and then removes it from the system group. A creation adds the virtual host and then
+//! opens it. A removed virtual host must be closed and empty, and stay so.
 
 use crate::common::{self, Driver, create_topic, topic};
 use proptest::prelude::*;
 use quorate_fuzz::cases;
-use quorate_machine::{Answer, Op, QueueView, Reply, ShardOp, SystemOp, VhostView};
+use quorate_machine::{Answer, Op, QueueView, Reply, SystemOp, VhostOp, VhostView};
 use quorate_topology::{QueueConfig, TopicConfig};
-use quorate_types::{GroupId, ShardPlace, VhostName};
+use quorate_types::{GroupId, VhostName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One step of a test case. Indexes are taken modulo the number of candidates.
@@ -50,12 +50,12 @@ type Workflow = Vec<(GroupId, Op)>;
 
 struct Cluster {
     system: Driver,
-    shards: BTreeMap<GroupId, Driver>,
+    vhosts: BTreeMap<GroupId, Driver>,
     /// The history of the virtual host, for clients with a stale view.
     views: Vec<VhostView>,
     workflows: Vec<Workflow>,
     sent: Vec<(GroupId, Op)>,
-    /// Groups whose virtual host the system group has removed. Their shards still run, as on a node that learns of the
+    /// Groups whose virtual host the system group has removed. They still run, as on a node that learns of the
     /// removal late.
     removed: BTreeSet<GroupId>,
 }
@@ -65,23 +65,19 @@ fn name() -> VhostName {
 }
 
 fn create() -> (GroupId, Op) {
-    (
-        GroupId::SYSTEM,
-        Op::System(SystemOp::CreateVhost { vhost: name(), shards: 2, silent_nodes: Vec::new() }),
-    )
-}
-
-/// Opens a shard as the only one of its virtual host, so that it accepts every topic name.
-fn open(revision: u64) -> Op {
-    Op::Shard(ShardOp::OpenShard { revision, place: ShardPlace::ONLY })
+    (GroupId::SYSTEM, Op::System(SystemOp::CreateVhost { vhost: name(), silent_nodes: Vec::new() }))
 }
 
 impl Cluster {
     fn new() -> Self {
-        let (shards, views, workflows) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let system = Driver::formed_cluster(1);
-        let mut cluster =
-            Self { system, shards, views, workflows, sent: Vec::new(), removed: BTreeSet::new() };
+        let mut cluster = Self {
+            system: Driver::formed_cluster(1),
+            vhosts: BTreeMap::new(),
+            views: Vec::new(),
+            workflows: Vec::new(),
+            sent: Vec::new(),
+            removed: BTreeSet::new(),
+        };
         cluster.deliver(&create()).unwrap();
         cluster
     }
@@ -89,14 +85,14 @@ impl Cluster {
     /// Applies a request to its group.
     fn deliver(&mut self, (group, op): &(GroupId, Op)) -> Reply {
         if *group != GroupId::SYSTEM {
-            return self.shards.get_mut(group).unwrap().run_leader(op.clone()).0;
+            return self.vhosts.get_mut(group).unwrap().run_leader(op.clone()).0;
         }
         let before: BTreeSet<GroupId> = self.groups();
         let reply = self.system.run_leader(op.clone()).0;
         let after = self.groups();
         self.removed.extend(before.difference(&after));
         for group in after {
-            self.shards.entry(group).or_insert_with(|| Driver::new(group));
+            self.vhosts.entry(group).or_insert_with(|| Driver::new(group));
         }
         if let Some(view) = self.system.machine.system().unwrap().vhost(&name()) {
             self.views.push(view);
@@ -108,18 +104,18 @@ impl Cluster {
         self.system.machine.system().unwrap().groups().iter().map(|placement| placement.group).collect()
     }
 
+    fn pick_group(&self, pick: usize) -> GroupId {
+        *self.vhosts.keys().nth(pick % self.vhosts.len()).unwrap()
+    }
+
     fn act(&mut self, action: &Action) {
-        let shard = |pick: &usize, shards: &BTreeMap<GroupId, Driver>| {
-            *shards.keys().nth(pick % shards.len()).unwrap()
-        };
         match action {
             Action::Delete(ago) => {
                 let view = self.views[self.views.len().saturating_sub(ago + 1)].clone();
                 let revision = view.revision;
                 let delete = Op::System(SystemOp::DeleteVhost { vhost: name(), id: view.id, revision });
-                let closes =
-                    view.groups.iter().map(|group| (*group, Op::Shard(ShardOp::CloseShard { revision })));
-                self.workflows.push(closes.chain([(GroupId::SYSTEM, delete)]).collect());
+                let close = Op::Vhost(VhostOp::Close { revision });
+                self.workflows.push(vec![(view.group, close), (GroupId::SYSTEM, delete)]);
             }
             Action::Create => self.workflows.push(vec![create()]),
             Action::DeliverNext(pick) if !self.workflows.is_empty() => {
@@ -127,22 +123,11 @@ impl Cluster {
                 let message = self.workflows[at].remove(0);
                 self.sent.push(message.clone());
                 match self.deliver(&message) {
-                    Ok(Answer::VhostCreated { groups, revision, .. }) => {
-                        self.workflows[at].extend(groups.iter().map(|group| (*group, open(revision))));
+                    Ok(Answer::VhostCreated { group, revision, .. }) => {
+                        self.workflows[at].push((group, Op::Vhost(VhostOp::Open { revision })));
                     }
                     Ok(_) => {}
-                    Err(_) => {
-                        // When a shard refuses to close, the client keeps the virtual host, which reopens the shards
-                        // before it.
-                        let keep = match (message.1, self.workflows[at].pop()) {
-                            (
-                                Op::Shard(ShardOp::CloseShard { .. }),
-                                Some((system, Op::System(SystemOp::DeleteVhost { vhost, id, .. }))),
-                            ) => Some((system, Op::System(SystemOp::CancelVhostDeletion { vhost, id }))),
-                            _ => None,
-                        };
-                        self.workflows[at] = keep.into_iter().collect();
-                    }
+                    Err(_) => self.workflows[at].clear(),
                 }
                 self.workflows.retain(|workflows| !workflows.is_empty());
             }
@@ -156,23 +141,23 @@ impl Cluster {
             }
             Action::DeliverNext(_) | Action::Lose(_) | Action::DeliverLate(_) => {}
             Action::CreateTopic(pick) => {
-                let group = shard(pick, &self.shards);
+                let group = self.pick_group(*pick);
                 drop(self.deliver(&(group, create_topic("t", TopicConfig::default()))));
             }
             Action::DeleteTopic(pick) => {
-                let group = shard(pick, &self.shards);
+                let group = self.pick_group(*pick);
                 drop(self.deliver(&(
                     group,
-                    Op::Shard(ShardOp::DeleteTopic { topic: topic("t"), if_unused: false }),
+                    Op::Vhost(VhostOp::DeleteTopic { topic: topic("t"), if_unused: false }),
                 )));
             }
             Action::CreateQueue(pick) => {
                 let (queue, config) = (common::queue_name("s"), QueueConfig::default());
-                let group = shard(pick, &self.shards);
+                let group = self.pick_group(*pick);
                 drop(self.deliver(&(group, common::create_queue(queue.as_str(), config))));
             }
             Action::DeleteQueue(pick) => {
-                let group = shard(pick, &self.shards);
+                let group = self.pick_group(*pick);
                 drop(self.deliver(&(group, common::delete_queue("s"))));
             }
         }
@@ -180,12 +165,12 @@ impl Cluster {
 
     fn check(&self) {
         for group in &self.removed {
-            let shard = self.shards[group].state();
-            assert!(shard.is_closed(), "group {group} was removed but is open");
-            let queues: Vec<QueueView> = shard.queues();
-            assert!(shard.topics().is_empty() && queues.is_empty(), "group {group} was not empty");
+            let vhost = self.vhosts[group].state();
+            assert!(vhost.is_closed(), "group {group} was removed but is open");
+            let queues: Vec<QueueView> = vhost.queues();
+            assert!(vhost.topics().is_empty() && queues.is_empty(), "group {group} was not empty");
         }
-        self.shards.values().for_each(Driver::check);
+        self.vhosts.values().for_each(Driver::check);
     }
 
     /// Runs a creation or deletion to completion, without concurrent clients.
@@ -202,7 +187,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases(4_000), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn shards_of_a_deleted_vhost_stay_closed_and_empty(actions in prop::collection::vec(any_action(), 1..80)) {
+    fn deleted_vhost_stays_closed_and_empty(actions in prop::collection::vec(any_action(), 1..80)) {
         let mut cluster = Cluster::new();
         for act in &actions {
             cluster.act(act);
@@ -210,21 +195,19 @@ proptest! {
         }
     }
 
-    /// After any interrupted work, a creation opens all shards, and a deletion of the emptied virtual host removes them.
+    /// After any interrupted work, a creation opens the virtual host, and a deletion removes it once it is empty.
     #[test]
     fn vhost_can_be_created_and_deleted_after_interrupted_attempts(actions in prop::collection::vec(any_action(), 1..40)) {
         let mut cluster = Cluster::new();
         actions.iter().for_each(|act| cluster.act(act));
         cluster.finish(&Action::Create);
-        let groups: Vec<GroupId> = cluster.views.last().unwrap().groups.clone();
-        for group in &groups {
-            prop_assert!(!cluster.shards[group].state().is_closed());
-            for op in [Op::Shard(ShardOp::DeleteTopic { topic: topic("t"), if_unused: false }), common::delete_queue("s")] {
-                drop(cluster.deliver(&(*group, op)));
-            }
+        let group = cluster.views.last().unwrap().group;
+        prop_assert!(!cluster.vhosts[&group].state().is_closed());
+        for op in [Op::Vhost(VhostOp::DeleteTopic { topic: topic("t"), if_unused: false }), common::delete_queue("s")] {
+            drop(cluster.deliver(&(group, op)));
         }
         cluster.finish(&Action::Delete(0));
-        prop_assert!(groups.iter().all(|group| cluster.removed.contains(group)));
+        prop_assert!(cluster.removed.contains(&group));
         cluster.check();
     }
 }

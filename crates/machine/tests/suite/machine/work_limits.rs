@@ -1,10 +1,10 @@
 //! Tests of the limits that keep one client from delaying or starving others: the work per request and per
 //! entry, counted in steps, and the sessions, producers and cached replies per owner.
 
-use crate::common::{self, Driver, SHARD, Step, bind, bind_from, create_queue, opened_session, reason};
+use crate::common::{self, Driver, Step, VHOST, bind, bind_from, create_queue, opened_session, reason};
 use quorate_machine::{
     Answer, CommitSettle, ConsumerMode, KeyHash, MessageOptions, Op, SessionOp, SessionOwner, Settlement,
-    ShardOp, Start, Verdict,
+    Start, Verdict, VhostOp,
 };
 use quorate_topology::{BacklogLimit, QueueConfig, QueueKind, WhenFull};
 use quorate_types::{ConsumerId, Limits, Reason, SessionId};
@@ -22,7 +22,7 @@ fn bind_many(driver: &mut Driver, session: SessionId, queues: usize, filters: us
 }
 
 fn steps_of_one_message(queues: usize, filters: usize) -> u64 {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     bind_many(&mut driver, session, queues, filters);
     let step = driver.publish_step(session, "t", &[("a.0.x0", 1)]);
@@ -40,7 +40,7 @@ fn publish_cost_depends_on_matches_not_on_bindings() {
 
 /// Creates a topic `t` with ten queues that select every other message of [`alternating_runs`].
 fn setup_with_step_limit(steps_max: u32) -> (Driver, SessionId) {
-    let mut driver = Driver::with_limits(SHARD, Limits { steps_max, ..Limits::default() });
+    let mut driver = Driver::with_limits(VHOST, Limits { steps_max, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
     driver.create_topic(session, "t");
     (0..10).for_each(|number| driver.subscribe(session, &format!("s{number}"), "t", "a"));
@@ -84,7 +84,7 @@ fn single_message_is_stored_whatever_its_routing_costs() {
 
 #[test]
 fn eviction_beyond_the_entry_budget_continues_in_ticks() {
-    let mut driver = Driver::with_limits(SHARD, Limits { steps_max: 2_000, ..Limits::default() });
+    let mut driver = Driver::with_limits(VHOST, Limits { steps_max: 2_000, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
     driver.create_topic(session, "t");
     let backlog =
@@ -114,14 +114,14 @@ fn eviction_beyond_the_entry_budget_continues_in_ticks() {
 fn grants_beyond_the_entry_budget_continue_in_ticks() {
     for kind in [QueueKind::Shared, QueueKind::KeyOrdered] {
         // One entry may create 20 leases.
-        let mut driver = Driver::with_limits(SHARD, Limits { credit_max: 2, ..Limits::default() });
+        let mut driver = Driver::with_limits(VHOST, Limits { credit_max: 2, ..Limits::default() });
         let session = driver.open_node_session(1, 1);
         driver.create_topic(session, "t");
         let config = QueueConfig { kind, ..QueueConfig::default() };
         driver.run_ok(session, create_queue("s", config));
         driver.run_ok(session, bind("t", "s", "a"));
         driver
-            .run_ok(session, ShardOp::SetPaused { queue: common::queue_name("s"), paused: true, user: None });
+            .run_ok(session, VhostOp::SetPaused { queue: common::queue_name("s"), paused: true, user: None });
         driver.publish(session, "t", &alternating_runs(70));
         for number in 1..=30 {
             driver.attach(session, number, "s", 2);
@@ -129,7 +129,7 @@ fn grants_beyond_the_entry_budget_continue_in_ticks() {
 
         driver.run_ok(
             session,
-            ShardOp::SetPaused { queue: common::queue_name("s"), paused: false, user: None },
+            VhostOp::SetPaused { queue: common::queue_name("s"), paused: false, user: None },
         );
         for leased in [20, 40, 60] {
             assert_eq!(driver.queue("s").counters.leased, leased, "{kind:?}");
@@ -189,7 +189,7 @@ fn the_estimate_of_a_request_stops_when_its_budget_is_used_up() {
 
 /// A consumer of queue `s` with 100 leases. The queue's dead-letter topic has 20 queues.
 fn consumer_with_dead_letter_topic(steps_max: u32) -> (Driver, ConsumerId) {
-    let mut driver = Driver::with_limits(SHARD, Limits { steps_max, ..Limits::default() });
+    let mut driver = Driver::with_limits(VHOST, Limits { steps_max, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
     driver.create_topic(session, "t");
     driver.create_topic(session, "failed");
@@ -201,7 +201,7 @@ fn consumer_with_dead_letter_topic(steps_max: u32) -> (Driver, ConsumerId) {
     let (queue, identity) = (common::queue_name("s"), common::identity(1, 1));
     driver.run_ok(
         session,
-        ShardOp::Attach {
+        VhostOp::Attach {
             consumer,
             queue,
             credit: 100,
@@ -221,7 +221,7 @@ fn end_all_leases(consumer: ConsumerId, verdict: Verdict) -> [Op; 2] {
     let token = common::identity(1, 1).unwrap().token;
     let settle =
         CommitSettle { queue: common::queue_name("s"), token, epoch: 0, settlements: settlements.clone() };
-    [Op::Shard(ShardOp::Settle { consumer, settlements }), common::commit(vec![settle], std::iter::empty()).0]
+    [Op::Vhost(VhostOp::Settle { consumer, settlements }), common::commit(vec![settle], std::iter::empty()).0]
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn apply_time(driver: &mut Driver, step: impl Fn(&mut Driver) -> Step) -> Durati
 
 #[test]
 fn checking_that_a_commit_stores_its_messages_does_not_compare_each_binding() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     driver.subscribe(session, "s", "t", "z.*");
     let filters: Vec<String> = (0..999).map(|number| format!("*.x{number}{{all:k=v}}")).collect();
@@ -287,7 +287,7 @@ fn checking_that_a_commit_stores_its_messages_does_not_compare_each_binding() {
     let [unchecked, checked] = [false, true].map(|must_store| {
         apply_time(&mut driver, |driver| {
             let mut step = driver.commit_step(session, Vec::new(), &parts);
-            let Op::Shard(ShardOp::Commit(commit)) = &mut step.envelope.op else { panic!("not a commit") };
+            let Op::Vhost(VhostOp::Commit(commit)) = &mut step.envelope.op else { panic!("not a commit") };
             commit.must_store = must_store;
             step
         })
@@ -297,7 +297,7 @@ fn checking_that_a_commit_stores_its_messages_does_not_compare_each_binding() {
 
 #[test]
 fn keys_add_no_work_in_queues_that_ignore_keys() {
-    let (mut driver, session) = Driver::shard();
+    let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
     (0..500).for_each(|number| driver.subscribe(session, &format!("s{number}"), "t", "#"));
     let keyed =
@@ -321,19 +321,19 @@ fn consumer_with_many_leases(driver: &mut Driver, session: SessionId) -> Consume
 
 #[test]
 fn settle_that_covers_too_many_leases_is_refused() {
-    let (mut driver, session) = Driver::shard_with(common::without_send_window());
+    let (mut driver, session) = Driver::vhost_with(common::without_send_window());
     let consumer = consumer_with_many_leases(&mut driver, session);
     let all = Settlement { first: 0, last: u64::MAX, attempt: 1, verdict: Verdict::Extend, failure: None };
-    let (reply, _) = driver.run(session, ShardOp::Settle { consumer, settlements: vec![all.clone(); 9] });
+    let (reply, _) = driver.run(session, VhostOp::Settle { consumer, settlements: vec![all.clone(); 9] });
     assert_eq!(reason(&reply), Some(Reason::LimitReached));
-    let (reply, _) = driver.run(session, ShardOp::Settle { consumer, settlements: vec![all] });
+    let (reply, _) = driver.run(session, VhostOp::Settle { consumer, settlements: vec![all] });
     let Ok(Answer::Settled { results }) = reply else { panic!("{reply:?}") };
     assert_eq!(results[0].settled, 10_000);
 }
 
 #[test]
 fn second_extension_at_the_same_time_changes_no_lease() {
-    let (mut driver, session) = Driver::shard_with(common::without_send_window());
+    let (mut driver, session) = Driver::vhost_with(common::without_send_window());
     let consumer = consumer_with_many_leases(&mut driver, session);
     let extend = |driver: &mut Driver| {
         driver.machine.take_changes();
@@ -350,9 +350,9 @@ fn second_extension_at_the_same_time_changes_no_lease() {
 }
 
 #[test]
-fn one_owner_cannot_take_all_sessions_of_a_shard() {
+fn one_owner_cannot_take_all_sessions_of_a_vhost() {
     let limits = Limits { sessions_max: 10, sessions_per_owner_max: 2, ..Limits::default() };
-    let mut driver = Driver::with_limits(SHARD, limits);
+    let mut driver = Driver::with_limits(VHOST, limits);
     let mut open = |name: &str| {
         let owner = SessionOwner::User(KeyHash::of(name.as_bytes()));
         driver.run_leader(SessionOp::OpenSession { owner, timeout: Duration::from_secs(60) }).0
@@ -387,7 +387,7 @@ fn caches_replies(driver: &mut Driver, user: &str, count: usize) -> bool {
 
 fn session_caches_replies(driver: &mut Driver, session: SessionId, count: usize) -> bool {
     // The error holds the name, so each reply takes about 75 bytes.
-    let purge = Op::Shard(ShardOp::Purge { queue: common::queue_name(&"missing".repeat(10)), before: None });
+    let purge = Op::Vhost(VhostOp::Purge { queue: common::queue_name(&"missing".repeat(10)), before: None });
     let steps: Vec<Step> = (0..count).map(|_| driver.step(session, purge.clone())).collect();
     let first = driver.apply(&steps).replies.remove(0);
     driver.run_step(&steps[0]).0 == first
@@ -396,7 +396,7 @@ fn session_caches_replies(driver: &mut Driver, session: SessionId, count: usize)
 #[test]
 fn one_user_cannot_use_up_the_reply_cache() {
     let mut driver =
-        Driver::with_limits(SHARD, Limits { reply_cache_bytes_max: 50_000, ..Limits::default() });
+        Driver::with_limits(VHOST, Limits { reply_cache_bytes_max: 50_000, ..Limits::default() });
     let cached = (0..200).filter(|_| caches_replies(&mut driver, "anna", 5)).count();
     assert!((1..200).contains(&cached), "{cached}");
     assert!(caches_replies(&mut driver, "bert", 100));
@@ -405,15 +405,15 @@ fn one_user_cannot_use_up_the_reply_cache() {
 
 #[test]
 fn node_sessions_cache_replies_when_the_budget_is_used_up() {
-    let mut driver = Driver::with_limits(SHARD, Limits { reply_cache_bytes_max: 1_000, ..Limits::default() });
+    let mut driver = Driver::with_limits(VHOST, Limits { reply_cache_bytes_max: 1_000, ..Limits::default() });
     assert!(!caches_replies(&mut driver, "anna", 100));
     let node = driver.open_node_session(1, 1);
     assert!(session_caches_replies(&mut driver, node, 100));
 }
 
 #[test]
-fn one_owner_cannot_take_all_producers_of_a_shard() {
-    let mut driver = Driver::with_limits(SHARD, Limits { producers_per_owner_max: 1, ..Limits::default() });
+fn one_owner_cannot_take_all_producers_of_a_vhost() {
+    let mut driver = Driver::with_limits(VHOST, Limits { producers_per_owner_max: 1, ..Limits::default() });
     let open = |driver: &mut Driver, user: &str, name: &str| {
         let (producer, owner) = (common::producer(name), SessionOwner::User(KeyHash::of(user.as_bytes())));
         reason(
@@ -438,7 +438,7 @@ fn one_owner_cannot_take_all_producers_of_a_shard() {
 
 #[test]
 fn producer_belongs_to_the_first_user_that_opens_it() {
-    let mut driver = Driver::with_limits(SHARD, Limits::default());
+    let mut driver = Driver::with_limits(VHOST, Limits::default());
     let user = |name: &str| SessionOwner::User(KeyHash::of(name.as_bytes()));
     let address = |address: &str| SessionOwner::Address(KeyHash::of(address.as_bytes()));
 

@@ -3,7 +3,7 @@
 use crate::common::PAYLOAD_BYTES;
 use crate::model::case::TOPICS;
 use crate::model::queue::{Message, MessageState, ModelQueue};
-use crate::model::shard::{Model, static_name};
+use crate::model::vhost::{Model, static_name};
 use quorate_machine::{DeathReason, PublishView};
 use quorate_topology::{QueueConfig, WhenFull};
 use quorate_types::Reason;

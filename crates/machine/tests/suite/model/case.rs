@@ -3,7 +3,7 @@
 
 use crate::actions::{Action, Name, Names, Options, Publication, RewriteKind, queue_config};
 use crate::common;
-use crate::model::shard::Model;
+use crate::model::vhost::Model;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;

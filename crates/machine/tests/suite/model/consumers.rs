@@ -2,7 +2,7 @@
 
 use crate::model::case::QUEUES;
 use crate::model::queue::MessageState;
-use crate::model::shard::{Model, check_credit, static_name};
+use crate::model::vhost::{Model, check_credit, static_name};
 use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRange, LeaseRun};
 use quorate_topology::QueueKind;
 use quorate_types::{ConsumerId, Reason, SessionId};

@@ -1,7 +1,7 @@
 //! Messages that reach a queue through several topics in the model. The queue receives one copy.
 
 use crate::model::queue::ModelQueue;
-use crate::model::shard::Model;
+use crate::model::vhost::Model;
 use std::collections::BTreeSet;
 
 /// A message in one topic.

@@ -3,8 +3,8 @@
 use super::backlog::MESSAGE_BYTES;
 use crate::model::queue::{Message, MessageState, ModelQueue};
 use crate::model::requeue::ExpectedProvenance;
-use crate::model::shard::Model;
 use crate::model::topics::StoredMessage;
+use crate::model::vhost::Model;
 use quorate_machine::{DeathReason, KeyHash, MessageOptions};
 use quorate_topology::QueueKind;
 use quorate_types::QueueId;

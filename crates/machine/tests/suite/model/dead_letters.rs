@@ -3,7 +3,7 @@
 use crate::model::backlog::MESSAGE_BYTES;
 use crate::model::case::{QUEUES, TOPICS};
 use crate::model::queue::{Message, MessageState, ModelQueue};
-use crate::model::shard::{Model, static_name};
+use crate::model::vhost::{Model, static_name};
 use quorate_machine::{Answer, DeadLetterRange, DeathReason, PublishView};
 use quorate_types::Reason;
 use std::collections::BTreeSet;

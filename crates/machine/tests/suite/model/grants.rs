@@ -3,7 +3,7 @@
 use crate::model::consumers::ModelConsumer;
 use crate::model::queue::{Message, MessageState, check_key, is_grantable_by_key};
 use crate::model::requeue::lease_deadline;
-use crate::model::shard::Model;
+use crate::model::vhost::Model;
 use quorate_machine::LeaseRun;
 use quorate_topology::{QueueConfig, QueueKind};
 use quorate_types::{ConsumerId, TopicId};

@@ -1,7 +1,7 @@
 //! The deletion of queues in the model: on request, and at the end of their lifetime.
 
 use crate::model::queue::MessageState;
-use crate::model::shard::Model;
+use crate::model::vhost::Model;
 use quorate_machine::{Answer, DeleteConditions};
 use quorate_topology::Lifetime;
 use quorate_types::{Reason, SessionId};
@@ -53,7 +53,7 @@ impl Model {
         Ok(())
     }
 
-    /// Sets the time of the next entry. If the shard has missed a tick, the time since that tick is an outage.
+    /// Sets the time of the next entry. If the virtual host has missed a tick, the time since that tick is an outage.
     pub(crate) fn advance_to(&mut self, now: u64) {
         let tick_at =
             self.time_to_next_expiry().map(|remaining| self.now + (remaining / 10).max(250).min(remaining));

@@ -2,7 +2,7 @@
 
 use crate::model::case::TOPICS;
 use crate::model::pair::Pair;
-use crate::model::shard::{Model, static_name};
+use crate::model::vhost::{Model, static_name};
 use quorate_machine::{Appended, KeyHash, PublishView};
 use quorate_types::Reason;
 use std::collections::{BTreeMap, BTreeSet};

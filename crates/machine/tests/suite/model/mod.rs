@@ -1,4 +1,4 @@
-//! Model-based tests: the shard is compared with a simple model that tracks each message individually, without runs,
+//! Model-based tests: the virtual host is compared with a simple model that tracks each message individually, without runs,
 //! indexes or counters.
 //!
 //! The model computes the outcome of each message itself. It only takes from the state machine which consumer was
@@ -20,8 +20,8 @@ mod producers;
 mod queue;
 mod requeue;
 mod seek;
-mod shard;
 mod topics;
+mod vhost;
 
 use crate::actions::{Action, any_action, delete_everything};
 use crate::common::Step;
@@ -44,7 +44,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases(1_500), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn shard_agrees_with_the_model(case in any_case(), actions in prop::collection::vec(next_actions(), 1..80)) {
+    fn vhost_agrees_with_the_model(case in any_case(), actions in prop::collection::vec(next_actions(), 1..80)) {
         let mut pair = Pair::new(case);
         actions.into_iter().flatten().for_each(|action| pair.act(action));
     }

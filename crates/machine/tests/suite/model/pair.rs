@@ -1,12 +1,12 @@
 //! Applies each action to both the state machine and the model, and compares their replies and state.
 
-use super::shard::placeholder_error;
+use super::vhost::placeholder_error;
 use crate::actions::{Action, Name, Translator};
 use crate::common::{self, Driver, Step};
 use crate::model::backlog;
 use crate::model::case::{COMPACTABLE_TOPIC, Case, NODE_ID, QUEUES};
-use crate::model::shard::Model;
-use quorate_machine::{Answer, Applied, Op, Origin, Reply, SessionOp, ShardOp};
+use crate::model::vhost::Model;
+use quorate_machine::{Answer, Applied, Op, Origin, Reply, SessionOp, VhostOp};
 use quorate_types::{Limits, Reason, SessionId};
 
 /// The state machine and the model under comparison.
@@ -24,7 +24,7 @@ pub(crate) struct Pair {
 impl Pair {
     pub(crate) fn new(case: Case) -> Self {
         let mut driver =
-            Driver::with_limits(common::SHARD, Limits { page_records_max: 4, ..Limits::default() });
+            Driver::with_limits(common::VHOST, Limits { page_records_max: 4, ..Limits::default() });
         driver.bodies = backlog::BODIES;
 
         let mut translator = Translator::default();
@@ -127,7 +127,7 @@ impl Pair {
             let message = self.model.message(scan.topic, offset);
             (&message.routing_key, Some(("k", "v")), message.options)
         });
-        let Op::Shard(ShardOp::Backfill { to, .. }) = op else { panic!("not a backfill: {op:?}") };
+        let Op::Vhost(VhostOp::Backfill { to, .. }) = op else { panic!("not a backfill: {op:?}") };
 
         let (reply, effects) = self.driver.run_leader(op);
         assert_eq!(reply, Ok(Answer::Done));
@@ -155,7 +155,7 @@ impl Pair {
 
     /// Applies an entry with one session operation, and checks that the model gives the same reply.
     pub(crate) fn send(&mut self, step: &Step) -> Reply {
-        if matches!(step.envelope.op, Op::Shard(ShardOp::Seek { .. })) {
+        if matches!(step.envelope.op, Op::Vhost(VhostOp::Seek { .. })) {
             self.record_unretained();
         }
         let Applied { mut replies, effects, .. } = self.driver.apply(std::slice::from_ref(step));

@@ -1,8 +1,8 @@
 //! Producers in the model. A producer has a name, and keeps the replies to all requests that were sent under it.
 
 use crate::model::case::PRODUCERS;
-use crate::model::shard::{Model, static_name};
-use quorate_machine::{Answer, Commit, Op, ProducerInstance, Reply, ShardOp};
+use crate::model::vhost::{Model, static_name};
+use quorate_machine::{Answer, Commit, Op, ProducerInstance, Reply, VhostOp};
 use quorate_types::{ProducerName, Reason, SessionId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -90,9 +90,9 @@ impl Model {
     pub(crate) fn atomic_for_producer(&self, session: SessionId, op: &Op) -> Op {
         let is_producer = self.producers.by_name.values().any(|producer| producer.session() == session);
         match op {
-            Op::Shard(ShardOp::Publish(publishes)) if is_producer && publishes.count() > 1 => {
+            Op::Vhost(VhostOp::Publish(publishes)) if is_producer && publishes.count() > 1 => {
                 let commit = Commit { settles: Vec::new(), publishes: publishes.clone(), must_store: false };
-                ShardOp::Commit(Box::new(commit)).into()
+                VhostOp::Commit(Box::new(commit)).into()
             }
             _ => op.clone(),
         }

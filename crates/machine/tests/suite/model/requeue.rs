@@ -4,7 +4,7 @@
 use crate::model::backlog::can_dead_letter;
 use crate::model::dead_letter_moves::dropped;
 use crate::model::queue::{Message, MessageState, ModelQueue, is_held};
-use crate::model::shard::Model;
+use crate::model::vhost::Model;
 use quorate_machine::{DeathReason, SettleResult, Settlement, Verdict};
 use quorate_topology::{Backoff, QueueConfig, QueueKind, RetryType};
 use quorate_types::{ConsumerId, FailureText, Reason, TopicId};

@@ -3,7 +3,7 @@
 
 use crate::model::case::{MARKS, QUEUES};
 use crate::model::queue::{Message, MessageState};
-use crate::model::shard::{Model, static_name};
+use crate::model::vhost::{Model, static_name};
 use quorate_machine::{Answer, SeekTo, Start};
 use quorate_types::{Reason, TopicId};
 

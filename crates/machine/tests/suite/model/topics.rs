@@ -5,7 +5,7 @@ use crate::model::case::{FILTERS, QUEUES, TOPICS};
 use crate::model::copies::Location;
 use crate::model::queue::ModelQueue;
 use crate::model::requeue::ExpectedProvenance;
-use crate::model::shard::{Model, static_name};
+use crate::model::vhost::{Model, static_name};
 use quorate_machine::{Answer, Appended, Declare, Discarded, MessageOptions, PublishView, RunView};
 use quorate_topology::{Routing, TopicConfig};
 use quorate_types::{Filter, Reason, TopicId, TopicName};

@@ -1,28 +1,24 @@
-//! Backs up a shard and restores it into a new one, with the same steps that a node uses.
+//! Backs up a virtual host and restores it into a new one, with the same steps that a node uses.
 
-use crate::common::{Driver, SHARD, Step};
+use crate::common::{Driver, Step, VHOST};
 use crate::properties::runner::limits;
 use bytes::{Bytes, BytesMut};
 use quorate_machine::{
     Answer, ContentHash, EncodedRow, Envelope, ExtractedEntry, Op, Origin, Reply, Restore, RestoreEntry,
-    RestoreStep, ShardOp,
+    RestoreStep, VhostOp,
 };
 
 const TOKEN: [u8; 16] = [3; 16];
 
-/// Restores a backup of `source` in steps of up to `rows_max` rows, and applies each step twice. Returns the new shard
-/// and the content hash, which is checked against the backup.
+/// Restores a backup of `source` in steps of up to `rows_max` rows, and applies each step twice. Returns the new
+/// virtual host and the content hash, which is checked against the backup.
 pub(crate) fn backup_and_restore(
     source: &Driver,
     rows_max: usize,
     transitions_max: u32,
 ) -> (Driver, Option<ContentHash>) {
-    let mut target = Driver::with_limits(SHARD, limits(transitions_max));
+    let mut target = Driver::with_limits(VHOST, limits(transitions_max));
     target.open_node_session(1, 1);
-    let place = source.state().place();
-    if place.shards.is_sharded() {
-        target.run_leader(ShardOp::OpenShard { revision: 1, place }).0.unwrap();
-    }
 
     let mut backup = source.machine.clone().into_backup().unwrap();
     let mut steps = vec![(RestoreStep::Begin(backup.header.clone()), Bytes::new())];
@@ -35,7 +31,7 @@ pub(crate) fn backup_and_restore(
     steps.push((RestoreStep::End, Bytes::new()));
     let mut last_hash = None;
     for (number, (step, fragment)) in (0..).zip(steps) {
-        let op = Op::Shard(ShardOp::Restore(Box::new(Restore { token: TOKEN, number, step })));
+        let op = Op::Vhost(VhostOp::Restore(Box::new(Restore { token: TOKEN, number, step })));
         let answer = apply(&mut target, op.clone(), fragment.clone()).unwrap();
         let Answer::Restored { hash, .. } = answer else { panic!("{answer:?}") };
         assert_eq!(apply(&mut target, op, fragment), Ok(answer), "a retried step must get the same reply");

@@ -7,12 +7,10 @@ use proptest::prelude::*;
 use quorate_machine::{
     Batch, Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, Envelope, KeyHash, Match,
     MessageOptions, MovedBlock, MovedFragments, Op, Origin, Publish, PublishRun, Publishes, RetainedRun,
-    Rewrite, RunLocation, RunRef, SeekTo, SessionOp, SessionOwner, Settlement, ShardOp, Start, SystemOp,
+    Rewrite, RunLocation, RunRef, SeekTo, SessionOp, SessionOwner, Settlement, Start, SystemOp, VhostOp,
 };
 use quorate_topology::{Settings, TopicConfig};
-use quorate_types::{
-    BootId, ConsumerId, Millis, NodeId, QueueId, RoutingKey, SessionId, ShardPlace, Shards, TopicId,
-};
+use quorate_types::{BootId, ConsumerId, Millis, NodeId, QueueId, RoutingKey, SessionId, TopicId};
 use std::time::Duration;
 
 /// Generates a batch of operations with arbitrary and extreme numbers.
@@ -64,7 +62,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
     let op = prop_oneof![
         publish.clone().prop_map(Op::from),
         prop::collection::vec(publish.clone(), 0..4)
-            .prop_map(|all| Op::Shard(ShardOp::Publish(Publishes::new(&all)))),
+            .prop_map(|all| Op::Vhost(VhostOp::Publish(Publishes::new(&all)))),
         (prop::collection::vec((0u8..3, settlements.clone()), 0..3), prop::collection::vec(publish, 0..3))
             .prop_map(|(settles, all)| {
                 let settle = |(who, settlements)| CommitSettle {
@@ -74,24 +72,24 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                     settlements,
                 };
                 let settles = settles.into_iter().map(settle).collect();
-                Op::Shard(ShardOp::Commit(Box::new(Commit {
+                Op::Vhost(VhostOp::Commit(Box::new(Commit {
                     settles,
                     publishes: Publishes::new(&all),
                     must_store: all.len().is_multiple_of(2),
                 })))
             }),
         (consumer(), settlements)
-            .prop_map(|(consumer, settlements)| Op::Shard(ShardOp::Settle { consumer, settlements })),
-        (consumer(), number()).prop_map(|(consumer, written)| Op::Shard(ShardOp::Detach {
+            .prop_map(|(consumer, settlements)| Op::Vhost(VhostOp::Settle { consumer, settlements })),
+        (consumer(), number()).prop_map(|(consumer, written)| Op::Vhost(VhostOp::Detach {
             consumer,
             written,
             is_lost: false
         })),
         (consumer(), any::<u32>())
-            .prop_map(|(consumer, credit)| Op::Shard(ShardOp::SetCredit { consumer, credit })),
-        (consumer(), number()).prop_map(|(consumer, sent)| Op::Shard(ShardOp::ReportSent { consumer, sent })),
+            .prop_map(|(consumer, credit)| Op::Vhost(VhostOp::SetCredit { consumer, credit })),
+        (consumer(), number()).prop_map(|(consumer, sent)| Op::Vhost(VhostOp::ReportSent { consumer, sent })),
         (consumer(), any::<u32>(), any::<i32>(), 0u8..3, number()).prop_map(
-            |(consumer, credit, priority, who, epoch)| Op::Shard(ShardOp::Attach {
+            |(consumer, credit, priority, who, epoch)| Op::Vhost(VhostOp::Attach {
                 consumer,
                 queue: queue_name("s0"),
                 credit,
@@ -101,21 +99,21 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                 held: Vec::new()
             })
         ),
-        consumer().prop_map(|consumer| Op::Shard(ShardOp::MakePassive { consumer })),
-        consumer().prop_map(|consumer| Op::Shard(ShardOp::Pull { consumer })),
+        consumer().prop_map(|consumer| Op::Vhost(VhostOp::MakePassive { consumer })),
+        consumer().prop_map(|consumer| Op::Vhost(VhostOp::Pull { consumer })),
         number().prop_map(|seconds| common::configure_queue(
             "s0",
             Settings::new().expires(Duration::from_secs(seconds))
         )
         .into()),
-        number().prop_map(|offset| Op::Shard(ShardOp::Cancel { topic: topic(TOPICS[0]), offset })),
+        number().prop_map(|offset| Op::Vhost(VhostOp::Cancel { topic: topic(TOPICS[0]), offset })),
         (
             number(),
             number(),
             (number(), number()),
             prop::collection::vec((number(), number(), options()), 0..3)
         )
-            .prop_map(|(topic, version, (from, to), matches)| Op::Shard(ShardOp::Backfill {
+            .prop_map(|(topic, version, (from, to), matches)| Op::Vhost(VhostOp::Backfill {
                 topic: TopicId::new(topic),
                 queue: QueueId::new(topic),
                 version,
@@ -126,19 +124,19 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                     .map(|(offset, count, options)| Match { offset, count, options })
                     .collect(),
             })),
-        (number(), prop::bool::ANY).prop_map(|(at, time)| Op::Shard(ShardOp::Bind {
+        (number(), prop::bool::ANY).prop_map(|(at, time)| Op::Vhost(VhostOp::Bind {
             topic: topic(TOPICS[0]),
             queue: queue_name("s1"),
             selectors: vec![common::selector("a.*"); 2],
             start: if time { Start::Time(Millis::new(at)) } else { Start::Offset(at) },
             create_topic: false,
         })),
-        (number(), prop::bool::ANY).prop_map(|(at, time)| Op::Shard(ShardOp::Seek {
+        (number(), prop::bool::ANY).prop_map(|(at, time)| Op::Vhost(VhostOp::Seek {
             queue: queue_name("s1"),
             to: SeekTo::Start(if time { Start::Time(Millis::new(at)) } else { Start::Offset(at) }),
         })),
-        (0..TOPICS.len(), 0..TOPICS.len(), 0usize..3).prop_map(|(from, to, count)| Op::Shard(
-            ShardOp::BindTopic {
+        (0..TOPICS.len(), 0..TOPICS.len(), 0usize..3).prop_map(|(from, to, count)| Op::Vhost(
+            VhostOp::BindTopic {
                 from: topic(TOPICS[from]),
                 to: topic(TOPICS[to]),
                 selectors: vec![common::selector("a.*"); count],
@@ -150,7 +148,6 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                 alternate_topic: Some(topic(TOPICS[to])),
                 message_id_window: Some(Duration::from_millis(1 + to as u64)),
                 compacted: t == to,
-                spread_by_key: to == 0,
                 ..TopicConfig::default()
             }
         )),
@@ -162,7 +159,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                 let unsettled = [RunLocation::Queued(first), RunLocation::Dead(index)]
                     .map(|location| RunRef { queue, location })
                     .to_vec();
-                Op::Shard(ShardOp::Rewrite(vec![Rewrite::Compact(CompactedBlock {
+                Op::Vhost(VhostOp::Rewrite(vec![Rewrite::Compact(CompactedBlock {
                     topic: TopicId::new(topic),
                     first,
                     index,
@@ -174,7 +171,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
             |(topic, index, blocks, bytes)| {
                 let block = |(first, count)| MovedBlock { topic: TopicId::new(topic), first, count };
                 let blocks = blocks.into_iter().map(block).collect();
-                Op::Shard(ShardOp::Rewrite(vec![Rewrite::Move(MovedFragments {
+                Op::Vhost(VhostOp::Rewrite(vec![Rewrite::Move(MovedFragments {
                     index,
                     from: 0,
                     bytes,
@@ -196,11 +193,8 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
         })),
         Just(Op::Tick),
         Just(Op::System(SystemOp::FormCluster { nodes: Vec::new() })),
-        number().prop_map(|revision| Op::Shard(ShardOp::CloseShard { revision })),
-        (number(), 0..5u32, 1..=16u32).prop_map(|(revision, shard, shards)| {
-            let shards = Shards::new(shards).unwrap();
-            Op::Shard(ShardOp::OpenShard { revision, place: ShardPlace { shard, shards } })
-        }),
+        number().prop_map(|revision| Op::Vhost(VhostOp::Close { revision })),
+        number().prop_map(|revision| Op::Vhost(VhostOp::Open { revision })),
     ];
     let origin = prop_oneof![
         Just(Origin::Unnumbered),

@@ -11,12 +11,12 @@ mod scenario;
 use crate::actions::{
     Action, LeaseChoice, Options, Publication, Run, Sender, plain_queue_config, valid_verdict,
 };
-use crate::common::{self, Driver, SHARD, delivered, positions};
+use crate::common::{self, Driver, VHOST, delivered, positions};
 use bytes::Bytes;
 use malformed::malformed_batch;
 use proptest::prelude::*;
 use quorate_fuzz::Effort;
-use quorate_machine::{Applied, Batch, Machine, MessageOptions, Op, ShardOp, Start, Verdict};
+use quorate_machine::{Applied, Batch, Machine, MessageOptions, Op, Start, Verdict, VhostOp};
 use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{LogId, Millis};
 use runner::{limits, new_machine, run_scenario};
@@ -128,7 +128,7 @@ proptest! {
         let cut = cut % runner.driver.log.len();
         let mut prefix = new_machine(&scenario);
         replay(&mut prefix, &runner.driver.log[..cut]);
-        let mut loaded = Machine::load_own(SHARD, prefix.image()).unwrap();
+        let mut loaded = Machine::load_own(VHOST, prefix.image()).unwrap();
         prop_assert_eq!(loaded.image(), prefix.image());
         prop_assert_eq!(loaded.next_due(), prefix.next_due());
         prop_assert_eq!(loaded.live_blocks(), prefix.live_blocks());
@@ -139,9 +139,9 @@ proptest! {
     }
 
     /// A backup only turns leased messages into ready ones, and leaves out owned queues. A backup of the restored
-    /// shard has the same hash.
+    /// virtual host has the same hash.
     #[test]
-    fn restored_shard_has_the_same_content(
+    fn restored_vhost_has_the_same_content(
         scenario in scenarios(), rows_max in 1usize..40, transitions_max in 1u32..8,
     ) {
         let runner = run_scenario(&scenario);
@@ -193,7 +193,7 @@ proptest! {
     fn one_consumer_gets_its_messages_in_order(
         steps in prop::collection::vec((1u32..8, 0usize..9, 0u64..9, valid_verdict()), 1..40), credit in 1u32..12,
     ) {
-        let (mut driver, session) = Driver::shard();
+        let (mut driver, session) = Driver::vhost();
         driver.create_topic(session, "t");
         driver.subscribe(session, "s", "t", "#");
         let (consumer, _) = driver.attach(session, 1, "s", credit);
@@ -227,7 +227,7 @@ proptest! {
         concurrent in prop::collection::vec((prop::option::of(0usize..ROUTING_KEYS.len()), 1u64..7), 0..60),
         transitions_max in 1u32..8, retained: bool,
     ) {
-        let mut driver = Driver::with_limits(SHARD, limits(transitions_max));
+        let mut driver = Driver::with_limits(VHOST, limits(transitions_max));
         let session = driver.open_node_session(1, 1);
         let retention_bytes = retained.then_some(u64::MAX);
         driver.run_ok(session, common::create_topic("t", TopicConfig { retention_bytes, ..TopicConfig::default() }));
@@ -244,7 +244,7 @@ proptest! {
         driver.run_ok(session, common::create_queue("s", config));
         driver.run_ok(session, common::bind_from("t", "s", &[FILTERS[filter]], Start::Offset(start)));
         let selector = common::selector("#");
-        driver.run_ok(session, ShardOp::Unbind { topic: common::topic("t"), queue: common::queue_name("holds"), selector });
+        driver.run_ok(session, VhostOp::Unbind { topic: common::topic("t"), queue: common::queue_name("holds"), selector });
         for (routing_key, count) in concurrent {
             match routing_key {
                 Some(routing_key) => {
@@ -290,7 +290,7 @@ proptest! {
         let value = &mut rows[row].1;
         let at = cut % value.len().max(1);
         if flip == 0 { value.truncate(at) } else if let Some(byte) = value.get_mut(at) { *byte ^= flip }
-        if let Ok(mut machine) = Machine::load(SHARD, rows) {
+        if let Ok(mut machine) = Machine::load(VHOST, rows) {
             machine.apply(LogId { term: 1, index: 1_000_000 }, &Batch { timestamp: Millis::new(0), ops: vec![], block: Bytes::new() });
         }
     }

@@ -1,10 +1,10 @@
 //! Runs a randomly generated scenario on the state machine, and checks the invariants after every entry.
 
 use crate::actions::{Action, Translator};
-use crate::common::{Driver, SHARD, Step};
+use crate::common::{Driver, Step, VHOST};
 use crate::properties::scenario::Scenario;
 use quorate_machine::{
-    Answer, Applied, CommitSettle, Effect, Machine, Op, QueueView, Settlement, ShardOp, Verdict,
+    Answer, Applied, CommitSettle, Effect, Machine, Op, QueueView, Settlement, Verdict, VhostOp,
 };
 use quorate_types::{ConsumerId, Limits, NodeId, QueueId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,12 +31,12 @@ fn limits_of(scenario: &Scenario) -> Limits {
 }
 
 pub(crate) fn new_machine(scenario: &Scenario) -> Machine {
-    Machine::with_limits(SHARD, limits_of(scenario))
+    Machine::with_limits(VHOST, limits_of(scenario))
 }
 
 pub(crate) fn run_scenario(scenario: &Scenario) -> ScenarioRunner {
     let mut runner = ScenarioRunner {
-        driver: Driver::with_limits(SHARD, limits_of(scenario)),
+        driver: Driver::with_limits(VHOST, limits_of(scenario)),
         translator: Translator::default(),
         acked: BTreeSet::new(),
         applied: Vec::new(),
@@ -118,8 +118,8 @@ impl ScenarioRunner {
         let owners = self.consumer_queues();
         let of = |step: &Step| {
             let asked: Vec<(ConsumerId, &[Settlement])> = match &step.envelope.op {
-                Op::Shard(ShardOp::Settle { consumer, settlements }) => vec![(*consumer, settlements)],
-                Op::Shard(ShardOp::Commit(commit)) => {
+                Op::Vhost(VhostOp::Settle { consumer, settlements }) => vec![(*consumer, settlements)],
+                Op::Vhost(VhostOp::Commit(commit)) => {
                     let holder = |s: &CommitSettle| {
                         let of = self.driver.state().queue(&s.queue)?.id;
                         let token =
@@ -221,7 +221,7 @@ impl ScenarioRunner {
 /// Whether the answer shows that the operation acked all `expected` messages.
 fn confirms_acks(op: &Op, answer: &Answer, expected: u64) -> bool {
     match (op, answer) {
-        (Op::Shard(ShardOp::Settle { settlements, .. }), Answer::Settled { results }) => {
+        (Op::Vhost(VhostOp::Settle { settlements, .. }), Answer::Settled { results }) => {
             let acks = settlements.iter().zip(results).filter(|(asked, _)| asked.verdict == Verdict::Ack);
             acks.map(|(_, result)| result.settled).sum::<u64>() == expected
         }

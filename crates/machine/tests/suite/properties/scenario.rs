@@ -47,7 +47,7 @@ impl Scenario {
 
 prop_compose! {
     pub(crate) fn scenarios()(
-        entries in vec(prop_oneof![30 => vec(any_action(&NAMES), 1..5), 1 => (0u64..6).prop_map(close_shard)], 1..60),
+        entries in vec(prop_oneof![30 => vec(any_action(&NAMES), 1..5), 1 => (0u64..6).prop_map(close_vhost)], 1..60),
         transitions_max in prop_oneof![Just(10_000u32), 1u32..8],
         queue in valid_queue_config(&NAMES),
     ) -> Scenario {
@@ -55,13 +55,13 @@ prop_compose! {
     }
 }
 
-/// An entry that resets the topics, deletes everything and closes the shard. The close is refused if its revision is too
+/// An entry that resets the topics, deletes everything and closes the virtual host. The close is refused if its revision is too
 /// old or the deletions need more ticks.
-fn close_shard(revision: u64) -> Vec<Action> {
+fn close_vhost(revision: u64) -> Vec<Action> {
     let mut actions =
         TOPICS.map(|topic| Action::ConfigureTopic { topic, config: TopicConfig::default() }).to_vec();
 
     actions.extend(delete_everything(&NAMES));
-    actions.push(Action::CloseShard { revision });
+    actions.push(Action::Close { revision });
     actions
 }

@@ -11,8 +11,8 @@ from support.user import User
 from .helpers import read_file
 
 NATIVE_OBJECTS = [
-    "vhost add wide --shards 2",
-    "topic create clicks --spread --retention-age 1d --vhost wide",
+    "vhost add wide",
+    "topic create clicks --retention-age 1d --vhost wide",
     "queue create counting clicks --key-ordered --vhost wide",
     "topic create failed --retention-age 7d",
     "topic create orders --alternate-exchange failed --deduplication-window 1h --annotation team=shop",

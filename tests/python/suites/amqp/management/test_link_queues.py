@@ -169,8 +169,8 @@ def test_policymaker_has_no_policies_through_a_role(cluster, policymaker):
     assert "PERMISSION_DENIED" in policymaker.try_command("policy set cap ^none$ max-length=1").stderr
 
 
-def test_deletion_of_a_sharded_virtual_host_revokes_its_permissions(cluster, admin, policymaker):
-    cluster.run("vhost create wide --shards 2")
+def test_deletion_of_a_virtual_host_revokes_its_permissions(cluster, admin, policymaker):
+    cluster.run("vhost create wide")
     admin.import_text(json.dumps({"permissions": [{"user": "ann", "vhost": "wide"} | EVERYTHING]}))
     assert len(admin.get("users/ann/permissions")) == 2
 

@@ -248,7 +248,6 @@ fn connection_to_proto(
             user: consumer.user.clone().unwrap_or_default(),
             address: consumer.remote.to_string(),
             client_name: consumer.client_name.to_string(),
-            shard: consumer.shard,
         });
     let host = connection.opened_host();
 

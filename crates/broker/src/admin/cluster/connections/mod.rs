@@ -16,7 +16,7 @@ use id::ConnectionId;
 use local::Query;
 use page::Page;
 use prost::Message as _;
-use quorate_machine::{NodeRecord, Shard};
+use quorate_machine::{NodeRecord, VhostState};
 use quorate_types::{ConsumerId, GroupId, Reason, Refusal};
 use quorate_wire::{peer, v1};
 
@@ -122,28 +122,27 @@ pub(crate) async fn list_local(
 
     let outstanding = |group: GroupId, consumers: &[ConsumerId]| -> Vec<u64> {
         let Some(replica) = status.registry.group(group) else { return Vec::new() };
-        replica.read(|machine| match machine.shard() {
-            Some(shard) => consumers.iter().map(|id| shard.outstanding_of(*id)).collect(),
+        replica.read(|machine| match machine.vhost() {
+            Some(state) => consumers.iter().map(|id| state.outstanding_of(*id)).collect(),
             None => Vec::new(),
         })
     };
     Ok(status.connections.list(&query, status.wall_clock(), outstanding).await)
 }
 
-/// Asks this node's replicas whether an address leads to the queue of a request. A node without a replica passes its
+/// Asks this node's replica whether an address leads to the queue of a request. A node without a replica passes its
 /// publishers on to another node, which lists them.
 fn routes_to_queue(
     status: &NodeStatus,
     request: &v1::ListConnectionsRequest,
 ) -> impl Fn(&v1::PublishAddress) -> bool + use<> {
     let vhost = quorate_wire::vhost(&request.vhost).ok();
-    let groups =
-        vhost.and_then(|name| status.state.read(|system| Some(system.vhost(&name)?.groups)).flatten());
-    let replicas: Vec<_> = groups.into_iter().flatten().filter_map(|id| status.registry.group(id)).collect();
+    let group = vhost.and_then(|name| status.state.read(|system| Some(system.vhost(&name)?.group)).flatten());
+    let replica = group.and_then(|id| status.registry.group(id));
     let queue = request.queue.clone();
 
     move |address: &v1::PublishAddress| {
-        let routes = |shard: &Shard| shard.may_route_to(&address.topic, &address.routing_key, &queue);
-        replicas.iter().any(|replica| replica.read(|machine| machine.shard().is_some_and(routes)))
+        let routes = |state: &VhostState| state.may_route_to(&address.topic, &address.routing_key, &queue);
+        replica.as_ref().is_some_and(|replica| replica.read(|machine| machine.vhost().is_some_and(routes)))
     }
 }

@@ -30,7 +30,6 @@ fn consumer(number: u64, vhost: &str, queue: &str) -> ConsumerDetails {
         id: ConsumerId { session: SessionId::NONE, number },
         vhost: quorate_wire::vhost(vhost).unwrap(),
         queue: quorate_wire::queue(queue).unwrap(),
-        shard: 0,
         group: GroupId::new(1),
         user: Some("ann".to_owned()),
         remote: ([10, 0, 0, 2], 40_000).into(),

@@ -1,19 +1,18 @@
-//! Reads the *catalog* of a shard, on this node or on another: its topics and queues with their settings, annotations,
-//! bindings and counters. The management API and the definitions need all of these for many objects at once.
+//! Reads the *catalog* of a virtual host, on this node or on another: its topics and queues with their settings,
+//! annotations, bindings and counters. The management API and the definitions need all of these for many objects at once.
 
-use super::{Source, list_shards, query, sources};
-use crate::data::gateway::{Gateway, ShardLocation};
+use super::{Source, query};
+use crate::data::gateway::Gateway;
 use crate::data::host_settings::HostSettings;
 use futures::future::BoxFuture;
 use quorate_consensus::run_blocking;
 use quorate_machine::{
-    ConsumerMode, Entity, MessageCounters, QueueBytes, Shard, VhostConfig, VhostProperties, VhostSetting,
-    delay_queue,
+    ConsumerMode, Entity, MessageCounters, QueueBytes, VhostConfig, VhostProperties, VhostSetting,
+    VhostState, delay_queue,
 };
 use quorate_topology::{Declaration, Policy, PolicyKind, QueueConfig, Route, TopicConfig, stream_topic};
 use quorate_types::mqtt::is_reserved_queue;
 use quorate_types::{Millis, QueueName, Reason, Refusal, TopicName};
-use quorate_wire::peer::ListResponse;
 use quorate_wire::peer::list_query::Kind;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +25,7 @@ const QUERY_NAMES_MAX: usize = 250;
 /// The blocks that one query examines for the sizes of all its queues. They take a few milliseconds.
 const SIZE_BLOCKS_MAX: usize = 10_000;
 
-/// Topics and queues of one shard.
+/// Topics and queues of one virtual host.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Catalog {
     /// The topics that were read, by name.
@@ -89,7 +88,7 @@ pub struct QueueEntry {
 
 /// The topics, or the queues, to read. Names that do not exist are left out.
 pub enum Names {
-    /// Every object of the shard.
+    /// Every object of the virtual host.
     All,
     /// The objects with these names.
     Only(Vec<String>),
@@ -106,29 +105,29 @@ impl Names {
 }
 
 impl Catalog {
-    /// Reads objects of a shard. The result reflects every change that was confirmed before the call. The caller must check
-    /// permissions.
+    /// Reads objects of a virtual host. The result reflects every change that was confirmed before the call. The caller
+    /// must check permissions.
     ///
     /// # Errors
     /// `VHOST_NOT_FOUND`, `VHOST_RESTORING`, or a retryable refusal.
     pub(crate) fn fetch<'a>(
         gateway: &'a Gateway,
         vhost: &'a str,
-        shard: u32,
         topics: Names,
         queues: Names,
     ) -> BoxFuture<'a, Result<Self, Refusal>> {
         Box::pin(async move {
-            let source = Box::pin(sources(gateway, vhost, Some(shard))).await?;
+            let source = Box::pin(Source::find(gateway, vhost)).await?;
 
             let topics = match topics {
                 Names::Only(names) => names,
-                Names::All => ask(gateway, &source, Kind::TopicNames, &[]).await?.topic_names,
+                Names::All => source.ask(gateway, query(Kind::TopicNames, "", Vec::new())).await?.topic_names,
             };
             let queues = match queues {
                 Names::Only(names) => names,
                 Names::All => {
-                    let summaries = ask(gateway, &source, Kind::Summaries, &[]).await?.summaries;
+                    let summaries =
+                        source.ask(gateway, query(Kind::Summaries, "", Vec::new())).await?.summaries;
                     summaries.into_iter().map(|summary| summary.name).collect()
                 }
             };
@@ -136,7 +135,8 @@ impl Catalog {
             let mut catalog = Self::default();
             for (kind, names) in [(Kind::TopicCatalog, topics), (Kind::QueueCatalog, queues)] {
                 for names in names.chunks(QUERY_NAMES_MAX) {
-                    let part = Self::decode(&ask(gateway, &source, kind, names).await?.catalog)?;
+                    let response = source.ask(gateway, query(kind, "", names.to_vec())).await?;
+                    let part = Self::decode(&response.catalog)?;
                     catalog.topics.extend(part.topics);
                     catalog.queues.extend(part.queues);
 
@@ -150,8 +150,9 @@ impl Catalog {
 
     /// Reads the settings of a virtual host, with the guarantee and the errors of [`Self::fetch`].
     pub(crate) async fn fetch_settings(gateway: &Gateway, vhost: &str) -> Result<HostSettings, Refusal> {
-        let source = Box::pin(sources(gateway, vhost, Some(0))).await?;
-        let catalog = Self::decode(&Box::pin(ask(gateway, &source, Kind::VhostCatalog, &[])).await?.catalog)?;
+        let source = Box::pin(Source::find(gateway, vhost)).await?;
+        let response = Box::pin(source.ask(gateway, query(Kind::VhostCatalog, "", Vec::new()))).await?;
+        let catalog = Self::decode(&response.catalog)?;
         let (properties, policies) = catalog.vhost.unwrap_or_default();
 
         let mut config = VhostConfig::default();
@@ -174,8 +175,8 @@ impl Catalog {
         }
     }
 
-    pub(super) fn of_vhost(shard: &Shard) -> Self {
-        let config = shard.vhost_config();
+    pub(super) fn of_vhost(state: &VhostState) -> Self {
+        let config = state.vhost_config();
         let policies =
             [PolicyKind::User, PolicyKind::Operator].into_iter().flat_map(|kind| config.policies(kind));
 
@@ -188,10 +189,10 @@ impl Catalog {
         })
     }
 
-    pub(super) fn of_topics(shard: &Shard, names: &[String]) -> Self {
+    pub(super) fn of_topics(state: &VhostState, names: &[String]) -> Self {
         let mut catalog = Self::default();
 
-        for view in shard.topics_named(names.iter().map(String::as_str)) {
+        for view in state.topics_named(names.iter().map(String::as_str)) {
             let to_queues = view
                 .bindings
                 .into_iter()
@@ -201,11 +202,11 @@ impl Catalog {
                 view.topic_bindings.into_iter().map(|binding| Route::ToTopic(binding.to, binding.selector));
 
             let holder = delay_queue(view.name.as_str())
-                .and_then(|name| shard.queue_summary(name.as_str(), Default::default()));
+                .and_then(|name| state.queue_summary(name.as_str(), Default::default()));
             let entry = TopicEntry {
                 config: view.config,
                 delayed: holder.map_or(0, |holder| holder.unleased + holder.dead),
-                declaration: shard.topic_declaration(view.name.as_str()).cloned().unwrap_or_default(),
+                declaration: state.topic_declaration(view.name.as_str()).cloned().unwrap_or_default(),
                 routes: to_queues.chain(to_topics).collect(),
                 received: view.published,
                 unrouted: view.unrouted,
@@ -219,20 +220,20 @@ impl Catalog {
         catalog
     }
 
-    pub(super) fn of_queues(shard: &Shard, names: &[String]) -> Self {
+    pub(super) fn of_queues(state: &VhostState, names: &[String]) -> Self {
         let mut catalog = Self::default();
 
-        for view in names.iter().filter_map(|name| shard.queue(&QueueName::parse(name).ok()?)) {
+        for view in names.iter().filter_map(|name| state.queue(&QueueName::parse(name).ok()?)) {
             let only_consumer =
-                (view.consumers == 1).then(|| shard.consumers_of_queue(&view.name).pop()).flatten();
+                (view.consumers == 1).then(|| state.consumers_of_queue(&view.name).pop()).flatten();
             let entry = QueueEntry {
                 config: view.config,
                 unmoved: view.dead_letters.unmoved,
                 is_paused: view.pause.is_some(),
-                declaration: shard.queue_declaration(view.name.as_str()).cloned().unwrap_or_default(),
+                declaration: state.queue_declaration(view.name.as_str()).cloned().unwrap_or_default(),
                 counters: view.counters,
                 consumers: view.consumers,
-                bytes: shard
+                bytes: state
                     .queue_bytes(view.name.as_str(), SIZE_BLOCKS_MAX / names.len())
                     .unwrap_or_default(),
                 oldest_stored: view.oldest_stored,
@@ -245,15 +246,4 @@ impl Catalog {
 
         catalog
     }
-}
-
-async fn ask(
-    gateway: &Gateway,
-    source: &[(ShardLocation, Source)],
-    kind: Kind,
-    names: &[String],
-) -> Result<ListResponse, Refusal> {
-    let mut responses = list_shards(gateway, source, query(kind, "", names.to_vec())).await?;
-
-    Ok(responses.pop().map(|(_, response)| response).unwrap_or_default())
 }

@@ -2,9 +2,9 @@
 //!
 //! It reads each replica as it is. Asking a majority first would wake a thousand idle groups for one search.
 
-use super::{query, shard};
+use super::{query, replica};
 use crate::admin::read_system;
-use crate::admin::topology::merge::PAGE_MAX;
+use crate::admin::topology::paging::PAGE_MAX;
 use crate::auth::Requirement::AnyInVhost;
 use crate::auth::{Caller, VisibleNames};
 use crate::data::gateway::Gateway;
@@ -128,33 +128,28 @@ async fn find(
         objects.insert((ObjectKind::VirtualHost, virtual_host.to_owned()), None);
     }
 
-    for group in &view.groups {
-        for queue in ask(gateway, *group, query(Kind::Summaries, text, Vec::new())).await?.summaries {
-            if !visible.contains(&queue.name) || is_stream_reader(&queue.name) {
-                continue;
-            }
-
-            if !is_mqtt_session(&queue.name) {
-                let messages = objects.entry((ObjectKind::Queue, queue.name)).or_default();
-                *messages.get_or_insert(0) += queue.unleased + queue.leased;
-            } else if let Some(client) =
-                ClientId::of_queue(&queue.name).filter(|id| !text.is_empty() && id.as_str().contains(text))
-            {
-                objects.insert(
-                    (ObjectKind::MqttSession, client.to_string()),
-                    Some(queue.unleased + queue.leased),
-                );
-            }
+    for queue in ask(gateway, view.group, query(Kind::Summaries, text, Vec::new())).await?.summaries {
+        if !visible.contains(&queue.name) || is_stream_reader(&queue.name) {
+            continue;
         }
 
-        for topic in ask(gateway, *group, query(Kind::TopicNames, text, Vec::new())).await?.topic_names {
-            let (kind, name) = match stream_name(&topic) {
-                Some(stream) => (ObjectKind::Stream, stream),
-                None => (ObjectKind::Exchange, topic.as_str()),
-            };
-            if visible.contains(&topic) && name.contains(text) {
-                objects.insert((kind, name.to_owned()), None);
-            }
+        if !is_mqtt_session(&queue.name) {
+            objects.insert((ObjectKind::Queue, queue.name), Some(queue.unleased + queue.leased));
+        } else if let Some(client) =
+            ClientId::of_queue(&queue.name).filter(|id| !text.is_empty() && id.as_str().contains(text))
+        {
+            objects
+                .insert((ObjectKind::MqttSession, client.to_string()), Some(queue.unleased + queue.leased));
+        }
+    }
+
+    for topic in ask(gateway, view.group, query(Kind::TopicNames, text, Vec::new())).await?.topic_names {
+        let (kind, name) = match stream_name(&topic) {
+            Some(stream) => (ObjectKind::Stream, stream),
+            None => (ObjectKind::Exchange, topic.as_str()),
+        };
+        if visible.contains(&topic) && name.contains(text) {
+            objects.insert((kind, name.to_owned()), None);
         }
     }
 
@@ -164,8 +159,8 @@ async fn find(
 async fn ask(gateway: &Gateway, group: GroupId, query: ListQuery) -> Result<ListResponse, Refusal> {
     tokio::task::yield_now().await;
 
-    match gateway.node_with_replicas(&[group]) {
+    match gateway.node_with_replica(group) {
         Some(node) => gateway.list_remote(&node, group, query).await,
-        None => shard::answer(&gateway.local_group(group)?.group, &query),
+        None => replica::answer(gateway.cluster(), &gateway.local_group(group)?.group, &query),
     }
 }

@@ -1,6 +1,6 @@
-//! Selects the page of a listing: merges the shards' values, then filters and sorts them.
+//! Selects the page of a listing by filtering and sorting its items.
 
-use crate::admin::topology::merge::page_size;
+use crate::admin::topology::paging::page_size;
 use quorate_machine::QueueSummary;
 use quorate_types::{Millis, Refusal};
 use quorate_wire::v1::{self, QueueOrder, QueueState};
@@ -22,7 +22,6 @@ impl Page {
     /// The first `limit` items that sort after `after`.
     fn select(mut keys: Vec<SortKey<'_>>, after: Option<SortKey<'_>>, limit: u32) -> Self {
         keys.sort();
-        keys.dedup();
         let skipped = after.map_or(0, |after| keys.partition_point(|key| *key <= after));
         let names = keys[skipped..].iter().take(page_size(limit)).map(|&(_, name)| name.to_owned());
         Self { names: names.collect(), total: keys.len() as u64, skipped: skipped as u64 }
@@ -33,7 +32,7 @@ impl Page {
     }
 }
 
-/// Selects a page from the topic names of all shards.
+/// Selects a page from the names of topics.
 pub(super) fn topics(names: &[String], request: &v1::ListTopicsRequest) -> Page {
     Page::select(
         names.iter().map(|name| (0, name.as_str())).collect(),
@@ -42,26 +41,19 @@ pub(super) fn topics(names: &[String], request: &v1::ListTopicsRequest) -> Page 
     )
 }
 
-/// Selects a page from the summaries of all shards.
+/// Selects a page from the summaries of queues.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` for an unknown order or state.
 pub(super) fn queues(
-    mut summaries: Vec<QueueSummary>,
+    summaries: &[QueueSummary],
     request: &v1::ListQueuesRequest,
     now: Millis,
 ) -> Result<Page, Refusal> {
     let unknown = |field: &str, value: i32| Refusal::invalid(format!("{value} is not a known {field}"));
     let order = QueueOrder::try_from(request.order).map_err(|_| unknown("order", request.order))?;
     let state = QueueState::try_from(request.state).map_err(|_| unknown("state", request.state))?;
-    summaries.sort_by(|a, b| a.name.cmp(&b.name));
-    summaries.dedup_by(|next, first| {
-        let is_same = next.name == first.name;
-        if is_same {
-            first.merge(next);
-        }
-        is_same
-    });
+
     // The page starts after the current place of `request.after`, even if that queue has left the requested
     // state. If it was deleted, a list that is not sorted by name starts again from the top.
     let after = match order {
@@ -112,26 +104,22 @@ mod tests {
         }
     }
 
-    /// Lists four queues on two shards at the time 100,000. Returns the names, `skipped` and `total`.
+    /// Lists four queues at the time 100,000. Returns the names, `skipped` and `total`.
     fn list(order: QueueOrder, state: QueueState, after: &str, limit: u32) -> (String, u64, u64) {
-        let summaries = vec![
+        let summaries = [
             QueueSummary { dead_letters: 1, ..summary("d", 1, None) },
-            summary("c", 3, Some(90_000)),
-            summary("b", 5, Some(30_000)),
+            summary("c", 6, Some(20_000)),
+            QueueSummary { is_paused: true, ..summary("b", 5, Some(30_000)) },
             QueueSummary { has_consumers: true, ..summary("a", 7, Some(40_000)) },
-            summary("a", 0, None),
-            QueueSummary { is_paused: true, ..summary("b", 0, None) },
-            summary("c", 3, Some(20_000)),
-            summary("d", 0, None),
         ];
         let (order, state, after) = (order.into(), state.into(), after.to_owned());
         let request = v1::ListQueuesRequest { order, state, after, limit, ..Default::default() };
-        let page = queues(summaries, &request, Millis::new(100_000)).unwrap();
+        let page = queues(&summaries, &request, Millis::new(100_000)).unwrap();
         (page.names.concat(), page.skipped, page.total)
     }
 
     #[test]
-    fn order_uses_the_merged_values() {
+    fn queues_are_sorted_in_the_requested_order() {
         let names = |order| list(order, QueueState::Unspecified, "", 0).0;
         assert_eq!(names(QueueOrder::Unspecified), "abcd");
         assert_eq!(names(QueueOrder::Oldest), "cbad");
@@ -139,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn state_uses_the_merged_values() {
+    fn queues_are_filtered_by_the_requested_state() {
         let names = |state| list(QueueOrder::Unspecified, state, "", 0).0;
         assert_eq!(names(QueueState::Behind), "bc");
         assert_eq!(names(QueueState::NoConsumer), "bcd");
@@ -161,14 +149,14 @@ mod tests {
     #[test]
     fn unknown_state_is_refused() {
         let request = v1::ListQueuesRequest { state: 99, ..Default::default() };
-        assert!(queues(Vec::new(), &request, Millis::new(0)).is_err());
+        assert!(queues(&[], &request, Millis::new(0)).is_err());
     }
 
     #[test]
-    fn topic_on_several_shards_is_counted_once() {
+    fn topics_are_paged_by_name() {
         let page = |after: &str| {
             let request = v1::ListTopicsRequest { after: after.to_owned(), limit: 2, ..Default::default() };
-            let page = topics(&["c", "a", "b", "a"].map(str::to_owned), &request);
+            let page = topics(&["c", "a", "b"].map(str::to_owned), &request);
             (page.names.concat(), page.skipped, page.total, page.has_more())
         };
         assert_eq!(page(""), ("ab".to_owned(), 0, 3, true));

@@ -3,101 +3,101 @@
 use super::fixture::{Fixture, client_id, limit, with_qos};
 use crate::common::{self, Step, reason};
 use quorate_machine::{
-    Answer, HandshakeStep, MessageOptions, MqttOp, Op, SESSION_PACKET_IDS, ShardOp, Verdict,
+    Answer, HandshakeStep, MessageOptions, MqttOp, Op, SESSION_PACKET_IDS, Verdict, VhostOp,
 };
 use quorate_types::mqtt::{Qos, RetainHandling, TOPIC};
 use quorate_types::{ConsumerId, Reason};
 use std::time::Duration;
 
 /// An absent session `a` that may have sent message 1, and has not sent 2 and 3. Returns a connection of another client.
-fn with_one_sent_message(shard: &mut Fixture, options: MessageOptions) -> ConsumerId {
-    let publisher = shard.connect("publisher");
-    let consumer = shard.subscriber("a", "t");
-    shard.publish(publisher, "t", 1, options).unwrap();
-    shard.disconnect(consumer);
+fn with_one_sent_message(vhost: &mut Fixture, options: MessageOptions) -> ConsumerId {
+    let publisher = vhost.connect("publisher");
+    let consumer = vhost.subscriber("a", "t");
+    vhost.publish(publisher, "t", 1, options).unwrap();
+    vhost.disconnect(consumer);
 
     for number in [2, 3] {
-        shard.publish(publisher, "t", number, options).unwrap();
+        vhost.publish(publisher, "t", number, options).unwrap();
     }
-    shard.restart();
+    vhost.restart();
     publisher
 }
 
-fn resume_and_receive(shard: &mut Fixture, client: &str) -> Vec<u64> {
-    shard.check();
-    let consumer = shard.connect(client);
-    shard.receive(consumer)
+fn resume_and_receive(vhost: &mut Fixture, client: &str) -> Vec<u64> {
+    vhost.check();
+    let consumer = vhost.connect(client);
+    vhost.receive(consumer)
 }
 
 #[test]
 fn a_message_that_may_have_been_sent_is_not_purged() {
-    let mut shard = Fixture::new();
-    with_one_sent_message(&mut shard, with_qos(Qos::AtLeastOnce, 0));
+    let mut vhost = Fixture::new();
+    with_one_sent_message(&mut vhost, with_qos(Qos::AtLeastOnce, 0));
 
-    assert_eq!(shard.purge("a"), Ok(Answer::Purged { messages: 2 }));
-    assert_eq!(resume_and_receive(&mut shard, "a"), [1]);
+    assert_eq!(vhost.purge("a"), Ok(Answer::Purged { messages: 2 }));
+    assert_eq!(resume_and_receive(&mut vhost, "a"), [1]);
 }
 
 #[test]
 fn a_message_that_may_have_been_sent_does_not_expire() {
-    let mut shard = Fixture::new();
-    with_one_sent_message(&mut shard, MessageOptions { ttl_ms: 1_000, ..with_qos(Qos::AtLeastOnce, 0) });
+    let mut vhost = Fixture::new();
+    with_one_sent_message(&mut vhost, MessageOptions { ttl_ms: 1_000, ..with_qos(Qos::AtLeastOnce, 0) });
 
-    shard.driver.advance(2_000);
-    assert_eq!(resume_and_receive(&mut shard, "a"), [1]);
+    vhost.driver.advance(2_000);
+    assert_eq!(resume_and_receive(&mut vhost, "a"), [1]);
 }
 
 #[test]
 fn a_message_that_may_have_been_sent_outlasts_every_policy() {
     let strict = limit(1, "drop-head").delivery_limit(0).message_ttl(Duration::from_secs(1));
-    let mut shard = Fixture::new();
-    let publisher = with_one_sent_message(&mut shard, with_qos(Qos::AtLeastOnce, 0));
+    let mut vhost = Fixture::new();
+    let publisher = with_one_sent_message(&mut vhost, with_qos(Qos::AtLeastOnce, 0));
 
-    shard.set_policy("a", strict);
-    shard.send(publisher, "t", 4);
-    assert_eq!(shard.session("a").unwrap().waiting, 2);
+    vhost.set_policy("a", strict);
+    vhost.send(publisher, "t", 4);
+    assert_eq!(vhost.session("a").unwrap().waiting, 2);
 
-    shard.driver.advance(2_000);
-    let consumer = shard.connect("a");
-    shard.disconnect(consumer);
-    assert_eq!(resume_and_receive(&mut shard, "a"), [1]);
+    vhost.driver.advance(2_000);
+    let consumer = vhost.connect("a");
+    vhost.disconnect(consumer);
+    assert_eq!(resume_and_receive(&mut vhost, "a"), [1]);
 }
 
 #[test]
 fn a_grant_that_was_not_written_protects_no_message() {
-    let mut shard = Fixture::new();
-    let consumer = shard.subscriber("a", "t");
-    shard.send(consumer, "t", 1);
-    shard.run(ShardOp::Detach { consumer, written: 0, is_lost: false }).unwrap();
+    let mut vhost = Fixture::new();
+    let consumer = vhost.subscriber("a", "t");
+    vhost.send(consumer, "t", 1);
+    vhost.run(VhostOp::Detach { consumer, written: 0, is_lost: false }).unwrap();
 
-    assert_eq!(shard.purge("a"), Ok(Answer::Purged { messages: 1 }));
-    assert_eq!(resume_and_receive(&mut shard, "a"), [0_u64; 0]);
+    assert_eq!(vhost.purge("a"), Ok(Answer::Purged { messages: 1 }));
+    assert_eq!(resume_and_receive(&mut vhost, "a"), [0_u64; 0]);
 }
 
 #[test]
 fn a_full_session_misses_the_messages_that_others_receive() {
-    let mut shard = Fixture::new();
-    let full = shard.subscriber("full", "t");
-    shard.disconnect(full);
-    shard.set_policy("full", limit(1, "reject-publish"));
-    let other = shard.subscriber("other", "t");
+    let mut vhost = Fixture::new();
+    let full = vhost.subscriber("full", "t");
+    vhost.disconnect(full);
+    vhost.set_policy("full", limit(1, "reject-publish"));
+    let other = vhost.subscriber("other", "t");
 
     for (number, qos) in [(1, Qos::AtLeastOnce), (2, Qos::ExactlyOnce), (3, Qos::AtLeastOnce)] {
-        assert_eq!(common::appended(&shard.publish(other, "t", number, with_qos(qos, 7))).refused, []);
+        assert_eq!(common::appended(&vhost.publish(other, "t", number, with_qos(qos, 7))).refused, []);
     }
 
-    assert_eq!(shard.receive(other), [1, 2, 3]);
-    assert_eq!(shard.session("full").unwrap().missed, 2);
-    assert!(shard.driver.state().full_mqtt_sessions().eq([&client_id("full").queue_name()]));
-    assert_eq!(resume_and_receive(&mut shard, "full"), [1]);
-    assert_eq!(shard.driver.state().full_mqtt_sessions().count(), 0);
+    assert_eq!(vhost.receive(other), [1, 2, 3]);
+    assert_eq!(vhost.session("full").unwrap().missed, 2);
+    assert!(vhost.driver.state().full_mqtt_sessions().eq([&client_id("full").queue_name()]));
+    assert_eq!(resume_and_receive(&mut vhost, "full"), [1]);
+    assert_eq!(vhost.driver.state().full_mqtt_sessions().count(), 0);
 }
 
 #[test]
 fn a_session_that_is_far_behind_skips_only_messages_with_qos_0() {
     for (count, bytes) in [(10_000, 1), (1, 16_000_000)] {
-        let mut shard = Fixture::new();
-        let slow = shard.subscriber("slow", "t");
+        let mut vhost = Fixture::new();
+        let slow = vhost.subscriber("slow", "t");
         let body = vec![0; bytes];
 
         for _ in 0..6 {
@@ -106,182 +106,182 @@ fn a_session_that_is_far_behind_skips_only_messages_with_qos_0() {
                 &[("t", count, MessageOptions::default())],
                 [&body[..]; 2],
             );
-            let step = Step { fragment, ..shard.driver.step(shard.node, publish) };
-            shard.driver.run_step(&step).0.unwrap();
+            let step = Step { fragment, ..vhost.driver.step(vhost.node, publish) };
+            vhost.driver.run_step(&step).0.unwrap();
         }
-        shard.subscribe(slow, "t", Qos::AtLeastOnce, RetainHandling::Always);
-        shard.publish(slow, "t", 1, with_qos(Qos::AtMostOnce, 0)).unwrap();
-        assert_eq!(shard.driver.state().largest_backlog().unwrap().messages, 6 * u64::from(count));
+        vhost.subscribe(slow, "t", Qos::AtLeastOnce, RetainHandling::Always);
+        vhost.publish(slow, "t", 1, with_qos(Qos::AtMostOnce, 0)).unwrap();
+        assert_eq!(vhost.driver.state().largest_backlog().unwrap().messages, 6 * u64::from(count));
 
-        while !shard.driver.state().leases_of(slow).is_empty() {
-            shard.driver.settle_part(slow, 0, 0, Verdict::Ack);
+        while !vhost.driver.state().leases_of(slow).is_empty() {
+            vhost.driver.settle_part(slow, 0, 0, Verdict::Ack);
         }
-        shard.publish(slow, "t", 2, with_qos(Qos::AtMostOnce, 0)).unwrap();
-        assert_eq!((shard.receive(slow), shard.session("slow").unwrap().missed), (vec![2], 1));
+        vhost.publish(slow, "t", 2, with_qos(Qos::AtMostOnce, 0)).unwrap();
+        assert_eq!((vhost.receive(slow), vhost.session("slow").unwrap().missed), (vec![2], 1));
     }
 }
 
 #[test]
 fn withheld_messages_block_no_others_and_keep_their_order() {
-    let mut shard = Fixture::new();
-    let consumer = shard.subscriber("a", "t");
+    let mut vhost = Fixture::new();
+    let consumer = vhost.subscriber("a", "t");
     for number in 0..4 {
-        shard.send(consumer, "t", number);
-        shard.withhold(consumer, &shard.held(consumer)[0]);
+        vhost.send(consumer, "t", number);
+        vhost.withhold(consumer, &vhost.held(consumer)[0]);
     }
-    shard.restart();
-    shard.send(consumer, "t", 4);
-    assert_eq!(shard.receive(consumer), [4]);
+    vhost.restart();
+    vhost.send(consumer, "t", 4);
+    assert_eq!(vhost.receive(consumer), [4]);
 
-    let queue = shard.driver.queue(client_id("a").queue_name().as_str());
+    let queue = vhost.driver.queue(client_id("a").queue_name().as_str());
     let unauthorized = vec![queue.next_position - 3];
-    shard.driver.run_leader(MqttOp::Screen { queue: queue.id, unauthorized, screened: None }).0.unwrap();
-    shard.run(MqttOp::Reoffer { consumer }).unwrap();
-    assert_eq!(shard.receive(consumer), [0, 1, 3]);
+    vhost.driver.run_leader(MqttOp::Screen { queue: queue.id, unauthorized, screened: None }).0.unwrap();
+    vhost.run(MqttOp::Reoffer { consumer }).unwrap();
+    assert_eq!(vhost.receive(consumer), [0, 1, 3]);
 }
 
 #[test]
 fn a_purge_removes_withheld_messages_but_no_later_one_that_may_have_been_sent() {
-    let mut shard = Fixture::new();
-    let consumer = shard.subscriber("a", "t");
-    shard.send(consumer, "t", 1);
-    shard.send(consumer, "t", 2);
-    shard.withhold(consumer, &shard.held(consumer)[0]);
-    shard.disconnect(consumer);
+    let mut vhost = Fixture::new();
+    let consumer = vhost.subscriber("a", "t");
+    vhost.send(consumer, "t", 1);
+    vhost.send(consumer, "t", 2);
+    vhost.withhold(consumer, &vhost.held(consumer)[0]);
+    vhost.disconnect(consumer);
 
-    shard.purge("a").unwrap();
-    assert_eq!(resume_and_receive(&mut shard, "a"), [2]);
+    vhost.purge("a").unwrap();
+    assert_eq!(resume_and_receive(&mut vhost, "a"), [2]);
 }
 
 #[test]
 fn no_message_overtakes_a_refused_one_if_the_client_cannot_be_told() {
-    let mut shard = Fixture::new();
-    shard.run(common::create_queue("full", Default::default())).unwrap();
-    shard.run(common::configure_queue("full", limit(1, "reject-publish"))).unwrap();
-    shard.run(common::bind(TOPIC, "full", "t")).unwrap();
+    let mut vhost = Fixture::new();
+    vhost.run(common::create_queue("full", Default::default())).unwrap();
+    vhost.run(common::configure_queue("full", limit(1, "reject-publish"))).unwrap();
+    vhost.run(common::bind(TOPIC, "full", "t")).unwrap();
 
-    let other = shard.subscriber("other", "u");
-    let publisher = shard.connect("publisher");
+    let other = vhost.subscriber("other", "u");
+    let publisher = vhost.connect("publisher");
     let steps = [("t", 1), ("t", 2), ("u", 3)]
-        .map(|message| shard.publish_step(publisher, message, with_qos(Qos::AtLeastOnce, 0), true));
-    let replies = shard.driver.apply(&steps).replies;
+        .map(|message| vhost.publish_step(publisher, message, with_qos(Qos::AtLeastOnce, 0), true));
+    let replies = vhost.driver.apply(&steps).replies;
 
     assert_eq!(reason(&replies[2]), Some(Reason::ConsumerNotFound));
-    assert!(shard.held(other).is_empty());
-    shard.check();
+    assert!(vhost.held(other).is_empty());
+    vhost.check();
 }
 
 #[test]
 fn an_incomplete_delivery_stops_no_later_message() {
-    let mut shard = Fixture::new();
-    let (consumer, _) = shard.open("a", |request| request.credit = 1_000);
-    shard.subscribe(consumer, "t", Qos::ExactlyOnce, RetainHandling::Never);
-    shard.send(consumer, "t", 1);
+    let mut vhost = Fixture::new();
+    let (consumer, _) = vhost.open("a", |request| request.credit = 1_000);
+    vhost.subscribe(consumer, "t", Qos::ExactlyOnce, RetainHandling::Never);
+    vhost.send(consumer, "t", 1);
 
-    let first = shard.held(consumer)[0].position;
-    shard.handshake(consumer, HandshakeStep::Received(first));
+    let first = vhost.held(consumer)[0].position;
+    vhost.handshake(consumer, HandshakeStep::Received(first));
     for _ in 0..SESSION_PACKET_IDS / 512 {
-        shard.driver.publish(shard.node, TOPIC, &[("t", 512)]);
+        vhost.driver.publish(vhost.node, TOPIC, &[("t", 512)]);
     }
-    while !shard.driver.state().leases_of(consumer).is_empty() {
-        shard.driver.settle_part(consumer, 0, 0, Verdict::Ack);
+    while !vhost.driver.state().leases_of(consumer).is_empty() {
+        vhost.driver.settle_part(consumer, 0, 0, Verdict::Ack);
     }
-    assert_eq!(shard.session("a").unwrap().waiting, 0);
+    assert_eq!(vhost.session("a").unwrap().waiting, 0);
 
-    shard.restart();
-    assert_eq!(shard.driver.state().mqtt_incomplete(&client_id("a")), [first]);
+    vhost.restart();
+    assert_eq!(vhost.driver.state().mqtt_incomplete(&client_id("a")), [first]);
 }
 
 #[test]
 fn a_delayed_message_gets_a_position_behind_those_that_were_sent() {
-    let mut shard = Fixture::new();
-    let consumer = shard.subscriber("a", "t");
+    let mut vhost = Fixture::new();
+    let consumer = vhost.subscriber("a", "t");
     let delayed = MessageOptions { delay_ms: 1_000, ..with_qos(Qos::AtLeastOnce, 0) };
-    shard.publish(consumer, "t", 1, delayed).unwrap();
-    shard.send(consumer, "t", 2);
+    vhost.publish(consumer, "t", 1, delayed).unwrap();
+    vhost.send(consumer, "t", 2);
 
-    shard.driver.advance(1_000);
-    shard.check();
-    assert_eq!(shard.receive(consumer), [2, 1]);
+    vhost.driver.advance(1_000);
+    vhost.check();
+    assert_eq!(vhost.receive(consumer), [2, 1]);
 }
 
 #[test]
 fn a_restored_session_takes_no_new_message_for_a_repetition() {
-    let mut shard = Fixture::new();
-    let consumer = shard.subscriber("a", "t");
-    shard.publish(consumer, "t", 1, with_qos(Qos::ExactlyOnce, 7)).unwrap();
+    let mut vhost = Fixture::new();
+    let consumer = vhost.subscriber("a", "t");
+    vhost.publish(consumer, "t", 1, with_qos(Qos::ExactlyOnce, 7)).unwrap();
 
     // The client has released the identifier after the backup, and now uses it again.
-    shard.restore();
-    shard.run(ShardOp::BeginTimeline { at: Default::default(), is_copy: true }).unwrap();
-    let consumer = shard.connect("a");
-    shard.publish(consumer, "t", 2, with_qos(Qos::ExactlyOnce, 7)).unwrap();
+    vhost.restore();
+    vhost.run(VhostOp::BeginTimeline { at: Default::default(), is_copy: true }).unwrap();
+    let consumer = vhost.connect("a");
+    vhost.publish(consumer, "t", 2, with_qos(Qos::ExactlyOnce, 7)).unwrap();
 
-    shard.handshake(consumer, HandshakeStep::Cleared(256));
-    let unknown = shard.driver.state().mqtt_unknown_ids(&client_id("a"));
+    vhost.handshake(consumer, HandshakeStep::Cleared(256));
+    let unknown = vhost.driver.state().mqtt_unknown_ids(&client_id("a"));
     assert_eq!([unknown.block_of(1), unknown.block_of(300)], [None, Some(257..=512)]);
-    assert_eq!(shard.receive(consumer), [1, 2]);
+    assert_eq!(vhost.receive(consumer), [1, 2]);
 }
 
 #[test]
 fn forbidden_messages_displace_no_others() {
     for (overflow, expected) in [("drop-head", [4, 5]), ("reject-publish", [0, 4])] {
-        let mut shard = Fixture::new();
-        let publisher = shard.connect("publisher");
-        let (device, _) = shard.open("a", |request| request.is_restricted = true);
-        shard.subscribe(device, "t", Qos::AtLeastOnce, RetainHandling::Never);
-        shard.disconnect(device);
-        shard.set_policy("a", limit(2, overflow));
+        let mut vhost = Fixture::new();
+        let publisher = vhost.connect("publisher");
+        let (device, _) = vhost.open("a", |request| request.is_restricted = true);
+        vhost.subscribe(device, "t", Qos::AtLeastOnce, RetainHandling::Never);
+        vhost.disconnect(device);
+        vhost.set_policy("a", limit(2, overflow));
 
-        (0..5).for_each(|number| shard.send(publisher, "t", number));
-        let new = shard.driver.state().mqtt_arrivals(|_| 0, |_| false).remove(0);
+        (0..5).for_each(|number| vhost.send(publisher, "t", number));
+        let new = vhost.driver.state().mqtt_arrivals(|_| 0, |_| false).remove(0);
         let unauthorized = Vec::from_iter(new.positions.end - 4..new.positions.end - 1);
-        shard
+        vhost
             .driver
             .run_leader(MqttOp::Screen { queue: new.queue, unauthorized, screened: new.unscreened })
             .0
             .unwrap();
-        assert_eq!(shard.session("a").unwrap().missed, 0);
+        assert_eq!(vhost.session("a").unwrap().missed, 0);
 
-        shard.send(publisher, "t", 5);
-        shard
+        vhost.send(publisher, "t", 5);
+        vhost
             .driver
             .run_leader(MqttOp::Screen { queue: new.queue, unauthorized: Vec::new(), screened: None })
             .0
             .unwrap();
-        assert_eq!(resume_and_receive(&mut shard, "a"), expected);
+        assert_eq!(resume_and_receive(&mut vhost, "a"), expected);
     }
 }
 
 #[test]
 fn withheld_messages_do_not_fill_the_session_of_a_waiting_client() {
-    let mut shard = Fixture::new();
-    let consumer = shard.subscriber("a", "t");
-    shard.set_policy("a", limit(1, "reject-publish"));
-    shard.send(consumer, "t", 1);
-    shard.withhold(consumer, &shard.held(consumer)[0]);
+    let mut vhost = Fixture::new();
+    let consumer = vhost.subscriber("a", "t");
+    vhost.set_policy("a", limit(1, "reject-publish"));
+    vhost.send(consumer, "t", 1);
+    vhost.withhold(consumer, &vhost.held(consumer)[0]);
 
-    shard.send(consumer, "t", 2);
-    assert_eq!(shard.receive(consumer), [2]);
+    vhost.send(consumer, "t", 2);
+    assert_eq!(vhost.receive(consumer), [2]);
 }
 
 #[test]
 fn a_backlog_counts_once_in_the_budget_however_many_sessions_share_it() {
-    let mut shard = Fixture::new();
+    let mut vhost = Fixture::new();
     for client in ["a", "b", "c"] {
-        let consumer = shard.subscriber(client, "t");
-        shard.disconnect(consumer);
+        let consumer = vhost.subscriber(client, "t");
+        vhost.disconnect(consumer);
     }
 
     for bytes in [1, 1 << 20, 1 << 20] {
         let body = vec![0; bytes];
         let (publish, fragment) =
             common::publish_with_bodies(TOPIC, &[("t", 1, MessageOptions::default())], [&body[..]; 2]);
-        let step = Step { fragment, ..shard.driver.step(shard.node, publish) };
-        shard.driver.run_step(&step).0.unwrap();
+        let step = Step { fragment, ..vhost.driver.step(vhost.node, publish) };
+        vhost.driver.run_step(&step).0.unwrap();
     }
 
-    let state = shard.driver.state();
+    let state = vhost.driver.state();
     assert_eq!(
         [
             state.largest_backlog().unwrap().bytes >> 20,
@@ -294,16 +294,16 @@ fn a_backlog_counts_once_in_the_budget_however_many_sessions_share_it() {
 #[test]
 fn a_session_that_could_miss_a_message_is_no_destination_for_a_move() {
     for (qos, expected) in [(Qos::AtLeastOnce, None), (Qos::AtMostOnce, Some(Reason::Unroutable))] {
-        let mut shard = Fixture::new();
-        let consumer = shard.connect("a");
-        shard.subscribe(consumer, "t", qos, RetainHandling::Never);
+        let mut vhost = Fixture::new();
+        let consumer = vhost.connect("a");
+        vhost.subscribe(consumer, "t", qos, RetainHandling::Never);
 
         let (mut op, fragment) =
             common::commit(Vec::new(), [common::publish(TOPIC, &[("t", 1)])].into_iter());
-        if let Op::Shard(ShardOp::Commit(commit)) = &mut op {
+        if let Op::Vhost(VhostOp::Commit(commit)) = &mut op {
             commit.must_store = true;
         }
-        let step = Step { fragment, ..shard.driver.step(consumer.session, op) };
-        assert_eq!(reason(&shard.driver.run_step(&step).0), expected);
+        let step = Step { fragment, ..vhost.driver.step(consumer.session, op) };
+        assert_eq!(reason(&vhost.driver.run_step(&step).0), expected);
     }
 }

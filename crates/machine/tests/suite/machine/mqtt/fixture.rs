@@ -1,12 +1,12 @@
-//! A shard that is used as MQTT connections and the leader use it. Each message is identified by a number in its payload.
+//! A virtual host that is used as MQTT connections and the leader use it. Each message is identified by a number in its payload.
 
-use crate::common::{self, Driver, SHARD, Step};
+use crate::common::{self, Driver, Step, VHOST};
 use crate::properties::backup::backup_and_restore;
 use bytes::Bytes;
 use quorate_machine::{
     Answer, ConfigureMode, Entity, Envelope, HandshakeStep, Machine, MessageOptions, MqttConnect, MqttMatch,
-    MqttOp, MqttOptions, MqttSessionView, MqttWill, Op, Origin, Publishes, Reply, RetainedChange, ShardOp,
-    Verdict, block,
+    MqttOp, MqttOptions, MqttSessionView, MqttWill, Op, Origin, Publishes, Reply, RetainedChange, Verdict,
+    VhostOp, block,
 };
 use quorate_topology::{AppliedPolicies, Settings};
 use quorate_types::mqtt::{
@@ -42,7 +42,7 @@ pub(super) struct Held {
 
 impl Fixture {
     pub(super) fn new() -> Self {
-        let mut driver = Driver::with_limits(SHARD, Limits::default());
+        let mut driver = Driver::with_limits(VHOST, Limits::default());
         let node = driver.open_node_session(1, 1);
         driver.create_topic(node, TOPIC);
 
@@ -98,7 +98,7 @@ impl Fixture {
     }
 
     pub(super) fn disconnect(&mut self, consumer: ConsumerId) {
-        self.run(ShardOp::Detach { consumer, written: u64::MAX, is_lost: false }).unwrap();
+        self.run(VhostOp::Detach { consumer, written: u64::MAX, is_lost: false }).unwrap();
     }
 
     pub(super) fn subscribe(&mut self, consumer: ConsumerId, text: &str, qos: Qos, retained: RetainHandling) {
@@ -162,7 +162,7 @@ impl Fixture {
         for will in due {
             let (op, fragment) = will.publication();
             numbers.push(number_in(&fragment, 0));
-            let envelope = Envelope { origin: Origin::Unnumbered, op: Op::Shard(op) };
+            let envelope = Envelope { origin: Origin::Unnumbered, op: Op::Vhost(op) };
             let step = Step { envelope, fragment };
 
             self.driver.run_step(&step).0.unwrap();
@@ -226,7 +226,7 @@ impl Fixture {
     }
 
     pub(super) fn set_policy(&mut self, client: &str, definition: Settings) {
-        self.run(ShardOp::Configure {
+        self.run(VhostOp::Configure {
             object: Entity::Queue(client_id(client).queue_name()),
             changes: Settings::new(),
             policies: Some(Box::new(AppliedPolicies { definition, ..AppliedPolicies::default() })),
@@ -236,7 +236,7 @@ impl Fixture {
     }
 
     pub(super) fn purge(&mut self, client: &str) -> Reply {
-        self.run(ShardOp::Purge { queue: client_id(client).queue_name(), before: None })
+        self.run(VhostOp::Purge { queue: client_id(client).queue_name(), before: None })
     }
 
     pub(super) fn delete(&mut self, client: &str) -> Reply {
@@ -268,17 +268,17 @@ impl Fixture {
 
     pub(super) fn restart(&mut self) {
         self.check();
-        self.driver.machine = Machine::load(SHARD, self.rows.clone()).unwrap();
+        self.driver.machine = Machine::load(VHOST, self.rows.clone()).unwrap();
     }
 
-    /// Continues with a new shard that is restored from a backup, in steps of two rows.
+    /// Continues with a new virtual host that is restored from a backup, in steps of two rows.
     pub(super) fn restore(&mut self) {
         let (mut target, _) = backup_and_restore(&self.driver, 2, 1_000);
         target.time = self.driver.time;
 
         self.driver = target;
         self.driver
-            .run_leader(ShardOp::BeginTimeline { at: self.driver.machine.now(), is_copy: false })
+            .run_leader(VhostOp::BeginTimeline { at: self.driver.machine.now(), is_copy: false })
             .0
             .unwrap();
         self.node = self.driver.open_node_session(1, 2);

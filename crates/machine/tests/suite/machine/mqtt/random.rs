@@ -1,4 +1,4 @@
-//! Compares the shard with the [model](super::model) after each of many random actions.
+//! Compares the virtual host with the [model](super::model) after each of many random actions.
 
 use super::fixture::{FOREVER, Fixture, client_id, filter, limit};
 use super::model::{CREDIT, Message, Model, WAITING_MAX};
@@ -50,7 +50,7 @@ enum Packet {
 }
 
 struct Pair {
-    shard: Fixture,
+    vhost: Fixture,
     model: Model,
     connections: BTreeMap<&'static str, ConsumerId>,
 }
@@ -58,7 +58,7 @@ struct Pair {
 impl Pair {
     /// `number` identifies the message of the action.
     fn apply(&mut self, client: &'static str, action: Action, number: u64) {
-        let Self { shard, model, .. } = self;
+        let Self { vhost, model, .. } = self;
 
         match action {
             Action::Connect { clean_start, expiry, will } => {
@@ -75,29 +75,29 @@ impl Pair {
             Action::Limit(when_full) => {
                 let Some(session) = model.sessions.get_mut(client) else { return };
                 session.when_full = Some(when_full);
-                shard.set_policy(client, limit(WAITING_MAX, when_full));
+                vhost.set_policy(client, limit(WAITING_MAX, when_full));
             }
             Action::Purge => {
-                assert_eq!(shard.purge(client).is_ok(), model.sessions.contains_key(client));
+                assert_eq!(vhost.purge(client).is_ok(), model.sessions.contains_key(client));
                 model.purge(client);
             }
             Action::Delete => {
-                assert_eq!(shard.delete(client).is_ok(), model.sessions.contains_key(client));
+                assert_eq!(vhost.delete(client).is_ok(), model.sessions.contains_key(client));
                 model.end_session(client);
                 self.connections.remove(client);
             }
             Action::DeleteRetained(text) => {
-                shard.run(MqttOp::DeleteRetained { filter: filter(text) }).unwrap();
+                vhost.run(MqttOp::DeleteRetained { filter: filter(text) }).unwrap();
                 model.delete_retained(text);
             }
             Action::Wait => {
-                shard.driver.advance(WAIT_SECS * 1_000);
+                vhost.driver.advance(WAIT_SECS * 1_000);
                 model.now += WAIT_SECS;
             }
-            Action::Compact => shard.compact(),
-            Action::Restart => shard.restart(),
+            Action::Compact => vhost.compact(),
+            Action::Restart => vhost.restart(),
             Action::Restore => {
-                shard.restore();
+                vhost.restore();
                 model.restore();
                 self.connections.clear();
             }
@@ -113,8 +113,8 @@ impl Pair {
         will: Option<(Message, u64)>,
     ) {
         let stored =
-            will.map(|(will, delay)| self.shard.will(will.name, will.number, options(will, 0), delay));
-        let (consumer, is_resumed) = self.shard.open(client, |request| {
+            will.map(|(will, delay)| self.vhost.will(will.name, will.number, options(will, 0), delay));
+        let (consumer, is_resumed) = self.vhost.open(client, |request| {
             (request.clean_start, request.expiry_secs) = (clean_start, expiry);
             (request.will, request.credit) = (stored, CREDIT);
         });
@@ -124,44 +124,44 @@ impl Pair {
     }
 
     fn send(&mut self, client: &'static str, packet: &Packet, number: u64) {
-        let Self { shard, model, connections } = self;
+        let Self { vhost, model, connections } = self;
         let consumer = connections[client];
         let session = model.sessions.get_mut(client).unwrap();
 
         match *packet {
             Packet::Subscribe(text, qos, handling) => {
-                shard.subscribe(consumer, text, qos, handling);
+                vhost.subscribe(consumer, text, qos, handling);
                 model.subscribe(client, text, qos, handling);
             }
             Packet::Unsubscribe(text) => {
-                assert_eq!(shard.unsubscribe(consumer, text).is_ok(), session.filters.remove(text).is_some());
+                assert_eq!(vhost.unsubscribe(consumer, text).is_ok(), session.filters.remove(text).is_some());
             }
             Packet::Publish(message, packet_id) => {
                 self.publish(client, Message { number, ..message }, packet_id);
             }
             Packet::Release(packet_id) => {
-                shard.handshake(consumer, HandshakeStep::Released(packet_id));
+                vhost.handshake(consumer, HandshakeStep::Released(packet_id));
                 session.published.remove(&packet_id);
             }
             Packet::Ack => {
-                let Some(held) = shard.held(consumer).into_iter().next() else { return };
+                let Some(held) = vhost.held(consumer).into_iter().next() else { return };
                 if session.deliveries.remove(0).granted == Qos::ExactlyOnce {
-                    shard.handshake(consumer, HandshakeStep::Received(held.position));
+                    vhost.handshake(consumer, HandshakeStep::Received(held.position));
                     session.incomplete.push(held.position);
                 } else {
-                    shard.ack(consumer, &held);
+                    vhost.ack(consumer, &held);
                 }
             }
             Packet::Complete => {
                 if let Some(position) = session.incomplete.pop() {
-                    shard.handshake(consumer, HandshakeStep::Completed(position));
+                    vhost.handshake(consumer, HandshakeStep::Completed(position));
                 }
             }
             Packet::Disconnect { discards_will } => {
-                shard.run(MqttOp::Configure { consumer, discards_will, expiry_secs: None }).unwrap();
+                vhost.run(MqttOp::Configure { consumer, discards_will, expiry_secs: None }).unwrap();
                 session.will.take_if(|_| discards_will);
 
-                shard.disconnect(consumer);
+                vhost.disconnect(consumer);
                 model.disconnect(client);
                 connections.remove(client);
             }
@@ -169,9 +169,9 @@ impl Pair {
     }
 
     fn publish(&mut self, client: &'static str, message: Message, packet_id: u16) {
-        let Self { shard, model, connections } = self;
+        let Self { vhost, model, connections } = self;
         let reply =
-            shard.publish(connections[client], message.name, message.number, options(message, packet_id));
+            vhost.publish(connections[client], message.name, message.number, options(message, packet_id));
 
         let has_qos_2 = message.qos == Qos::ExactlyOnce;
         let is_repeated =
@@ -191,26 +191,26 @@ impl Pair {
 
     /// Lets the leader do its work, and compares everything that a client or an operator can see.
     fn compare(&mut self) {
-        let Self { shard, model, connections } = self;
-        shard.driver.advance(0);
+        let Self { vhost, model, connections } = self;
+        vhost.driver.advance(0);
         model.settle();
 
         // The wills of different clients have no order.
-        for number in shard.publish_wills() {
+        for number in vhost.publish_wills() {
             let will = model.due_wills.remove(&number).unwrap_or_else(|| panic!("will {number} is not due"));
             model.publish(will);
             model.settle();
         }
         assert!(model.due_wills.is_empty(), "not published: {:?}", model.due_wills);
-        shard.check();
+        vhost.check();
 
         let retained = model.retained.iter().map(|(message, _)| (message.name.to_owned(), message.number));
-        assert_eq!(shard.retained(), BTreeMap::from_iter(retained));
-        assert_eq!(shard.driver.state().mqtt_sessions(None).count(), model.sessions.len());
+        assert_eq!(vhost.retained(), BTreeMap::from_iter(retained));
+        assert_eq!(vhost.driver.state().mqtt_sessions(None).count(), model.sessions.len());
 
         for (client, session) in &model.sessions {
-            let state = shard.driver.state();
-            let view = shard.session(client).unwrap();
+            let state = vhost.driver.state();
+            let view = vhost.session(client).unwrap();
             assert_eq!(view.waiting + view.unacked, session.deliveries.len() as u64, "{client}");
             assert_eq!(state.mqtt_incomplete(&client_id(client)), session.incomplete);
 
@@ -221,7 +221,7 @@ impl Pair {
             );
 
             let Some(consumer) = connections.get(client) else { continue };
-            let held = shard.held(*consumer).into_iter();
+            let held = vhost.held(*consumer).into_iter();
             let expected = session.deliveries.iter().take(CREDIT as usize);
             assert_eq!(
                 Vec::from_iter(held.map(|held| (held.number, held.matched.map(|m| (m.qos, m.is_retained))))),
@@ -295,7 +295,7 @@ proptest! {
 
     #[test]
     fn sessions_wills_and_retained_messages_match_the_model(steps in vec((select(CLIENTS), actions()), 1..80)) {
-        let mut pair = Pair { shard: Fixture::new(), model: Model::default(), connections: BTreeMap::new() };
+        let mut pair = Pair { vhost: Fixture::new(), model: Model::default(), connections: BTreeMap::new() };
 
         for (number, (client, action)) in (0..).zip(steps) {
             pair.apply(client, action, number);

@@ -43,16 +43,16 @@ impl Leader {
     /// Applies one entry for each queue with pending dead letters, and returns the output of these entries.
     pub(super) fn move_dead_letters(&self, driver: &mut Driver) -> Vec<String> {
         let mut output = Vec::new();
-        while let Some(op) = driver.machine.shard().and_then(common::measure) {
+        while let Some(op) = driver.machine.vhost().and_then(common::measure) {
             let (_, effects) = driver.run_leader(op);
             output.push("leader measures messages".to_owned());
             output.extend(show::applied(&Applied { effects, ..Applied::default() }));
         }
 
         while !self.is_held
-            && let Some(shard) = driver.machine.shard()
+            && let Some(vhost) = driver.machine.vhost()
             && let Some(op) =
-                common::move_dead_letters(shard, u64::MAX, |topic, offset| self.read(driver, topic, offset))
+                common::move_dead_letters(vhost, u64::MAX, |topic, offset| self.read(driver, topic, offset))
         {
             let envelope = Envelope { origin: Origin::Unnumbered, op };
             let applied = driver.apply(&[Step { envelope, fragment: bytes::Bytes::new() }]);

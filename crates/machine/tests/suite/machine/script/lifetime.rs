@@ -2,7 +2,7 @@
 
 use super::{number, number_option, text_option};
 use crate::common::queue_name;
-use quorate_machine::{ConsumerMode, DeleteConditions, ShardOp};
+use quorate_machine::{ConsumerMode, DeleteConditions, VhostOp};
 use quorate_topology::{Lifetime, Owner};
 use quorate_types::SessionId;
 use std::time::Duration;
@@ -15,13 +15,13 @@ pub(super) fn parse(options: &[&str]) -> Lifetime {
     }
 }
 
-pub(super) fn delete(name: &str, options: &[&str]) -> ShardOp {
+pub(super) fn delete(name: &str, options: &[&str]) -> VhostOp {
     let conditions = DeleteConditions {
         if_unused: options.contains(&"if-unused"),
         if_empty: options.contains(&"if-empty"),
         owner: owner(options),
     };
-    ShardOp::DeleteQueue { queue: queue_name(name), conditions }
+    VhostOp::DeleteQueue { queue: queue_name(name), conditions }
 }
 
 pub(super) fn consumer_mode(options: &[&str]) -> ConsumerMode {

@@ -10,7 +10,7 @@
 //! | `open-producer P MS [as=INSTANCE]`, `delete-producer P` | open and delete producers |
 //! | `as ID: OP`, `as ID#N: OP` | run OP in session ID (default 1), with the next sequence number or with number N |
 //! | `again` | apply the operations of the previous entry again, unchanged |
-//! | `create-topic T [age=MS] [bytes=N] [ttl=MS] [alternate=T] [window=MS] [compacted] [spread] [by-name] [by-hash] [delete-when-unused]`, `configure-topic …`, `delete-topic T [if-unused]` | manage topics |
+//! | `create-topic T [age=MS] [bytes=N] [ttl=MS] [alternate=T] [window=MS] [compacted] [by-name] [by-hash] [delete-when-unused]`, `configure-topic …`, `delete-topic T [if-unused]` | manage topics |
 //! | `create-queue S [lease=MS] [lease=none] [attempts=N] [no-isolation] [backoff=KIND:MS[:MAX_MS]] [ttl=MS] [dead=T] [dead-routing-key=ROUTING_KEY] [expired] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priority-max=N] [KIND] [messages-max=N] [bytes-max=N] [excludes-leased] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-queue S`, `purge S` | manage queues |
 //! | `create-queue S … [owner=SESSION.CONNECTION] [delete-when-unused] [expires=MS]`, `renew S` | limit and renew the lifetime of a queue |
 //! | `create-queue S … [bind=T:FILTER]… [start=OFFSET]` | create a queue together with its bindings |
@@ -33,9 +33,8 @@
 //! | `settle N VERDICT FIRST-LAST@ATTEMPT / …` | settle with several verdicts in one operation |
 //! | `commit PART / PART…` | commit; a part is `ack S IDENTITY[:EPOCH] FIRST-LAST@ATTEMPT…`, `nack …`, `reject …` or `T ROUTING_KEY[*COUNT]… [auto]` |
 //! | `commit-stored PART / PART…` | a commit that must store each of its messages |
-//! | `form NODE…`, `register NODE INCARNATION`, `create-vhost NAME SHARDS`, `delete-vhost NAME ID REVISION` | operations of the system group |
-//! | `cancel-vhost-deletion NAME ID` | system group: abort a deletion after a shard refused to close |
-//! | `close-shard REVISION`, `open-shard REVISION [SHARD/SHARDS]` | the shard's part of deleting and creating its virtual host |
+//! | `form NODE…`, `register NODE INCARNATION`, `create-vhost NAME`, `delete-vhost NAME ID REVISION` | operations of the system group |
+//! | `close-vhost REVISION`, `open-vhost REVISION` | the steps of deleting and creating a virtual host that its own group applies |
 //! | `wait MS` | no entry: advance the clock |
 //! | `tick` | run the timer tasks that are due |
 //! | `compact` | propose the prepared compaction, or else a new one if any block is worth compacting |
@@ -59,15 +58,15 @@ use crate::common::{self, Driver, Step, mark, node_record, queue_name, topic};
 use bytes::Bytes;
 use quorate_machine::{
     CommitSettle, ConfigureMode, ConsumerIdentity, DeadLetterRange, Declare, Entity, Envelope, KeyHash,
-    Machine, Match, MessageOptions, Op, Origin, Publish, SeekTo, SessionOp, SessionOwner, Settlement,
-    ShardOp, Start, SystemOp, Verdict,
+    Machine, Match, MessageOptions, Op, Origin, Publish, SeekTo, SessionOp, SessionOwner, Settlement, Start,
+    SystemOp, Verdict, VhostOp,
 };
 use quorate_topology::{
     BacklogLimit, Backoff, DeadLetterLimits, QueueConfig, QueueKind, Routing, Settings, TopicConfig, WhenFull,
 };
 use quorate_types::{
-    BootId, ConsumerId, GroupId, Millis, NodeId, QueueId, RoutingKey, SessionId, ShardPlace, Shards, TopicId,
-    UserName, VhostId, VhostName,
+    BootId, ConsumerId, GroupId, Millis, NodeId, QueueId, RoutingKey, SessionId, TopicId, UserName, VhostId,
+    VhostName,
 };
 use std::time::Duration;
 
@@ -83,7 +82,7 @@ pub(crate) struct Script {
 impl Script {
     pub(crate) fn new() -> Self {
         Self {
-            driver: Driver::new(common::SHARD),
+            driver: Driver::new(common::VHOST),
             last: Vec::new(),
             prepared: None,
             leader: leader::Leader::default(),
@@ -210,11 +209,10 @@ fn needs_no_session(op: &Op) -> bool {
             | Op::Session(SessionOp::CloseSession { .. })
             | Op::Session(SessionOp::ExpireNode { .. })
             | Op::Tick
-            | Op::Shard(ShardOp::Backfill { .. })
+            | Op::Vhost(VhostOp::Backfill { .. })
             | Op::System(SystemOp::FormCluster { .. })
             | Op::System(SystemOp::RegisterNode { .. })
             | Op::System(SystemOp::CreateVhost { .. })
-            | Op::System(SystemOp::CancelVhostDeletion { .. })
             | Op::System(SystemOp::DeleteVhost { .. })
             | Op::System(SystemOp::PutQuota { .. })
             | Op::System(SystemOp::DeleteQuota { .. })
@@ -248,7 +246,7 @@ fn parse_operation(line: &str, session: SessionId) -> (Op, Bytes) {
             }
         }
         let (mut op, fragment) = common::commit(settles, publishes.into_iter());
-        if let Op::Shard(ShardOp::Commit(commit)) = &mut op {
+        if let Op::Vhost(VhostOp::Commit(commit)) = &mut op {
             commit.must_store = *name == "commit-stored";
         }
         return (op, fragment);
@@ -349,7 +347,7 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
             common::configure(Entity::Queue(queue_name(s)), changes, mode(options)).into()
         }
         ("delete-topic", [t, options @ ..]) => {
-            Op::Shard(ShardOp::DeleteTopic { topic: topic(t), if_unused: options.contains(&"if-unused") })
+            Op::Vhost(VhostOp::DeleteTopic { topic: topic(t), if_unused: options.contains(&"if-unused") })
         }
         ("create-queue", [s, options @ ..]) => {
             let mut declare = common::declare_queue(
@@ -365,8 +363,8 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
             Declare { create_topics: options.contains(&"auto"), start: start(options), ..declare }.into()
         }
         ("delete-queue", [s, options @ ..]) => lifetime::delete(s, options).into(),
-        ("renew", [s]) => ShardOp::RenewQueue { queue: queue_name(s), is_poll: false }.into(),
-        ("cancel", [t, offset]) => Op::Shard(ShardOp::Cancel { topic: topic(t), offset: number(offset) }),
+        ("renew", [s]) => VhostOp::RenewQueue { queue: queue_name(s), is_poll: false }.into(),
+        ("cancel", [t, offset]) => Op::Vhost(VhostOp::Cancel { topic: topic(t), offset: number(offset) }),
         ("redrive", [s, ranges @ ..]) => common::redrive(queue_name(s), dead_letters(ranges)),
         ("redrive-to-origin", [s, ranges @ ..]) => {
             common::redrive_to_origin(queue_name(s), dead_letters(ranges))
@@ -374,17 +372,17 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
         ("discard", [s, ranges @ ..]) => common::discard(queue_name(s), dead_letters(ranges)),
         ("discard-queued", [s, ranges @ ..]) => common::discard_queued(queue_name(s), dead_letters(ranges)),
         ("purge", [s, options @ ..]) => {
-            Op::Shard(ShardOp::Purge { queue: queue_name(s), before: number_option(options, "before") })
+            Op::Vhost(VhostOp::Purge { queue: queue_name(s), before: number_option(options, "before") })
         }
         ("pause", [s, options @ ..]) => {
             let user = text_option(options, "user").map(|name| UserName::parse(name).unwrap());
-            Op::Shard(ShardOp::SetPaused { queue: queue_name(s), paused: true, user })
+            Op::Vhost(VhostOp::SetPaused { queue: queue_name(s), paused: true, user })
         }
-        ("resume", [s]) => Op::Shard(ShardOp::SetPaused { queue: queue_name(s), paused: false, user: None }),
-        ("seek", [s, to]) => Op::Shard(ShardOp::Seek { queue: queue_name(s), to: seek_to(to) }),
-        ("mark", [s, m]) => Op::Shard(ShardOp::Mark { queue: queue_name(s), mark: mark(m) }),
-        ("unmark", [s, m]) => Op::Shard(ShardOp::DeleteMark { queue: queue_name(s), mark: mark(m) }),
-        ("bind", [t, s, filters, rest @ ..]) => Op::Shard(ShardOp::Bind {
+        ("resume", [s]) => Op::Vhost(VhostOp::SetPaused { queue: queue_name(s), paused: false, user: None }),
+        ("seek", [s, to]) => Op::Vhost(VhostOp::Seek { queue: queue_name(s), to: seek_to(to) }),
+        ("mark", [s, m]) => Op::Vhost(VhostOp::Mark { queue: queue_name(s), mark: mark(m) }),
+        ("unmark", [s, m]) => Op::Vhost(VhostOp::DeleteMark { queue: queue_name(s), mark: mark(m) }),
+        ("bind", [t, s, filters, rest @ ..]) => Op::Vhost(VhostOp::Bind {
             topic: topic(t),
             queue: queue_name(s),
             selectors: filters.split(',').map(common::selector).collect(),
@@ -393,7 +391,7 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
         }),
         ("backfill", [t, s, version, range, matches @ ..]) => {
             let (from, to) = range.split_once('-').unwrap();
-            Op::Shard(ShardOp::Backfill {
+            Op::Vhost(VhostOp::Backfill {
                 topic: TopicId::new(number(t)),
                 queue: QueueId::new(number(s)),
                 version: number(version),
@@ -402,17 +400,17 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
                 matches: matches.iter().map(|m| parse_match(m)).collect(),
             })
         }
-        ("unbind", [t, s, f]) => Op::Shard(ShardOp::Unbind {
+        ("unbind", [t, s, f]) => Op::Vhost(VhostOp::Unbind {
             topic: topic(t),
             queue: queue_name(s),
             selector: common::selector(f),
         }),
-        ("bind-topic", [from, to, filters]) => Op::Shard(ShardOp::BindTopic {
+        ("bind-topic", [from, to, filters]) => Op::Vhost(VhostOp::BindTopic {
             from: topic(from),
             to: topic(to),
             selectors: filters.split(',').map(common::selector).collect(),
         }),
-        ("unbind-topic", [from, to, f]) => Op::Shard(ShardOp::UnbindTopic {
+        ("unbind-topic", [from, to, f]) => Op::Vhost(VhostOp::UnbindTopic {
             from: topic(from),
             to: topic(to),
             selector: common::selector(f),
@@ -424,7 +422,7 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
 fn delivery_op(name: &str, args: &[&str], session: SessionId) -> Option<Op> {
     let consumer = |n: &str| ConsumerId { session, number: number(n) };
     Some(match (name, args) {
-        ("attach", [n, s, credit, options @ ..]) => Op::Shard(ShardOp::Attach {
+        ("attach", [n, s, credit, options @ ..]) => Op::Vhost(VhostOp::Attach {
             consumer: consumer(n),
             queue: queue_name(s),
             credit: number_u32(credit),
@@ -433,15 +431,15 @@ fn delivery_op(name: &str, args: &[&str], session: SessionId) -> Option<Op> {
             mode: lifetime::consumer_mode(options),
             held: Vec::new(),
         }),
-        ("make-passive", [n]) => ShardOp::MakePassive { consumer: consumer(n) }.into(),
-        ("pull", [n]) => ShardOp::Pull { consumer: consumer(n) }.into(),
+        ("make-passive", [n]) => VhostOp::MakePassive { consumer: consumer(n) }.into(),
+        ("pull", [n]) => VhostOp::Pull { consumer: consumer(n) }.into(),
         ("credit", [n, credit]) => {
-            Op::Shard(ShardOp::SetCredit { consumer: consumer(n), credit: number_u32(credit) })
+            Op::Vhost(VhostOp::SetCredit { consumer: consumer(n), credit: number_u32(credit) })
         }
         ("detach", [n, written]) => {
-            Op::Shard(ShardOp::Detach { consumer: consumer(n), written: number(written), is_lost: false })
+            Op::Vhost(VhostOp::Detach { consumer: consumer(n), written: number(written), is_lost: false })
         }
-        ("ack" | "nack" | "reject" | "extend" | "release", [n, ranges @ ..]) => Op::Shard(ShardOp::Settle {
+        ("ack" | "nack" | "reject" | "extend" | "release", [n, ranges @ ..]) => Op::Vhost(VhostOp::Settle {
             consumer: consumer(n),
             settlements: settlements(parse_verdict(name), ranges),
         }),
@@ -449,11 +447,11 @@ fn delivery_op(name: &str, args: &[&str], session: SessionId) -> Option<Op> {
             let parts = parts
                 .split(|word| *word == "/")
                 .flat_map(|part| settlements(parse_verdict(part[0]), &part[1..]));
-            Op::Shard(ShardOp::Settle { consumer: consumer(n), settlements: parts.collect() })
+            Op::Vhost(VhostOp::Settle { consumer: consumer(n), settlements: parts.collect() })
         }
         ("nack-after", [ms, n, ranges @ ..]) => {
             let verdict = Verdict::NackAfter { delay_ms: number_u32(ms) };
-            Op::Shard(ShardOp::Settle { consumer: consumer(n), settlements: settlements(verdict, ranges) })
+            Op::Vhost(VhostOp::Settle { consumer: consumer(n), settlements: settlements(verdict, ranges) })
         }
         _ => return None,
     })
@@ -468,31 +466,17 @@ fn system_op(name: &str, args: &[&str]) -> Option<Op> {
         ("register", [node, incarnation]) => {
             Op::System(SystemOp::RegisterNode { node: node_record(number(node), number(incarnation)) })
         }
-        ("create-vhost", [n, shards]) => Op::System(SystemOp::CreateVhost {
-            vhost: vhost(n),
-            shards: number_u32(shards),
-            silent_nodes: Vec::new(),
-        }),
+        ("create-vhost", [n]) => {
+            Op::System(SystemOp::CreateVhost { vhost: vhost(n), silent_nodes: Vec::new() })
+        }
         ("delete-vhost", [n, id, revision]) => {
             let id = VhostId::new(number(id));
             Op::System(SystemOp::DeleteVhost { vhost: vhost(n), id, revision: number(revision) })
         }
-        ("close-shard", [revision]) => Op::Shard(ShardOp::CloseShard { revision: number(revision) }),
-        ("cancel-vhost-deletion", [n, id]) => {
-            Op::System(SystemOp::CancelVhostDeletion { vhost: vhost(n), id: VhostId::new(number(id)) })
-        }
-        ("open-shard", [revision, place @ ..]) => Op::Shard(ShardOp::OpenShard {
-            revision: number(revision),
-            place: place.first().map_or(ShardPlace::ONLY, |p| shard_place(p)),
-        }),
+        ("close-vhost", [revision]) => Op::Vhost(VhostOp::Close { revision: number(revision) }),
+        ("open-vhost", [revision]) => Op::Vhost(VhostOp::Open { revision: number(revision) }),
         _ => return None,
     })
-}
-
-/// Parses `SHARD/SHARDS`.
-fn shard_place(word: &str) -> ShardPlace {
-    let (shard, shards) = word.split_once('/').unwrap();
-    ShardPlace { shard: number_u32(shard), shards: Shards::new(number_u32(shards)).unwrap() }
 }
 
 fn parse_verdict(name: &str) -> Verdict {
@@ -560,7 +544,6 @@ fn topic_config(options: &[&str]) -> TopicConfig {
         alternate_topic: text_option(options, "alternate").map(topic),
         compacted: options.contains(&"compacted"),
         message_id_window: number_option(options, "window").map(Duration::from_millis),
-        spread_by_key: options.contains(&"spread"),
         routing: match options {
             _ if options.contains(&"by-name") => Routing::Name,
             _ if options.contains(&"by-hash") => Routing::Hash,

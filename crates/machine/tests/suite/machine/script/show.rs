@@ -5,7 +5,7 @@ use crate::common::Driver;
 use quorate_machine::{
     Answer, Appended, Applied, BlockSlice, ConsumerMode, Death, Deletion, Effect, EventKind, LeaseRun,
     Machine, MessageCounters, MessageRef, OpError, PeekStates, PeekedRun, PeekedState, Place, Reply, Scan,
-    Shard, System,
+    System, VhostState,
 };
 use quorate_types::{FailureText, NodeId, QueueName, TopicName};
 use std::fmt::Display;
@@ -55,8 +55,8 @@ fn reply(reply: &Reply) -> String {
         Ok(Answer::Connected { is_resumed, .. }) => format!("connected, resumed: {is_resumed}"),
         Ok(Answer::Purged { messages }) => format!("purged {messages}"),
         Ok(Answer::Cancelled { queues }) => format!("cancelled in {queues} queues"),
-        Ok(Answer::VhostCreated { id, groups, revision }) => {
-            format!("virtual host {id}: groups {} revision {revision}", join(groups, " "))
+        Ok(Answer::VhostCreated { id, group, revision }) => {
+            format!("virtual host {id}: group {group} revision {revision}")
         }
         Ok(Answer::DeadLetters { messages, remaining }) => {
             let more =
@@ -120,7 +120,7 @@ fn join<T: Display>(parts: impl IntoIterator<Item = T>, by: &str) -> String {
 pub(super) fn state(driver: &Driver) -> Vec<String> {
     let machine = &driver.machine;
     let mut lines = Vec::new();
-    machine.shard().into_iter().for_each(|s| shard(s, &mut lines));
+    machine.vhost().into_iter().for_each(|s| vhost(s, &mut lines));
     machine.system().into_iter().for_each(|s| system(s, &mut lines));
     lines.extend(
         machine
@@ -139,9 +139,9 @@ pub(super) fn state(driver: &Driver) -> Vec<String> {
             p.timeout.as_millis()
         )
     }));
-    if machine.shard().is_some() {
+    if machine.vhost().is_some() {
         lines.push(format!("blocks: {}", join(machine.live_blocks(), " ")));
-        let waste = machine.shard().map_or(0, Shard::compactable_bytes);
+        let waste = machine.vhost().map_or(0, VhostState::compactable_bytes);
         lines.extend((waste > 0).then(|| format!("compaction would free {waste} bytes")));
         lines.push(due(machine));
     }
@@ -156,16 +156,16 @@ fn due(machine: &Machine) -> String {
     }
 }
 
-fn shard(shard: &Shard, lines: &mut Vec<String>) {
-    lines.extend(shard.is_closed().then(|| "closed".to_owned()));
-    for topic in shard.topics() {
+fn vhost(vhost: &VhostState, lines: &mut Vec<String>) {
+    lines.extend(vhost.is_closed().then(|| "closed".to_owned()));
+    for topic in vhost.topics() {
         let (first, next, messages, unrouted) =
             (topic.first_offset, topic.next_offset, topic.messages, topic.unrouted);
         lines.push(format!(
             "topic {}: first {first} next {next} stored {messages} unrouted {unrouted}",
             topic.name
         ));
-        lines.extend(annotations::lines(shard.topic_declaration(topic.name.as_str())));
+        lines.extend(annotations::lines(vhost.topic_declaration(topic.name.as_str())));
         if topic.keys > 0 {
             lines.push(format!("  compacted: {} keys, {} bytes", topic.keys, topic.newest_bytes));
         }
@@ -176,10 +176,10 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
         lines.extend(topic.topic_bindings.iter().map(|b| format!("  {} -> topic {}", b.selector, b.to)));
         lines.extend(topic.config.alternate_topic.iter().map(|to| format!("  alternate topic {to}")));
     }
-    for queue in shard.queues() {
+    for queue in vhost.queues() {
         let oldest = queue.oldest_unsettled.map_or("none".to_owned(), |p| p.to_string());
         lines.push(format!("queue {}: {} oldest {oldest}", queue.name, format_counters(&queue.counters)));
-        lines.extend(annotations::lines(shard.queue_declaration(queue.name.as_str())));
+        lines.extend(annotations::lines(vhost.queue_declaration(queue.name.as_str())));
         if let Some(pause) = &queue.pause {
             let user = pause.user.as_ref().map(|user| format!(" by {user}")).unwrap_or_default();
             lines.push(format!("  paused{user} at {}", pause.at.get()));
@@ -198,18 +198,18 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
             lines.push(format!("  mark {} at {}: {}", mark.name, mark.at.get(), join(offsets, ", ")));
         }
         if let Some(active) = queue.active {
-            let line = shard.consumers_of_queue(&queue.name).into_iter().map(|c| c.consumer);
+            let line = vhost.consumers_of_queue(&queue.name).into_iter().map(|c| c.consumer);
             lines.push(format!("  active {active} of {}", join(line, " ")));
         }
     }
-    if let Some(scan) = shard.scans(None, 1).pop() {
+    if let Some(scan) = vhost.scans(None, 1).pop() {
         let Scan { topic, queue, version, from, to, selectors } = scan;
         let selectors = join(selectors, " ");
         lines.push(format!(
             "scan: topic {topic} for queue {queue} from {from} to {to}, version {version}: {selectors}"
         ));
     }
-    for view in NODES.flat_map(|n| shard.consumers_on_node(NodeId::new(n))) {
+    for view in NODES.flat_map(|n| vhost.consumers_on_node(NodeId::new(n))) {
         let (id, name, held, credit) = (view.consumer, view.queue_name, view.outstanding, view.credit);
         lines.push(match view.mode {
             ConsumerMode::Normal => format!("consumer {id} of {name}: holds {held} of {credit}"),
@@ -220,15 +220,15 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
                 format!("passive consumer {id} of {name}: holds {held}")
             }
         });
-        lines.extend(shard.leases_of(id).iter().map(|lease| format!("  {}", run(lease))));
+        lines.extend(vhost.leases_of(id).iter().map(|lease| format!("  {}", run(lease))));
     }
 }
 
 /// The output of `blocks`: for each block of a topic, its offsets, its location in the log, its origin and why it was
 /// dead-lettered.
-pub(super) fn blocks(shard: &Shard, name: &TopicName) -> Vec<String> {
-    let topic = shard.topic(name).unwrap();
-    let slices = shard.locate(topic.id, topic.first_offset, topic.next_offset);
+pub(super) fn blocks(vhost: &VhostState, name: &TopicName) -> Vec<String> {
+    let topic = vhost.topic(name).unwrap();
+    let slices = vhost.locate(topic.id, topic.first_offset, topic.next_offset);
     let line = |slice: &BlockSlice| {
         let (offsets, at) = (span(slice.offset, u64::from(slice.count)), slice.timestamp.get());
         let location = format!("entry {} byte {}", slice.index, slice.start);
@@ -252,7 +252,7 @@ pub(super) fn blocks(shard: &Shard, name: &TopicName) -> Vec<String> {
 }
 
 /// The output of `peek`: the messages of a queue, and the position of the next page.
-pub(super) fn peek(shard: &Shard, name: &QueueName, options: &[&str]) -> Vec<String> {
+pub(super) fn peek(vhost: &VhostState, name: &QueueName, options: &[&str]) -> Vec<String> {
     let has = |state| options.contains(&state);
     let states =
         PeekStates { ready: has("ready"), leased: has("leased"), delayed: has("delayed"), dead: has("dead") };
@@ -260,7 +260,7 @@ pub(super) fn peek(shard: &Shard, name: &QueueName, options: &[&str]) -> Vec<Str
     let states = if states == none { PeekStates::ALL } else { states };
     let (from, limit) =
         (number_option(options, "from").unwrap_or(0), number_option(options, "limit").unwrap_or(u64::MAX));
-    match shard.peek(name, from, limit, states) {
+    match vhost.peek(name, from, limit, states) {
         Err(error) => vec![refused(&error)],
         Ok(found) => {
             let more = found.next.map(|next| format!("more from {next}"));
@@ -358,11 +358,8 @@ fn system(system: &System, lines: &mut Vec<String>) {
     );
     for vhost in system.vhosts() {
         lines.push(format!(
-            "virtual host {} {}: groups {} revision {}",
-            vhost.id,
-            vhost.name,
-            join(vhost.groups, " "),
-            vhost.revision
+            "virtual host {} {}: group {} revision {}",
+            vhost.id, vhost.name, vhost.group, vhost.revision
         ));
     }
     for placement in system.groups() {

@@ -1,9 +1,0 @@
-//! Read-only queries on a shard: views, summaries, statistics, peeking and tracing.
-
-pub(super) mod peek;
-pub(super) mod queue_state;
-pub(super) mod size;
-pub(super) mod stats;
-pub(super) mod summary;
-pub(super) mod trace;
-pub(super) mod view;

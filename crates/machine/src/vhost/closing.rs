@@ -1,0 +1,55 @@
+//! Closing a virtual host, which keeps it empty while it is being deleted.
+//!
+//! The system group and the group of a virtual host cannot be changed atomically, so deletion uses a *revision*: a counter in
+//! the system group that each create request for the virtual host increments. A delete reads the revision `r` and closes the
+//! virtual host at `r`. The system group then removes the virtual host only if the revision is still `r`. A create first
+//! increments the revision and then opens the virtual host at the new one. A virtual host records the highest revision at
+//! which it was closed or opened. It refuses to close at a lower revision, and reopens only at a higher one.
+//!
+//! So when the system group removes a virtual host at `r`, the virtual host was empty when it closed at `r`, and has not
+//! reopened: that needs a revision above `r`, which was never issued. A request that is delayed, retried or abandoned
+//! by a crashed node causes at most a refusal, because a later revision supersedes it.
+
+use super::VhostState;
+use crate::op_error::{Entity, OpError};
+use quorate_topology::Lifetime;
+use serde::{Deserialize, Serialize};
+
+/// Whether a virtual host accepts new topics and queues.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Closing {
+    /// The highest revision at which the virtual host was closed or opened; 0 if neither has happened.
+    pub(crate) revision: u64,
+    /// The virtual host has no messages, and refuses to create topics and queues.
+    pub(crate) is_closed: bool,
+}
+
+impl VhostState {
+    /// Whether the virtual host refuses new topics and queues because it is being deleted.
+    pub fn is_closed(&self) -> bool {
+        self.closing.is_closed
+    }
+
+    /// Whether the virtual host was closed for a restore while it had topics.
+    pub(crate) fn awaits_restore(&self) -> bool {
+        self.is_closed() && !self.topics.is_empty()
+    }
+
+    pub(crate) fn holds_messages(&self) -> bool {
+        self.topics.values().any(|topic| !topic.blocks.is_empty())
+    }
+
+    /// Tells a working virtual host whose consumers keep up from a new one. Queues that end with their clients do not
+    /// count, because idle workers use them to greet each other.
+    pub(crate) fn has_processed_messages(&self) -> bool {
+        self.live_queues().any(|queue| {
+            let Lifetime { owner, delete_when_unused, .. } = queue.config.lifetime;
+            queue.counters.acked > 0 && owner.is_none() && !delete_when_unused
+        })
+    }
+
+    /// Refuses to create a topic or queue if the virtual host is closed.
+    pub(crate) fn check_open(&self, entity: Entity) -> Result<(), OpError> {
+        if self.is_closed() { Err(OpError::VhostClosed(entity)) } else { Ok(()) }
+    }
+}

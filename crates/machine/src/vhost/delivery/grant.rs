@@ -1,0 +1,422 @@
+//! Granting: leases a queue's ready messages to consumers that have credit, and returns the credit when a lease
+//! ends.
+//!
+//! A message that has used all its attempts, but could not be blamed for the last failure, is *isolated*: it
+//! is granted once more, alone, to an idle consumer, so that a crash or a timeout can be attributed to it. A
+//! consumer is *idle* if it holds no message.
+
+use super::consumer::{Consumer, Holding};
+use super::grant_by_key::grant_by_key;
+use super::requeue::LeaseEndReason;
+use crate::context::Context;
+use crate::op::applied::LeaseRun;
+use crate::rows::RowKey;
+use crate::vhost::{Lease, LeasePart, Queue, QueuedRun, Topic, VhostState};
+use quorate_types::{ConsumerId, Limits, Millis, QueueId, TopicId, simulation};
+use std::collections::BTreeMap;
+
+pub(super) type Consumers = BTreeMap<ConsumerId, Consumer>;
+pub(super) type Topics = BTreeMap<TopicId, Topic>;
+
+impl VhostState {
+    /// Leases ready messages within the entry's grant budget. If the budget runs out, a tick continues.
+    pub(crate) fn grant(&mut self, id: QueueId, ctx: &mut Context) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+
+        if !queue.config.kind.has_sticky_keys() {
+            grant_in_passes(queue, &mut self.consumers, &self.topics, ctx);
+        } else if turns_in_next_pass(queue, &self.consumers, ctx.now) > 0 {
+            grant_by_key(queue, &mut self.consumers, &self.topics, ctx);
+        }
+
+        if ctx.grant_budget.is_exhausted() && queue.counters.ready > 0 {
+            queue.has_deferred_grants = true;
+            ctx.touch(RowKey::Queue(id));
+        }
+    }
+
+    /// If an earlier entry deferred grants, marks the queue as changed, so that this entry grants at its end.
+    pub(crate) fn continue_grants(&mut self, id: QueueId, ctx: &mut Context) {
+        if let Some(queue) = self.queues.get_mut(&id)
+            && queue.has_deferred_grants
+            && ctx.spend()
+        {
+            queue.has_deferred_grants = false;
+            ctx.touch_queue(id);
+        }
+    }
+
+    /// Number of new messages that the consumers are certain to take at once, counted up to about `max`. The messages have
+    /// `bytes` in total.
+    pub(crate) fn free_credit(&self, queue: &Queue, max: u64, bytes: u64, now: Millis) -> u64 {
+        let kind = queue.config.kind;
+        if queue.counters.ready > 0 || kind.has_sticky_keys() || queue.grants_are_blocked(now) {
+            return 0;
+        }
+
+        let credit_of = |id| self.consumers.get(&id).map_or(0, |consumer| consumer.credit_for(bytes));
+        if kind.has_single_active_consumer() {
+            let active = grantable_active_consumer(queue, &self.consumers);
+            return active.filter(|_| queue.delayed.is_empty()).map_or(0, credit_of);
+        }
+        (0..max).zip(queue.with_credit.consumers()).map(|(_, id)| credit_of(id)).sum()
+    }
+
+    pub(crate) fn is_idle(&self, consumer: ConsumerId) -> bool {
+        self.consumers.get(&consumer).is_some_and(|consumer| consumer.outstanding == 0)
+    }
+
+    /// Whether a consumer could take a ready message. Ignores whether grants are blocked, for example by a pause.
+    pub(crate) fn can_grant(&self, queue: &Queue, limits: &Limits) -> bool {
+        if queue.config.kind.has_sticky_keys() {
+            return self.can_grant_by_key(queue, limits);
+        }
+
+        let Some(front) = queue.front() else { return false };
+        if queue.must_isolate(front) {
+            !idle_consumers(queue, &self.consumers).is_empty()
+        } else {
+            eligible_consumer_count(queue, &self.consumers) > 0
+        }
+    }
+
+    /// Leases one message to a passive consumer: the message that a consumer with credit would be granted next. Returns
+    /// `None` if there is no such message.
+    pub(crate) fn lease_next_message(&mut self, id: ConsumerId, ctx: &mut Context) -> Option<LeaseRun> {
+        let consumer = self.consumers.get_mut(&id)?;
+        let queue = self.queues.get_mut(&consumer.queue)?;
+        if queue.grants_are_blocked(ctx.now) || consumer.is_isolated() {
+            return None;
+        }
+
+        let position = if queue.config.kind.has_sticky_keys() {
+            queue.next_grantable_by_key(id, ctx)?
+        } else {
+            queue.front()?
+        };
+        if queue.must_isolate(position) && consumer.outstanding > 0 {
+            return None;
+        }
+
+        let run = create_lease(queue, consumer, position, 1, ctx);
+
+        let queue = queue.id;
+        ctx.touch_queue(queue);
+
+        run
+    }
+
+    /// Removes a consumer and requeues all its leases. `written` is the number of messages that its node has sent to it
+    /// in total; messages granted after those do not use up a delivery attempt.
+    pub(crate) fn detach(&mut self, id: ConsumerId, written: u64, ctx: &mut Context) {
+        let Some(consumer) = self.consumers.get_mut(&id) else { return };
+        ctx.touch(consumer.row_key());
+        ctx.cancel_deliveries(id);
+
+        let queue = consumer.queue;
+        if let Some(state) = self.queues.get_mut(&queue) {
+            state.remove_consumer(consumer, ctx.now);
+            self.lifetimes.update(state);
+            self.mqtt.wills.start_delay(state, consumer.suspended_after.is_some(), ctx);
+            if let Some(identity) = consumer.identity {
+                state.identities.remove(&identity.token);
+            }
+            ctx.touch_queue(queue);
+        }
+
+        for position in std::mem::take(&mut consumer.lease_starts) {
+            let state = self.queues.get_mut(&queue);
+            let Some(part) = state.and_then(|state| state.take_lease(position, ctx)) else { continue };
+
+            if simulation::bug_enabled("leases of a detached consumer are dropped") {
+                continue;
+            }
+
+            let sent_count = written.saturating_sub(part.lease.granted_before);
+            self.requeue((queue, position), &part.lease, sent_count, LeaseEndReason::Detached, ctx);
+        }
+
+        // Remove the consumer last, because `requeue` checks how many messages it held.
+        self.consumers.remove(&id);
+    }
+
+    /// Removes all consumers, because a backup contains none, and makes their leased messages ready. Each message keeps its
+    /// attempt count, even if that was its last attempt. Does not grant, dead-letter or schedule anything.
+    pub(crate) fn detach_all_consumers(&mut self, ctx: &mut Context) {
+        for queue in self.queues.values_mut() {
+            queue.last_served = None;
+            while let Some(&position) = queue.leases.keys().next()
+                && let Some(LeasePart { lease, .. }) = queue.take_lease(position, ctx)
+            {
+                queue.counters.redelivered += lease.count;
+                queue.put_back(position, lease.to_ready(lease.attempt), ctx);
+            }
+        }
+
+        self.consumers.clear();
+        self.ending_sessions.clear();
+    }
+
+    /// Ends a whole lease and requeues its messages. All of them count as delivery attempts, because they may have been
+    /// sent.
+    pub(crate) fn end_lease(
+        &mut self,
+        id: QueueId,
+        position: u64,
+        reason: LeaseEndReason<'_>,
+        ctx: &mut Context,
+    ) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        let Some(part) = queue.take_lease(position, ctx) else { return };
+
+        self.requeue((id, position), &part.lease, part.lease.count, reason, ctx);
+        self.restore_credit(id, &part, ctx);
+    }
+
+    /// Returns the credit for the removed part of a lease to its consumer.
+    ///
+    /// Does nothing if the consumer has left the queue: its ID may have been reused for another one.
+    pub(crate) fn restore_credit(&mut self, queue: QueueId, part: &LeasePart, ctx: &mut Context) {
+        let consumer = self.consumers.get_mut(&part.lease.consumer);
+        let Some(consumer) = consumer.filter(|c| c.queue == queue) else { return };
+
+        consumer.lease_starts.remove(&part.position);
+        consumer.lease_starts.extend(part.remainder_start);
+        consumer.outstanding = consumer.outstanding.saturating_sub(part.lease.count);
+        if consumer.send_window.record_sent(part.lease.granted_before + part.lease.count) {
+            ctx.touch(consumer.row_key());
+        }
+
+        if consumer.available_credit() > 0
+            && let Some(queue) = self.queues.get_mut(&queue)
+            && queue.consumers.contains(&consumer.id)
+        {
+            queue.with_credit.insert(consumer);
+        }
+    }
+}
+
+/// Leases ready messages to consumers with credit, in order of position, or by priority first if the queue has
+/// priorities. Each round-robin pass divides the ready messages evenly, so that one consumer does not receive a whole
+/// burst and none starves.
+fn grant_in_passes(queue: &mut Queue, consumers: &mut Consumers, topics: &Topics, ctx: &mut Context) {
+    // Found once, because no consumer becomes idle during a grant.
+    let mut idle = None;
+
+    loop {
+        let turns = turns_in_next_pass(queue, consumers, ctx.now);
+        if turns == 0 {
+            return;
+        }
+        if grant_pass(queue, consumers, topics, turns, ctx) {
+            continue;
+        }
+
+        // The pass has stopped early. Granting can continue only if it stopped at a message that must be isolated.
+        let Some(front) = queue.front().filter(|front| queue.must_isolate(*front)) else {
+            return;
+        };
+        let idle = idle.get_or_insert_with(|| idle_consumers(queue, consumers).into_iter());
+
+        // Without an idle consumer the whole queue waits. Otherwise busy consumers would be refilled and never become
+        // idle.
+        let still_idle = idle.find(|id| consumers.get(id).is_some_and(|consumer| consumer.outstanding == 0));
+        let Some(consumer) = still_idle.and_then(|id| consumers.get_mut(&id)) else { return };
+        if lease_run(queue, consumer, topics, front, 1, ctx) == 0 {
+            return;
+        }
+    }
+}
+
+/// Gives `turns` consumers one turn each. Returns whether all of them had their turn.
+fn grant_pass(
+    queue: &mut Queue,
+    consumers: &mut Consumers,
+    topics: &Topics,
+    turns: u64,
+    ctx: &mut Context,
+) -> bool {
+    // If the messages cannot be divided evenly, the first consumers of the pass receive one more.
+    let larger_shares = queue.counters.ready % turns;
+    let mut last_with_larger_share = None;
+
+    for turn in 0..turns {
+        if !grant_share(queue, consumers, topics, turns - turn, ctx) {
+            return false;
+        }
+        if turn + 1 == larger_shares {
+            last_with_larger_share = queue.last_served;
+        }
+    }
+
+    // The next burst starts after these consumers. Otherwise they would receive the larger share every time.
+    if queue.counters.ready == 0 && last_with_larger_share.is_some() {
+        queue.last_served = last_with_larger_share;
+        ctx.touch(RowKey::Queue(queue.id));
+    }
+    true
+}
+
+/// Grants the next consumer its even share of the ready messages. `turns` is the number of turns left in this pass.
+/// Returns whether the pass can continue.
+fn grant_share(
+    queue: &mut Queue,
+    consumers: &mut Consumers,
+    topics: &Topics,
+    turns: u64,
+    ctx: &mut Context,
+) -> bool {
+    let next = if queue.config.kind.has_single_active_consumer() {
+        grantable_active_consumer(queue, consumers)
+    } else {
+        queue.with_credit.next(queue.last_served)
+    };
+    let Some(consumer) = next.and_then(|id| consumers.get_mut(&id)) else { return false };
+
+    let mut remaining = queue.counters.ready.div_ceil(turns).min(consumer.available_credit());
+    while remaining > 0 && consumer.available_credit() > 0 {
+        let Some(front) = queue.front().filter(|front| !queue.must_isolate(*front)) else {
+            return false;
+        };
+
+        let granted = lease_run(queue, consumer, topics, front, remaining, ctx);
+        if granted == 0 {
+            return false;
+        }
+        remaining -= granted;
+    }
+    true
+}
+
+/// Number of consumers that can be granted a message in the next round-robin pass.
+fn turns_in_next_pass(queue: &Queue, consumers: &Consumers, now: Millis) -> u64 {
+    let turns = eligible_consumer_count(queue, consumers).min(queue.counters.ready);
+    if turns == 0 || queue.grants_are_blocked(now) { 0 } else { turns }
+}
+
+/// Number of consumers that take part in the next round-robin pass.
+fn eligible_consumer_count(queue: &Queue, consumers: &Consumers) -> u64 {
+    if queue.config.kind.has_single_active_consumer() {
+        u64::from(grantable_active_consumer(queue, consumers).is_some())
+    } else {
+        queue.with_credit.top_priority_count() as u64
+    }
+}
+
+/// Consumers that hold no message and may be granted one, in round-robin order.
+fn idle_consumers(queue: &Queue, consumers: &Consumers) -> Vec<ConsumerId> {
+    let mut candidates = if queue.config.kind.has_single_active_consumer() {
+        Vec::from_iter(grantable_active_consumer(queue, consumers))
+    } else {
+        queue.with_credit.priority_groups(queue.last_served).concat()
+    };
+
+    candidates.retain(|id| consumers.get(id).is_some_and(|consumer| consumer.outstanding == 0));
+    candidates
+}
+
+/// The active consumer, if it has credit. `None` while a previously active consumer still holds messages: if those are
+/// requeued, they must be delivered first. The messages of passive consumers do not delay it.
+fn grantable_active_consumer(queue: &Queue, consumers: &Consumers) -> Option<ConsumerId> {
+    let consumer = consumers.get(&queue.active_consumer()?)?;
+    let passive_consumers = queue.passive_consumers.iter().filter_map(|id| consumers.get(id));
+    let held_passively: u64 = passive_consumers.map(|passive| passive.outstanding).sum();
+
+    let is_sole_holder = consumer.outstanding + held_passively == queue.counters.leased
+        || simulation::bug_enabled("two consumers are active");
+    (is_sole_holder && consumer.available_credit() > 0).then_some(consumer.id)
+}
+
+/// Leases up to `max` messages of the run at `position` to a consumer, and returns how many. Returns 0 if the
+/// entry's grant budget is exhausted.
+pub(crate) fn lease_run(
+    queue: &mut Queue,
+    consumer: &mut Consumer,
+    topics: &Topics,
+    position: u64,
+    max: u64,
+    ctx: &mut Context,
+) -> u64 {
+    if !ctx.grant_budget.spend() {
+        return 0;
+    }
+    let Some((start, ready)) = queue.ready.containing(position) else { return 0 };
+    let topic = topics.get(&ready.topic);
+    let offset = ready.offset + (position - start);
+    let count = max.min(ready.count - (position - start));
+    let count = topic.map_or(count, |topic| consumer.send_window.lease_length(topic, offset, count));
+
+    let Some(run) = create_lease(queue, consumer, position, count, ctx) else { return 0 };
+    let bytes = topic.map_or(0, |topic| topic.bytes_in_range(run.offset, run.count));
+    consumer.send_window.record_granted(consumer.granted, bytes);
+
+    if consumer.available_credit() == 0 {
+        queue.with_credit.remove(consumer);
+    }
+    queue.last_served = Some(consumer.id);
+    run.count
+}
+
+/// Turns up to `max` messages of the run at `position` into a lease of the consumer, and records the delivery.
+fn create_lease(
+    queue: &mut Queue,
+    consumer: &mut Consumer,
+    position: u64,
+    max: u64,
+    ctx: &mut Context,
+) -> Option<LeaseRun> {
+    let max = queue.take_turns(position, max, ctx);
+    // The run can begin with withheld messages.
+    let start = if queue.withheld_below() > 0 { queue.ready.containing(position)?.0 } else { position };
+    let run = queue.take_from_run(start, (position - start, max), ctx)?;
+    queue.mark_sent(position + run.count, ctx);
+    queue.counters.delivered += run.count;
+    ctx.touch(RowKey::Queue(queue.id));
+
+    let lease = Lease {
+        topic: run.topic,
+        offset: run.offset,
+        count: run.count,
+        attempt: run.attempts.saturating_add(1),
+        consumer: consumer.id,
+        deadline: queue.config.lease_deadline(ctx.now),
+        granted_before: consumer.granted,
+        granted_in: ctx.id.index,
+        label: run.label,
+    };
+
+    consumer.granted += run.count;
+    consumer.outstanding += run.count;
+    consumer.lease_starts.insert(position);
+    consumer.holding = if consumer.outstanding > 1 {
+        Holding::Several
+    } else if queue.config.isolates_after(run.label.attempts_used(run.attempts)) {
+        simulation::reached("last attempt delivered in isolation");
+        Holding::Isolated
+    } else {
+        Holding::One
+    };
+
+    let delivered = lease.to_lease_run(position);
+    ctx.touch(consumer.row_key());
+    ctx.deliver(consumer.node, consumer.id, delivered);
+    queue.put(position, QueuedRun::Leased(lease), ctx);
+    Some(delivered)
+}
+
+impl Lease {
+    /// The lease in the form that effects and queries report to the node.
+    pub(crate) fn to_lease_run(self, position: u64) -> LeaseRun {
+        let Self { topic, offset, count, attempt, granted_before, label, .. } = self;
+        LeaseRun {
+            position,
+            topic,
+            offset,
+            count,
+            attempt,
+            revocations: label.revocations,
+            granted_before,
+            is_redriven: label.redriven.is_some(),
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! The part of a queue that makes it an MQTT session, and the rules in which such a queue differs from others.
+//!
+//! A client with QoS 2 remembers the packet identifier of a message until the broker releases it, and discards any other
+//! message with that identifier. So the identifier must be the same on every node, and a message
+//! that may have been sent must stay until the client has answered.
+
+use super::MqttState;
+use super::UnknownIds;
+use super::filters::Filters;
+use super::retained::Exempt;
+use crate::Unscreened;
+use crate::context::Context;
+use crate::message::options::MessageOptions;
+use crate::rows::RowKey;
+use crate::vhost::{Queue, ReadyRun, Removed};
+use crate::{Cause, MqttUser};
+use quorate_types::mqtt::{Qos, TopicPath};
+use quorate_types::{Millis, routing_keys};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The messages of a session use the packet identifiers from 1 to this one. A connection chooses freely among the others.
+pub const SESSION_PACKET_IDS: u16 = 1 << 15;
+
+/// The packet identifier of the message at a position of a session's queue.
+pub fn session_packet_id(position: u64) -> u16 {
+    1 + u16::try_from(position % u64::from(SESSION_PACKET_IDS)).unwrap_or_default()
+}
+
+/// The state of an MQTT session (MQTT 5 §4.1), apart from its messages. It is stored in the row of its queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Session {
+    /// Only this user may connect. `None` if authentication is disabled.
+    pub(crate) user: Option<MqttUser>,
+    /// The number of the last connection. Later connections, filters and wills of the virtual host have higher numbers.
+    pub(crate) connection: u64,
+    /// When the last connection began or ended.
+    pub(crate) since: Millis,
+    /// The number of the last connection's will, which may already have been published.
+    pub(crate) will: Option<u64>,
+    /// The size of the largest will so far. It stays in the budget of the user, so that the client can always return with it.
+    pub(crate) will_bytes: u64,
+    /// Whether the client's next connection waits for [`crate::MqttOp::ConfirmFlush`].
+    pub(crate) is_flush_requested: bool,
+    /// All ready messages below this position may have been sent. Such messages do not expire, and are neither evicted nor purged.
+    pub(crate) sent_below: u64,
+    /// The connection has [withheld](crate::MqttOp) the ready messages below this position.
+    pub(crate) withheld_below: u64,
+    /// `None` if the user may read all names.
+    pub(crate) unscreened: Option<Unscreened>,
+    /// Number of messages that were lost because the session was full, or far behind.
+    pub(crate) missed: u64,
+    /// The identifiers of the client's messages with QoS 2 that are stored, and that the client has not released.
+    /// Each has the checksum of its message.
+    pub(crate) published: BTreeMap<u16, u16>,
+    /// The positions of the deliveries with QoS 2 that the client has received, and has not completed.
+    pub(crate) received: BTreeSet<u64>,
+    pub(crate) unknown_ids: UnknownIds,
+    pub(crate) exempt: Exempt,
+    /// Each filter has a row of its own. The connection shares them while it [matches messages](super::MqttFilters).
+    #[serde(skip)]
+    pub(crate) filters: Arc<Filters>,
+}
+
+impl Session {
+    /// Whether a user may connect to the session.
+    pub(crate) fn admits(&self, user: Option<&str>) -> bool {
+        self.user.as_ref().zip(user).is_none_or(|(owner, user)| owner.name == user)
+    }
+
+    pub(crate) fn filters_mut(&mut self) -> &mut Filters {
+        Arc::make_mut(&mut self.filters)
+    }
+
+    /// Whether a filter with QoS 1 or 2 asks for a new message.
+    fn keeps(&self, routing_key_list: &str) -> bool {
+        let Some(name) = routing_keys(routing_key_list).next().and_then(TopicPath::of_routing_key) else {
+            return false;
+        };
+
+        self.filters.may_keep(&name)
+    }
+}
+
+impl MqttState {
+    /// Whether a subscription would keep a new message until its ack. Its user must certainly be allowed to read it.
+    pub(crate) fn stores(&self, queue: &Queue, routing_key_list: &str, options: MessageOptions) -> bool {
+        queue.unscreened().is_none() && self.needs_ack(queue, routing_key_list, options)
+    }
+
+    /// Whether a session or a shared subscription would send a new message with QoS 1 or 2.
+    pub(crate) fn needs_ack(&self, queue: &Queue, routing_key_list: &str, options: MessageOptions) -> bool {
+        if options.mqtt.is_some_and(|mqtt| mqtt.qos == Qos::AtMostOnce) {
+            return false;
+        }
+
+        match &queue.mqtt {
+            Some(session) => session.keeps(routing_key_list),
+            None => self.shares.has_acknowledging_member(&queue.name),
+        }
+    }
+}
+
+impl Queue {
+    /// The MQTT session, if its client is not connected.
+    pub(crate) fn absent_session(&self) -> Option<&Session> {
+        self.mqtt.as_deref().filter(|_| self.consumers.is_empty())
+    }
+
+    /// See [`Session::sent_below`]. 0 in other queues.
+    pub(crate) fn sent_below(&self) -> u64 {
+        self.mqtt.as_ref().map_or(0, |session| session.sent_below)
+    }
+
+    /// See [`Session::withheld_below`]. 0 in other queues.
+    pub(crate) fn withheld_below(&self) -> u64 {
+        self.mqtt.as_ref().map_or(0, |session| session.withheld_below)
+    }
+
+    /// See [`Session::unscreened`]. `None` in other queues.
+    pub(crate) fn unscreened(&self) -> Option<Unscreened> {
+        self.mqtt.as_ref()?.unscreened
+    }
+
+    /// Records that a consumer has released the message before `end`.
+    pub(crate) fn withhold_below(&mut self, end: u64) {
+        if let Some(session) = &mut self.mqtt {
+            session.withheld_below = session.withheld_below.max(end);
+        }
+    }
+
+    /// Records that the messages before `end` are leased, and so may be sent.
+    pub(crate) fn mark_sent(&mut self, end: u64, ctx: &mut Context) {
+        if let Some(session) = self.mqtt.as_mut().filter(|session| session.withheld_below == 0) {
+            session.sent_below = session.sent_below.max(end);
+            ctx.touch(RowKey::Queue(self.id));
+        }
+    }
+
+    /// Updates [`Session::missed`]. An absent client expects no message with QoS 0.
+    pub(crate) fn count_missed(&mut self, cause: Cause, removed: &Removed<'_>, ctx: &mut Context) {
+        let Some(session) = &mut self.mqtt else { return };
+        let is_behind =
+            cause == Cause::Skipped && matches!(removed, Removed::Arriving(..)) && !self.consumers.is_empty();
+
+        if is_behind || matches!(cause, Cause::Refused | Cause::OverLimit) {
+            session.missed = session.missed.saturating_add(removed.messages().count);
+            ctx.touch(RowKey::Queue(self.id));
+        }
+    }
+
+    /// Makes the messages of an ended lease ready again.
+    pub(crate) fn put_back(&mut self, position: u64, mut run: ReadyRun, ctx: &mut Context) {
+        match &mut self.mqtt {
+            Some(session) if run.attempts == 0 => session.sent_below = session.sent_below.min(position),
+            Some(_) => run.label = run.label.without_expiry(),
+            None => {}
+        }
+
+        self.put_ready(position, run, ctx);
+    }
+
+    /// The position at which delayed messages become ready. In a session they move to the end, because the packet identifiers
+    /// of their old positions may be in use.
+    pub(crate) fn position_after_delay(&mut self, position: u64, count: u64) -> u64 {
+        if self.mqtt.is_some() { self.positions_at_end(count) } else { position }
+    }
+}

@@ -1,0 +1,146 @@
+//! Statistics of a virtual host for monitoring. They are cheap to compute even for a large virtual host, and their size is
+//! bounded.
+
+use crate::message::cause::Removals;
+use crate::message::counters::MessageCounters;
+use crate::vhost::MoveState;
+use crate::vhost::{DeadLettersView, Pause, Queue, QueueActivity, QueueHealth, Topic, VhostState};
+use quorate_types::{Millis, QueueName, TopicName};
+
+/// Point-in-time statistics of a virtual host.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VhostStats {
+    /// The oldest topics, up to the requested number.
+    pub topics: Vec<TopicStats>,
+    /// Total number of topics.
+    pub topics_total: usize,
+    /// Total number of queues.
+    pub queues_total: usize,
+    /// Number of unsettled messages in all queues.
+    pub unsettled: u64,
+    /// The copies of messages that have ended, by cause.
+    pub removals: Removals,
+    /// Number of queues whose counters do not add up, or that withhold messages. Anything but 0 indicates a bug.
+    pub violations: usize,
+    /// Number of consumers on all nodes, including consumers of ended sessions that have not been removed yet.
+    pub consumers: usize,
+    /// Number of log entries whose payloads are still needed.
+    pub live_blocks: usize,
+    /// Bytes that compaction by key would free.
+    pub compactable_bytes: u64,
+}
+
+/// Statistics of a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicStats {
+    /// The topic's name.
+    pub name: TopicName,
+    /// Total number of messages that the topic ever received: published, forwarded or dead-lettered.
+    pub published: u64,
+    /// Number of messages in retained blocks.
+    pub messages: u64,
+    /// Bytes in retained blocks.
+    pub bytes: u64,
+    /// See [`crate::TopicView::unrouted`].
+    pub unrouted: u64,
+    /// For a compacted topic: the number of keys, and the approximate bytes of their newest messages.
+    pub compacted: Option<(u64, u64)>,
+    /// Number of message IDs remembered for deduplication.
+    pub message_ids: u64,
+}
+
+/// Statistics of a queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueStats {
+    /// The queue's name.
+    pub name: QueueName,
+    /// Number of attached consumers.
+    pub consumers: usize,
+    /// Message counts by state and outcome.
+    pub counters: MessageCounters,
+    /// Bytes of all unsettled messages, if the backlog has a byte limit.
+    pub backlog_bytes: Option<u64>,
+    /// See [`crate::QueueView::oldest_due`].
+    pub oldest_due: Option<Millis>,
+    /// The purpose of the queue, and its failed messages.
+    pub health: QueueHealth,
+    /// The events of the last minute.
+    pub activity: QueueActivity,
+    /// Number of messages that the consumers can hold together. Consumers on standby do not count.
+    pub credit: u64,
+    /// Set while deliveries are paused.
+    pub pause: Option<Pause>,
+    /// The dead letters retained in the queue.
+    pub dead_letters: DeadLettersView,
+}
+
+impl VhostState {
+    /// Returns the virtual host's statistics, with details for at most `topics_max` topics.
+    pub fn stats(&self, topics_max: usize) -> VhostStats {
+        let mut stats = VhostStats {
+            topics: self.oldest_topic_stats(topics_max),
+            topics_total: self.topic_names.len(),
+            queues_total: self.queue_names.len(),
+            live_blocks: self.entries.len(),
+            removals: self.removals,
+            compactable_bytes: self.compactable_bytes(),
+            ..VhostStats::default()
+        };
+        for queue in self.live_queues() {
+            stats.consumers += queue.consumers.len();
+            stats.unsettled += queue.backlog();
+            stats.violations +=
+                usize::from(!queue.counters.is_conserved() || queue.dead_letters.has(MoveState::Withheld));
+        }
+        stats
+    }
+
+    /// Statistics of every queue, in order of creation.
+    pub fn all_queue_stats(&self) -> impl Iterator<Item = QueueStats> {
+        self.live_queues().map(|queue| self.stats_of(queue))
+    }
+
+    /// Statistics of the oldest topics, at most `max` of them.
+    pub fn oldest_topic_stats(&self, max: usize) -> Vec<TopicStats> {
+        self.live_topics().take(max).map(topic_stats).collect()
+    }
+
+    /// The sum of [`TopicStats::published`] over all topics that are not deleted.
+    pub fn published(&self) -> u64 {
+        self.live_topics().map(|topic| topic.published()).sum()
+    }
+
+    /// Statistics of one queue.
+    pub fn queue_stats(&self, name: &QueueName) -> Option<QueueStats> {
+        self.find_queue(name.as_str()).map(|queue| self.stats_of(queue))
+    }
+
+    fn stats_of(&self, queue: &Queue) -> QueueStats {
+        let health = self.health_of(queue);
+
+        QueueStats {
+            name: queue.name.clone(),
+            consumers: queue.consumers.len(),
+            counters: queue.counters,
+            backlog_bytes: queue.tracks_bytes().then_some(queue.backlog_bytes()),
+            oldest_due: self.oldest_due(queue, health.purpose),
+            health,
+            activity: queue.activity.clone(),
+            credit: self.total_credit(queue),
+            pause: queue.pause.clone(),
+            dead_letters: self.view_dead_letters(queue),
+        }
+    }
+}
+
+fn topic_stats(topic: &Topic) -> TopicStats {
+    TopicStats {
+        name: topic.name.clone(),
+        published: topic.published(),
+        messages: topic.messages(),
+        bytes: topic.bytes(),
+        unrouted: topic.unrouted,
+        compacted: topic.config.compacted.then(|| (topic.key_index.count(), topic.newest_bytes())),
+        message_ids: topic.message_ids.count(),
+    }
+}
