@@ -251,7 +251,7 @@ impl VhostState {
         let Some(source) = self.topics.get_mut(&from) else { return };
 
         let removed = source.unbind_topic_all(to);
-        for number in removed.values() {
+        for number in &removed {
             ctx.touch(RowKey::TopicBinding(from, to, *number));
             ctx.rerouted_topics.insert((from, None));
         }

@@ -10,7 +10,7 @@ use crate::op::{SeekTo, Start};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::vhost::{Mark, Queue, ReadyRun, Topic, VhostState};
-use quorate_types::{MarkName, Millis, QueueName, Selector, TopicId, simulation};
+use quorate_types::{MarkName, Millis, QueueName, TopicId, simulation};
 use std::collections::BTreeMap;
 
 impl VhostState {
@@ -144,7 +144,7 @@ impl Replay {
             ttl_ms.map_or(0, |ttl_ms| topic.offset_at(Millis::new(now.get().saturating_sub(ttl_ms))));
 
         let selectors = topic.bindings.get(&queue.id).into_iter().flat_map(BTreeMap::keys);
-        let position_min = if selectors.clone().any(Selector::matches_all) {
+        let position_min = if selectors.clone().any(|selector| selector.matches_all()) {
             0
         } else if topic.selections(queue.id).count() > selectors.count() {
             // A removed binding is still routing messages.

@@ -21,8 +21,7 @@ impl VhostState {
             RowKey::Topic(id) => topic(id).map(rows::topic::encode),
             RowKey::Binding(t, s, number) => topic(t)?.binding_row(s, number).as_ref().map(encode_row),
             RowKey::TopicBinding(from, to, number) => {
-                let entry = topic(from)?.topic_bindings.get(&to)?.iter().find(|(_, n)| **n == number);
-                entry.map(|(selector, _)| encode_row(selector))
+                topic(from)?.topic_binding_row(to, number).map(encode_row)
             }
             RowKey::Superseded(id, first) => topic(id)?.superseded.since(first).as_ref().map(encode_row),
             RowKey::Cancelled(id, offset) => topic(id)?.cancelled.contains(&offset).then(|| encode_row(&())),

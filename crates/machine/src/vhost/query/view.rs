@@ -408,7 +408,10 @@ impl VhostState {
     fn view_topic(&self, topic: &Topic) -> TopicView {
         let queues = topic.bindings.keys().filter_map(|id| self.queues.get(id));
         let readers = queues.clone().filter(|queue| queue.config.queue_type == QueueType::StreamReader);
-        let selectors = topic.topic_bindings.iter().flat_map(|(id, all)| all.keys().map(move |f| (id, f)));
+        let selectors = topic
+            .topic_bindings
+            .iter()
+            .flat_map(|(id, all)| all.keys().map(move |selector| (id, selector.as_ref())));
         let topic_binding = |(id, selector): (&TopicId, &Selector)| {
             let to = self.topics.get(id)?.name.clone();
             Some(TopicBindingView { from: topic.name.clone(), to, selector: selector.clone() })
@@ -490,7 +493,7 @@ fn view_bindings(topic: &Topic, queue: &Queue) -> impl Iterator<Item = BindingVi
     selectors.map(|selector| BindingView {
         topic: topic.name.clone(),
         queue: queue.name.clone(),
-        selector: selector.clone(),
+        selector: Selector::clone(selector),
     })
 }
 

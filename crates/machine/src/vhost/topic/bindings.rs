@@ -1,21 +1,22 @@
 //! Adding and removing a topic's *bindings*, which send matching messages to a queue or to another topic.
 //!
-//! Only this module adds and removes bindings, so that the topic's index stays consistent with the
+//! Only this module adds and removes bindings, so that the topic's indexes stay consistent with the
 //! bindings. A binding's [`Selector`] is its routing key filter plus an optional condition on headers.
 
 use crate::rows::topic::BindingRow;
 use crate::vhost::routing::routing_key_index::Target;
 use crate::vhost::{Binding, RemovedBinding, Topic};
 use quorate_types::{QueueId, Selector, TopicId};
-use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
 
 impl Topic {
     /// Binds a queue by a selector, or replaces the binding if the selector is bound already.
     pub(crate) fn bind(&mut self, queue: QueueId, selector: Selector, binding: Binding) {
-        if self.bindings.entry(queue).or_default().insert(selector.clone(), binding).is_none() {
-            self.index.insert(&selector, Target::Queue(queue));
-        }
+        self.unbind(queue, &selector);
+
+        let selector = self.add_to_indexes(Target::Queue(queue), binding.number, selector);
+        self.bindings.entry(queue).or_default().insert(selector, binding);
     }
 
     pub(crate) fn unbind(&mut self, queue: QueueId, selector: &Selector) -> Option<Binding> {
@@ -24,23 +25,26 @@ impl Topic {
         if selectors.is_empty() {
             self.bindings.remove(&queue);
         }
-        self.index.remove(selector, Target::Queue(queue));
+
+        self.remove_from_indexes(Target::Queue(queue), binding.number, selector);
         Some(binding)
     }
 
     /// Removes and returns all bindings to a queue.
-    pub(crate) fn unbind_all(&mut self, queue: QueueId) -> BTreeMap<Selector, Binding> {
-        let selectors = self.bindings.remove(&queue).unwrap_or_default();
-        for selector in selectors.keys() {
-            self.index.remove(selector, Target::Queue(queue));
+    pub(crate) fn unbind_all(&mut self, queue: QueueId) -> Vec<(Selector, Binding)> {
+        let mut removed = Vec::new();
+
+        for (selector, binding) in self.bindings.remove(&queue).unwrap_or_default() {
+            self.remove_from_indexes(Target::Queue(queue), binding.number, &selector);
+            removed.push((Arc::unwrap_or_clone(selector), binding));
         }
-        selectors
+        removed
     }
 
     /// The selectors of a queue's current and removed bindings, each with the offsets that it selects.
     pub(crate) fn selections(&self, queue: QueueId) -> impl Iterator<Item = (&Selector, Range<u64>)> + Clone {
         let current = self.bindings.get(&queue).into_iter().flatten();
-        let current = current.map(|(selector, binding)| (selector, binding.from..u64::MAX));
+        let current = current.map(|(selector, binding)| (selector.as_ref(), binding.from..u64::MAX));
 
         let removed = self.removed_bindings.range(binding_keys(queue));
         current.chain(removed.map(|(_, binding)| (&binding.selector, binding.offsets.clone())))
@@ -72,9 +76,9 @@ impl Topic {
             });
         }
 
-        let mut bindings = self.bindings.get(&queue)?.iter();
-        let (selector, binding) = bindings.find(|(_, binding)| binding.number == number)?;
-        Some(BindingRow { selector: selector.clone(), from: binding.from, until: None })
+        let selector = self.selectors_by_row.get(&(Target::Queue(queue), number))?;
+        let binding = self.bindings.get(&queue)?.get(selector)?;
+        Some(BindingRow { selector: Selector::clone(selector), from: binding.from, until: None })
     }
 
     /// Loads the row of a binding. Returns `false` if the row contradicts the topic.
@@ -94,9 +98,10 @@ impl Topic {
 
     /// Forwards messages that match the selector to another topic. `number` identifies the binding's row.
     pub(crate) fn bind_topic(&mut self, to: TopicId, selector: Selector, number: u64) {
-        if self.topic_bindings.entry(to).or_default().insert(selector.clone(), number).is_none() {
-            self.index.insert(&selector, Target::Topic(to));
-        }
+        self.unbind_topic(to, &selector);
+
+        let selector = self.add_to_indexes(Target::Topic(to), number, selector);
+        self.topic_bindings.entry(to).or_default().insert(selector, number);
     }
 
     /// Removes a binding to another topic and returns its row number.
@@ -106,17 +111,37 @@ impl Topic {
         if selectors.is_empty() {
             self.topic_bindings.remove(&to);
         }
-        self.index.remove(selector, Target::Topic(to));
+
+        self.remove_from_indexes(Target::Topic(to), number, selector);
         Some(number)
     }
 
-    /// Removes and returns all bindings to another topic.
-    pub(crate) fn unbind_topic_all(&mut self, to: TopicId) -> BTreeMap<Selector, u64> {
+    /// Removes all bindings to another topic, and returns their row numbers.
+    pub(crate) fn unbind_topic_all(&mut self, to: TopicId) -> Vec<u64> {
         let selectors = self.topic_bindings.remove(&to).unwrap_or_default();
-        for selector in selectors.keys() {
-            self.index.remove(selector, Target::Topic(to));
+
+        for (selector, number) in &selectors {
+            self.remove_from_indexes(Target::Topic(to), *number, selector);
         }
-        selectors
+        selectors.into_values().collect()
+    }
+
+    /// The row of a binding to another topic.
+    pub(crate) fn topic_binding_row(&self, to: TopicId, number: u64) -> Option<&Selector> {
+        self.selectors_by_row.get(&(Target::Topic(to), number)).map(Arc::as_ref)
+    }
+
+    fn add_to_indexes(&mut self, target: Target, number: u64, selector: Selector) -> Arc<Selector> {
+        let selector = Arc::new(selector);
+
+        self.index.insert(&selector, target);
+        self.selectors_by_row.insert((target, number), Arc::clone(&selector));
+        selector
+    }
+
+    fn remove_from_indexes(&mut self, target: Target, number: u64, selector: &Selector) {
+        self.index.remove(selector, target);
+        self.selectors_by_row.remove(&(target, number));
     }
 }
 

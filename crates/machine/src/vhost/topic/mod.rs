@@ -23,6 +23,7 @@ use super::compaction::key_index::KeyIndex;
 use super::compaction::superseded::SupersededBlocks;
 use super::routing::backfill::Backfill;
 use super::routing::binding_index::BindingIndex;
+use super::routing::routing_key_index::Target;
 use crate::context::Context;
 use crate::names::RETAINED_TOPIC;
 use crate::paged::{Keyed, PagedMap};
@@ -37,6 +38,7 @@ use quorate_types::{Millis, QueueId, Selector, TopicId, TopicName};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
 /// The most blocks that one search for the newest messages visits, to bound its cost.
 const BLOCKS_MAX: usize = 10_000;
@@ -97,10 +99,10 @@ pub(crate) struct Topic {
     /// Index of the filters in `bindings` and `topic_bindings`. Derived.
     pub(crate) index: BindingIndex,
     /// Bindings to each queue. Only the methods in `bindings.rs` may add or remove them.
-    pub(crate) bindings: BTreeMap<QueueId, BTreeMap<Selector, Binding>>,
+    pub(crate) bindings: BTreeMap<QueueId, BTreeMap<Arc<Selector>, Binding>>,
     /// Selectors for each destination topic, with their row numbers. Only the methods in `bindings.rs` may
     /// change them.
-    pub(crate) topic_bindings: BTreeMap<TopicId, BTreeMap<Selector, u64>>,
+    pub(crate) topic_bindings: BTreeMap<TopicId, BTreeMap<Arc<Selector>, u64>>,
     /// Queues that are being backfilled from this topic.
     pub(crate) backfills: BTreeMap<QueueId, Backfill>,
     /// The effective settings.
@@ -122,6 +124,8 @@ pub(crate) struct Topic {
     pub(crate) message_ids: MessageIds,
     /// Topics that have a binding to this one. Derived.
     pub(crate) sources: BTreeSet<TopicId>,
+    /// The selectors of `bindings` and `topic_bindings`, by the target and number that name their rows. Derived.
+    pub(crate) selectors_by_row: BTreeMap<(Target, u64), Arc<Selector>>,
     /// By queue and binding number.
     pub(crate) removed_bindings: BTreeMap<(QueueId, u64), RemovedBinding>,
     /// In a stream, the first offset within the retention. An older message is stored only until its consumer has settled it.
@@ -151,6 +155,7 @@ impl Topic {
             backfills: BTreeMap::new(),
             message_ids: MessageIds::default(),
             sources: BTreeSet::new(),
+            selectors_by_row: BTreeMap::new(),
             removed_bindings: BTreeMap::new(),
             blocks: PagedMap::new(id.get()),
             key_index: KeyIndex::default(),

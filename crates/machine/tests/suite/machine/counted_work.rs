@@ -1,7 +1,7 @@
 //! Checks that counted work is real work: the limits on an entry protect the replicas only if the steps are honest.
 //!
 //! Each kind of operation is applied to each kind of large object, in a small and in a large virtual host. The further CPU
-//! time in the large one must be covered by its further steps.
+//! time in the large one must be covered by its further steps. The work of a checkpoint is its rows.
 
 use crate::common::{self, Driver, Step, cpu_time, queue_name, topic};
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use quorate_topology::{Declaration, Settings};
 use quorate_types::mqtt::{
     self, ClientId, Qos, RetainHandling, Subscription, SubscriptionOptions, TopicFilter,
 };
-use quorate_types::{ConsumerId, Limits, LogId, Millis, SessionId};
+use quorate_types::{ConsumerId, Limits, LogId, Millis, Selector, SessionId};
 use std::time::Duration;
 
 const SMALL: u64 = 60;
@@ -389,4 +389,46 @@ fn work_of_no_operation_grows_faster_than_its_steps() {
     }
 
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+/// The CPU time for each row of a checkpoint that follows `count` bindings between the same two objects.
+fn checkpoint_time_per_row(count: u32, bind: fn(Vec<Selector>) -> VhostOp) -> Duration {
+    let (mut driver, session) = Driver::vhost();
+    driver.create_topic(session, "source");
+    driver.create_topic(session, "target");
+    driver.run_ok(session, declare("target", &Settings::new()));
+    driver.machine.take_changes();
+
+    let selectors = (0..count).map(|number| common::selector(&format!("user.{number}")));
+    driver.run_ok(session, bind(selectors.collect()));
+
+    // Other processes slow a measurement down, so the fastest one counts.
+    let times = (0..3).map(|_| {
+        let mut machine = driver.machine.clone();
+        let start = cpu_time();
+
+        assert!(machine.take_changes().len() >= count as usize);
+        cpu_time() - start
+    });
+    times.min().unwrap() / count
+}
+
+#[test]
+fn work_of_a_checkpoint_grows_only_with_its_rows() {
+    let to_queue: fn(_) -> _ = |selectors| VhostOp::Bind {
+        topic: topic("source"),
+        queue: queue_name("target"),
+        selectors,
+        start: Start::Latest,
+        create_topic: false,
+    };
+    let to_topic: fn(_) -> _ =
+        |selectors| VhostOp::BindTopic { from: topic("source"), to: topic("target"), selectors };
+
+    for bind in [to_queue, to_topic] {
+        let few = checkpoint_time_per_row(200, bind);
+        let many = checkpoint_time_per_row(8_000, bind);
+
+        assert!(many <= few * SLOWDOWN_MAX, "a row takes {few:?} among 200, and {many:?} among 8,000");
+    }
 }
