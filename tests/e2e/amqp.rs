@@ -55,15 +55,18 @@ async fn nodes_without_a_replica_relay_amqp_connections_with_their_user() -> Res
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn amqp_connection_is_relayed_right_after_a_replica_has_crashed() -> Result<()> {
-    // The default virtual host is on the first three nodes, and the other two prefer the first.
+    // The default virtual host is on the first three nodes.
     let mut cluster = Cluster::start(5).await?;
     connect(&cluster, 4, ConnectOptions::default()).await?.close().await?;
 
     cluster.nodes[0].kill().await?;
 
-    let mut connection = connect(&cluster, 4, ConnectOptions::default()).await?;
-    connection.call(CHANNEL, queue("orders")).await?;
-    connection.close().await?;
+    // One of these is the turn of the crashed node.
+    for _ in 0..3 {
+        let mut connection = connect(&cluster, 4, ConnectOptions::default()).await?;
+        connection.call(CHANNEL, queue("orders")).await?;
+        connection.close().await?;
+    }
 
     cluster.finish().await
 }
@@ -246,5 +249,30 @@ async fn single_node_keeps_its_consumers_after_a_pause() -> Result<()> {
     sleep(Duration::from_secs(2)).await;
 
     consumer.call(CHANNEL, queue("jobs")).await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn relayed_connections_are_spread_over_the_replicas() -> Result<()> {
+    // The default virtual host is on the first three nodes.
+    let cluster = Cluster::start(5).await?;
+
+    // On a slow machine, a replica whose heartbeat is late loses its turn.
+    wait_until("each replica to serve a third of the connections", async || {
+        let mut connections = Vec::new();
+        for number in 0..24 {
+            connections.push(connect(&cluster, 3 + number % 2, ConnectOptions::default()).await?);
+        }
+
+        let nodes = cluster.status().await?.nodes;
+        let counts = Vec::from_iter(nodes.iter().take(3).map(|node| node.client_connections));
+        ensure!(counts.iter().all(|count| *count >= 8), "the replicas have {counts:?} connections");
+        Ok(())
+    })
+    .await?;
+
+    let output = cluster.command(&["rebalance"]).await?;
+    ensure!(output.stdout.contains("node 5 holds no virtual host"), "{}", output.stdout);
+
     cluster.finish().await
 }

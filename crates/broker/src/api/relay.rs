@@ -76,7 +76,11 @@ impl Broker {
         let gateway = &vhost.gateway;
         gateway.check_serving()?;
 
-        let targets = gateway.nodes_with_replica(vhost.group());
+        // A connection that stays on this node must not use up a turn, or one replica could always be skipped.
+        let is_relayed = handover.is_some() && gateway.node_with_replica(vhost.group()).is_some();
+        let turn = if is_relayed { gateway.relays().next_turn() } else { 0 };
+
+        let targets = gateway.nodes_with_replica(vhost.group(), turn);
         let Some((Handover { protocol, state }, (last, preferred))) = handover.zip(targets.split_last())
         else {
             return vhost.open(options).await.map(Opened::Local);

@@ -6,11 +6,16 @@ use parking_lot::Mutex;
 use quorate_types::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio_util::sync::CancellationToken;
 
-/// The open ends, by the other node and the relay's ID. Cheap to clone.
+/// Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct Relays(Arc<Mutex<BTreeMap<(NodeId, u64), CancellationToken>>>);
+pub(crate) struct Relays {
+    /// The open ends, by the other node and the relay's ID.
+    ends: Arc<Mutex<BTreeMap<(NodeId, u64), CancellationToken>>>,
+    turn: Arc<AtomicU64>,
+}
 
 /// One end of a relay. It is listed until it is dropped.
 pub(crate) struct RelayEnd {
@@ -22,28 +27,33 @@ pub(crate) struct RelayEnd {
 }
 
 impl Relays {
+    /// Numbers the connections that this node relays, so that it can pass them to the replicas in turn.
+    pub(crate) fn next_turn(&self) -> u64 {
+        self.turn.fetch_add(1, Ordering::Relaxed)
+    }
+
     pub(crate) fn open(&self, other_node: NodeId, id: u64) -> RelayEnd {
-        let orphaned = self.0.lock().entry((other_node, id)).or_default().clone();
+        let orphaned = self.ends.lock().entry((other_node, id)).or_default().clone();
         RelayEnd { relays: self.clone(), other_node, id, orphaned }
     }
 
     pub(crate) fn shared_with(&self, node: NodeId) -> Vec<u64> {
-        self.0.lock().range((node, 0)..=(node, u64::MAX)).map(|((_, id), _)| *id).collect()
+        self.ends.lock().range((node, 0)..=(node, u64::MAX)).map(|((_, id), _)| *id).collect()
     }
 
     /// The nodes that have the other end of a relay.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
-        let mut nodes: Vec<NodeId> = self.0.lock().keys().map(|(node, _)| *node).collect();
+        let mut nodes: Vec<NodeId> = self.ends.lock().keys().map(|(node, _)| *node).collect();
         nodes.dedup();
         nodes
     }
 
     pub(crate) fn is_open(&self, node: NodeId, id: u64) -> bool {
-        self.0.lock().contains_key(&(node, id))
+        self.ends.lock().contains_key(&(node, id))
     }
 
     pub(crate) fn record_orphaned(&self, node: NodeId, id: u64) {
-        if let Some(orphaned) = self.0.lock().get(&(node, id)) {
+        if let Some(orphaned) = self.ends.lock().get(&(node, id)) {
             orphaned.cancel();
         }
     }
@@ -51,6 +61,6 @@ impl Relays {
 
 impl Drop for RelayEnd {
     fn drop(&mut self) {
-        self.relays.0.lock().remove(&(self.other_node, self.id));
+        self.relays.ends.lock().remove(&(self.other_node, self.id));
     }
 }

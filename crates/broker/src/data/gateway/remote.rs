@@ -24,11 +24,13 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 impl Gateway {
     /// Picks another node that has a replica of `group`. Returns `None` if this node has one, or if no node does.
     pub(crate) fn node_with_replica(&self, group: GroupId) -> Option<NodeRecord> {
-        self.nodes_with_replica(group).into_iter().next()
+        self.nodes_with_replica(group, 0).into_iter().next()
     }
 
     /// The other nodes that have a replica of `group`, best first. Empty if this node has one.
-    pub(crate) fn nodes_with_replica(&self, group: GroupId) -> Vec<NodeRecord> {
+    ///
+    /// Equally healthy nodes take turns: each further `turn` puts the next of them first.
+    pub(crate) fn nodes_with_replica(&self, group: GroupId, turn: u64) -> Vec<NodeRecord> {
         let Ok(system) = self.local_group(GroupId::SYSTEM) else { return Vec::new() };
 
         system.group.read(|machine| {
@@ -41,15 +43,16 @@ impl Gateway {
             let mut candidates = system.serving_nodes();
             candidates.retain(|record| has_replica(system, group, record.node));
 
-            // Prefer a live node that is not draining. Among equals, take the next ID after this node's, so that
-            // callers spread out.
-            candidates.sort_by_cached_key(|record| {
-                let silence =
-                    self.liveness().last_heartbeat_at(record.node).map(|at| at.elapsed().as_secs() / 2);
-                let is_draining = system.drain().is_some_and(|drain| drain.node == record.node);
-                (silence.is_none(), silence, is_draining, record.node.get().wrapping_sub(me.get()))
-            });
-            candidates
+            // Prefer a live node that is not draining.
+            let rank_of = |node| {
+                let silence = self.liveness().last_heartbeat_at(node).map(|at| at.elapsed().as_secs() / 2);
+                let is_draining = system.drain().is_some_and(|drain| drain.node == node);
+                (silence.is_none(), silence, is_draining)
+            };
+            let ranked = candidates.into_iter().map(|record| (rank_of(record.node), record));
+
+            // Each node starts at another turn, so that their calls spread out too.
+            best_first(ranked.collect(), turn.wrapping_add(me.get()))
         })
     }
 
@@ -221,6 +224,17 @@ impl Gateway {
     }
 }
 
+/// Sorts items by their rank, lowest first. `turn` selects which of those with the lowest rank comes first.
+fn best_first<Rank: Ord + Copy, T>(mut ranked: Vec<(Rank, T)>, turn: u64) -> Vec<T> {
+    ranked.sort_by_key(|(rank, _)| *rank);
+
+    if let Some(best) = ranked.chunk_by_mut(|one, next| one.0 == next.0).next() {
+        let first = turn % best.len() as u64;
+        best.rotate_left(usize::try_from(first).unwrap_or_default());
+    }
+    ranked.into_iter().map(|(_, item)| item).collect()
+}
+
 fn links_response(links: &VhostLinks) -> peer::QueryResponse {
     peer::QueryResponse { links: serde_json::to_vec(links).unwrap_or_default().into(), ..Default::default() }
 }
@@ -274,4 +288,16 @@ async fn await_remote<T>(
 fn has_replica(system: &System, group: GroupId, node: NodeId) -> bool {
     group == GroupId::SYSTEM
         || system.placement(group).is_some_and(|placement| placement.nodes.contains(&node))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_best_nodes_take_turns() {
+        let orders = [0, 1, 2].map(|turn| best_first(vec![(1, 'a'), (0, 'b'), (0, 'c')], turn));
+
+        assert_eq!(orders, [['b', 'c', 'a'], ['c', 'b', 'a'], ['b', 'c', 'a']]);
+    }
 }

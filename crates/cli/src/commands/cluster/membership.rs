@@ -4,7 +4,10 @@
 
 use crate::output::failure::Failure;
 use quorate_client::{Client, v1};
+use quorate_types::GroupId;
+use serde::Serialize;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -115,31 +118,93 @@ fn add_later_moves(moves: &mut Vec<v1::ReplicaMove>, before: &[v1::Group], after
     }
 }
 
-/// Formats the moves of a rebalance as text, one per line.
-pub(super) fn format_moves(response: &v1::RebalanceResponse) -> String {
+/// A node that has no replica of any virtual host.
+#[derive(Serialize)]
+pub(super) struct EmptyNode {
+    node: u64,
+    /// Why it has none, for people.
+    reason: &'static str,
+}
+
+/// The nodes that hold no virtual host, although no group has to move. Standbys and nodes that are being removed are left out.
+pub(super) fn empty_nodes(status: &v1::StatusResponse) -> Vec<EmptyNode> {
+    let mut replica_counts = BTreeMap::new();
+    for group in status.groups.iter().filter(|group| group.id != GroupId::SYSTEM.get()) {
+        for node in &group.target_voters {
+            *replica_counts.entry(*node).or_insert(0) += 1;
+        }
+    }
+
+    let has_spare_replica = replica_counts.values().any(|count| *count > 1);
+    let empty = status.nodes.iter().filter(|node| !replica_counts.contains_key(&node.id));
+
+    empty
+        .filter(|node| !node.standby && !node.leaving)
+        .map(|node| EmptyNode { node: node.id, reason: why_empty(node, has_spare_replica) })
+        .collect()
+}
+
+fn why_empty(node: &v1::Node, has_spare_replica: bool) -> &'static str {
+    if !node.reachable {
+        "it does not answer"
+    } else if has_spare_replica {
+        "a virtual host that moved to it would span fewer zones"
+    } else {
+        "each virtual host uses only as many nodes as it has replicas, and no node holds two. To use this node, add a virtual host"
+    }
+}
+
+/// Formats the moves of a rebalance as text, one per line, and then the nodes that remain empty.
+pub(super) fn format_moves(response: &v1::RebalanceResponse, empty: &[EmptyNode]) -> String {
     let leader = |m: &v1::LeaderMove| {
         format!("moved the leadership of group {} from node {} to node {}", m.group, m.from, m.to)
     };
     let group =
         |m: &v1::ReplicaMove| format!("moved group {} from nodes {:?} to {:?}", m.group, m.from, m.to);
-    let lines: Vec<String> =
+    let mut lines: Vec<String> =
         response.leaders.iter().map(leader).chain(response.moves.iter().map(group)).collect();
+
+    for EmptyNode { node, reason } in empty {
+        lines.push(format!("node {node} holds no virtual host: {reason}"));
+    }
     if lines.is_empty() { "the cluster is already balanced".to_owned() } else { lines.join("\n") }
 }
 
 /// Formats the moves of a rebalance as JSON.
-pub(super) fn moves_document(response: &v1::RebalanceResponse) -> Value {
+pub(super) fn moves_document(response: &v1::RebalanceResponse, empty: &[EmptyNode]) -> Value {
     let leader = |m: &v1::LeaderMove| json!({ "group": m.group, "from": m.from, "to": m.to });
     let group = |m: &v1::ReplicaMove| json!({ "group": m.group, "from": m.from, "to": m.to });
     json!({
         "leaders": response.leaders.iter().map(leader).collect::<Vec<_>>(),
         "moves": response.moves.iter().map(group).collect::<Vec<_>>(),
+        "empty_nodes": empty,
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_empty_node_has_its_reason() {
+        let node = |id| v1::Node { id, reachable: id != 5, standby: id == 6, ..v1::Node::default() };
+        let group = |id| v1::Group { id, target_voters: vec![1, 2, 3], ..v1::Group::default() };
+        let text = |vhosts| {
+            let status = v1::StatusResponse {
+                nodes: (1..=6).map(node).collect(),
+                groups: (0..=vhosts).map(group).collect(),
+                ..v1::StatusResponse::default()
+            };
+            format_moves(&v1::RebalanceResponse::default(), &empty_nodes(&status))
+        };
+
+        assert!(text(1).starts_with("node 4 holds no virtual host: each virtual host uses only"));
+        assert_eq!(
+            text(2),
+            "node 4 holds no virtual host: a virtual host that moved to it would span fewer zones\n\
+             node 5 holds no virtual host: it does not answer"
+        );
+    }
 
     #[test]
     fn every_move_is_reported_once() {

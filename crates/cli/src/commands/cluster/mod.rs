@@ -163,8 +163,12 @@ pub(crate) async fn run(
                 .result(format!("node {node} leads group {group}"), &json!({ "group": group, "node": node }))
         }
         ClusterCommand::Rebalance(WaitArgs { wait, client }) => {
-            let moves = membership::rebalance(&client.connect().await?, wait).await?;
-            output.result(membership::format_moves(&moves), &membership::moves_document(&moves))
+            let client = client.connect().await?;
+            let moves = membership::rebalance(&client, wait).await?;
+            let empty = membership::empty_nodes(&client.status().await?);
+
+            output
+                .result(membership::format_moves(&moves, &empty), &membership::moves_document(&moves, &empty))
         }
         ClusterCommand::Drain(args) => drain::drain(args, output).await,
         ClusterCommand::Undrain { target, client } => drain::undrain(&target, client, output).await,
