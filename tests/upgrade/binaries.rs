@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
 /// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "47df1db1ad1fb71ced0693fa3b7b43ee725d58dd";
+pub(crate) const OLDER_COMMIT: &str = "5f600fbc44129bdbe97185781ae4d5409e1e571f";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]
