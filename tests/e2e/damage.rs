@@ -194,9 +194,18 @@ async fn cluster_that_lost_two_of_three_disks_is_recovered_from_the_third() -> R
     let published = publish(&cluster.client(0)?, "orders", numbered_payloads("p", 1_000), &confirmed).await?;
     cluster.wait_converged().await?;
     let (cluster_id, survivor) = (cluster.status().await?.cluster_id, cluster.leader().await?);
+
+    // As the leader of the system group, the survivor logs the new disks of the others, but can never commit that.
+    wait_until("the survivor to lead the system group", async || {
+        Ok(cluster.client(0)?.transfer_leader(0, Some(cluster.nodes[survivor].id)).await?)
+    })
+    .await?;
+
     let lost: Vec<usize> = (0..3).filter(|node| *node != survivor).collect();
     for node in &lost {
         cluster.nodes[*node].kill().await?;
+    }
+    for node in &lost {
         cluster.nodes[*node].wipe()?;
         cluster.nodes[*node].start()?;
     }

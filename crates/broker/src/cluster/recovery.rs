@@ -281,9 +281,12 @@ impl Recovery {
             return Err(RecoveryError::NodeUnidentified { node, address });
         };
 
+        // The identity lists only committed disks. The end of the log can name the empty disk of a node that tried to rejoin.
+        let mut known_disks = self.identity.first.iter().chain(&self.identity.nodes).map(NodeRecord::voter);
+
         // The first condition covers a node that is still starting, and the second one that was rebuilt after this node had stopped.
         let voter = answer.self_.as_ref().and_then(record_from_proto).map(|record| record.voter());
-        let has_same_disk = voter == self.system.node(node).map(NodeRecord::voter);
+        let has_same_disk = known_disks.any(|known| Some(known) == voter);
         let mut cluster_ids = answer.former_cluster_ids.iter().chain([&answer.cluster_id]);
         let is_member = cluster_ids.any(|id| ClusterId::parse(id) == self.identity.cluster);
 
