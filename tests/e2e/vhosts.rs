@@ -1,7 +1,7 @@
 //! Tests several virtual hosts in one cluster: their leaders, per-key order across a crash, forwarding and deletion.
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use quorate_client::v1::publisher_client::PublisherClient;
 use quorate_client::{
     Client, Consumer, ConsumerOptions, Message, PublisherOptions, ReadOptions, Reason, SeekTo, Settings, v1,
@@ -237,5 +237,40 @@ async fn each_of_five_nodes_accepts_publishes_for_every_vhost() -> Result<()> {
         }
     }
 
+    cluster.finish().await
+}
+
+/// Cancels the creation of a virtual host as soon as its name is listed. Fails if the creation has finished before.
+async fn interrupt_creation(client: &Client, name: &str) -> Result<Client> {
+    let vhost = client.vhost(name);
+    let listed = async {
+        while client.vhosts().await?.iter().all(|listed| listed.name != name) {}
+        Ok(client.vhost(name))
+    };
+
+    tokio::select! {
+        biased;
+        created = vhost.put_vhost(Some("Orders"), None) => bail!("the creation was not interrupted: {created:?}"),
+        listed = listed => listed,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn interrupted_creation_leaves_a_complete_vhost() -> Result<()> {
+    let cluster = Cluster::start(3).await?;
+    let client = cluster.client_of(0)?;
+
+    let mut attempt = 0;
+    let vhost = wait_until("an interrupted creation", async || {
+        attempt += 1;
+        interrupt_creation(&client, &format!("shop-{attempt}")).await
+    })
+    .await?;
+
+    wait_until("the description to be stored", async || {
+        ensure!(vhost.get_vhost_settings().await?.description == "Orders");
+        Ok(())
+    })
+    .await?;
     cluster.finish().await
 }

@@ -36,9 +36,7 @@ pub(crate) async fn put(request: &ApiRequest<'_>, name: &str) -> Reply {
         return Err(ApiError::unsupported("the tracing of a virtual host"));
     }
 
-    let is_new = request.admin.create_virtual_host(&vhost).await?.is_new;
-    request.admin.configure_virtual_host(&request.host(name).await?, changes).await?;
-    stored(is_new)
+    stored(request.admin.put_virtual_host(vhost, changes).await?.is_new)
 }
 
 /// As in RabbitMQ, this deletes all queues with their messages, and the permissions for the virtual host.

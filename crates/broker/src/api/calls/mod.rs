@@ -34,6 +34,7 @@ use std::sync::Arc;
 ///
 /// Every method can fail with `PERMISSION_DENIED`, or with a retryable refusal if the cluster does not answer. A change is
 /// durable when its method returns.
+#[derive(Clone)]
 pub struct Admin {
     pub(super) services: Arc<Services>,
     pub(super) client: Client,

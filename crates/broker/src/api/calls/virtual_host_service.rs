@@ -69,11 +69,7 @@ async fn put(admin: &Admin, request: &v1::CreateVhostRequest) -> Result<v1::Crea
         json!({ "description": request.description, "default_queue_type": request.default_queue_type });
     let changes = metadata_changes(Fields(&metadata))?;
 
-    let created = admin.create_virtual_host(&wire::vhost(&request.vhost)?).await?;
-    if !changes.is_empty() {
-        admin.configure_virtual_host(&admin.virtual_host(&request.vhost).await?, changes).await?;
-    }
-    Ok(created)
+    admin.put_virtual_host(wire::vhost(&request.vhost)?, changes).await
 }
 
 async fn describe(

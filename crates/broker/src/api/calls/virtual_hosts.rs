@@ -127,10 +127,28 @@ impl Admin {
         self.gateway().pressure().check(host.group)
     }
 
-    /// Creates a virtual host unless it exists.
-    pub async fn create_virtual_host(&self, vhost: &VhostName) -> Result<v1::CreateVhostResponse, Refusal> {
+    /// Creates a virtual host unless it exists, and then changes its settings. The call continues if its future is dropped.
+    pub async fn put_virtual_host(
+        &self,
+        vhost: VhostName,
+        changes: Vec<VhostSetting>,
+    ) -> Result<v1::CreateVhostResponse, Refusal> {
         self.check([OnAllNames(Administer, vhost.as_str())])?;
 
+        // A client that disconnects must not leave a virtual host without its owner's permissions or its settings.
+        let admin = self.clone();
+        let put = tokio::spawn(async move {
+            let created = admin.create_virtual_host(&vhost).await?;
+            if !changes.is_empty() {
+                admin.configure_virtual_host(&admin.virtual_host(vhost.as_str()).await?, changes).await?;
+            }
+            Ok(created)
+        });
+
+        put.await.map_err(|_| Refusal::new(Reason::Unavailable, "the node is stopping"))?
+    }
+
+    async fn create_virtual_host(&self, vhost: &VhostName) -> Result<v1::CreateVhostResponse, Refusal> {
         let is_new = read_system(self.gateway(), |system| system.vhost(vhost).is_none()).await?;
         let created = create_and_open_vhost(self.gateway(), vhost).await?;
 
