@@ -64,7 +64,7 @@ pub struct Reader {
     buffered: VecDeque<Result<StoredMessage, Refusal>>,
     /// Time of the first failure since the last response.
     failing_since: Option<Instant>,
-    /// Nothing more will be added to `buffered`.
+    /// No further message will be added to `buffered`.
     has_ended: bool,
 }
 

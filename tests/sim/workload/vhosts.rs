@@ -46,7 +46,7 @@ struct Object {
     number: u64,
 }
 
-/// What a consumer does with its deliveries.
+/// The way in which a consumer handles its deliveries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     KeyOrdered,

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_from_older_versions_are_decoded() {
+    fn lines_without_the_optional_fields_are_decoded() {
         let line = br#"{"topic":"t","offset":3,"time_ms":5,"routing_key":"a","key":"k","headers":[{"name":"h","value":"v"}],"payload_base64":"/wA="}"#;
         let message = Message::new(vec![0xff, 0]).routing_key("a").key("k").header("h", "v");
         assert_eq!(decode(line).unwrap(), message);

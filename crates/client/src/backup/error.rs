@@ -10,8 +10,10 @@ pub enum FormatError {
     /// The file does not start with the expected magic bytes.
     #[error("this is not a Quorate backup")]
     NotABackup,
-    /// A newer version of Quorate wrote the file.
-    #[error("the backup has format {found}, but this version supports format {known}: upgrade quorate")]
+    /// A version of Quorate with another format wrote the file.
+    #[error(
+        "the backup has format {found}, but this version supports format {known}: use the version of quorate that wrote it"
+    )]
     Version {
         /// The format version of the file.
         found: u32,

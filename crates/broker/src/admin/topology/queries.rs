@@ -39,7 +39,6 @@ pub(crate) async fn fetch_queue(
     let mut response = fetch_named(gateway, &request.vhost, Kind::QueueDetails, name.as_str()).await?;
     let mut details = response.queue_details.pop().ok_or(OpError::QueueNotFound(name))?;
 
-    details.bindings.sort_by(|a, b| (&a.topic, &a.filter).cmp(&(&b.topic, &b.filter)));
     mark_queues(gateway, &request.vhost, details.queue.as_mut_slice()).await;
 
     as_seen_by(details, &caller, &request.vhost)

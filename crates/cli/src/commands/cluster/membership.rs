@@ -150,7 +150,7 @@ fn why_empty(node: &v1::Node, has_spare_replica: bool) -> &'static str {
     } else if has_spare_replica {
         "a virtual host that moved to it would span fewer zones"
     } else {
-        "each virtual host uses only as many nodes as it has replicas, and no node holds two. To use this node, add a virtual host"
+        "each virtual host uses only as many nodes as it has replicas, and no node holds more than one. To use this node, add a virtual host"
     }
 }
 
