@@ -53,7 +53,7 @@ pub struct Limits {
     pub key_window_runs_max: u32,
     /// Maximum runs or blocks that are packed into one row. Default 256, which is also the highest value.
     pub page_records_max: u32,
-    /// Maximum open sessions in a virtual host, including those of producers and nodes. Default 100,000.
+    /// Maximum open sessions in a virtual host. Producers and nodes count too. Default 100,000.
     pub sessions_max: u32,
     /// Maximum open sessions of one user, or of one address if clients do not authenticate. Default 10,000.
     pub sessions_per_owner_max: u32,

@@ -1,7 +1,7 @@
 //! Begins a new *timeline*: the history of a virtual host after it has gone back in time, by a restore, a promotion or a
 //! recovery.
 //!
-//! Clients remember numbers from the lost history. None of them may name anything in the new one. The guarantees list these numbers.
+//! Clients remember numbers from the lost history. These must not name anything in the new history. The guarantees list them.
 
 use crate::context::Context;
 use crate::rows::RowKey;

@@ -74,7 +74,7 @@ fn expired_ids_never_match_and_are_removed_in_bounded_steps() {
     assert_eq!(remembered(&driver), 89, "adding an id removes two expired ids");
     let reloaded = driver.reloaded();
     assert_eq!((reloaded.image(), reloaded.next_due()), (driver.machine.image(), driver.machine.next_due()));
-    // Removing the window or deleting the topic invalidates all ids at once, even those that are not yet removed.
+    // Removing the window or deleting the topic invalidates all ids at once, even ids that are not yet removed.
     driver.run_ok(session, common::configure_topic(topic("t"), TopicConfig::default()));
     driver.run_ok(session, common::configure_topic(topic("t"), config_with_window(1_000_000)));
     assert!(remembered(&driver) > 10);

@@ -268,7 +268,7 @@ fn run_restore(system: &mut Driver, restore: VhostRestore) -> Reply {
 }
 
 #[test]
-fn vhost_whose_creation_was_interrupted_is_complete() {
+fn vhost_is_complete_after_an_interrupted_creation() {
     let mut system = Driver::formed_cluster(1);
     let created =
         system.run_leader(SystemOp::CreateVhost { vhost: name("shop"), silent_nodes: Vec::new() }).0;
