@@ -12,10 +12,13 @@ mod data;
 mod environment;
 mod leader;
 mod lifecycle;
+mod limits;
+mod message;
 mod messaging;
 mod net;
 mod observe;
 mod peers;
+mod vhost;
 mod web;
 
 pub use admin::backup::check::BackupCheck;
@@ -47,15 +50,12 @@ pub use config::tls::{ExposureError, TlsConfig};
 pub use config::{AdvertiseConfig, Config, ConfigError, ListenConfig, TraceConfig};
 pub use data::delivery::{MessageForm, MessageRun};
 pub use data::gateway::{CREDIT_DEFAULT, PUBLISH_BYTES_MAX, RequestLimits};
-pub use data::links::{
-    LinkEnds, LinkMonitor, LinkReport, LinkState, LinkStatus, LinkSummary, LinkSyntax, LinkVersion,
-};
-pub use data::message_options::publish_options;
-pub use data::{amqp_properties, host_settings};
 pub use environment::production::{EnvironmentError, SystemClock};
 pub use environment::{Environment, OpenFiles, Pauses};
 pub use leader::{LinkTerm, RunLinks};
 pub use lifecycle::{Failure, RebuildError, RunningBroker, StartError, cancel_rebuild, request_rebuild};
+pub use message::amqp_properties;
+pub use message::options::publish_options;
 pub use messaging::{
     AttachRequest, Consumer, DeliveryRun, Denial, EncodedPublish, Holders, MqttSession, OpenOptions,
     PendingPublish, PendingSettle, Published, PullRequest, Pulled, ReadLimits, Sequence, Shortage, Vhost,
@@ -69,4 +69,8 @@ pub use net::{ConnectError, LinkTls, check_secret, check_secret_name, is_secret}
 pub use observe::metrics::AmqpMeter;
 pub use peers::forward::check_forwarded;
 pub use peers::port::Protocols;
+pub use vhost::host_settings;
+pub use vhost::links::{
+    LinkEnds, LinkMonitor, LinkReport, LinkState, LinkStatus, LinkSummary, LinkSyntax, LinkVersion,
+};
 pub use web::{Purpose, RequestBody, SignIns, WebConnection, WebServer, is_from_web_page};

@@ -1,7 +1,7 @@
 //! Converts links and their statuses to protobuf messages.
 
 use super::links::LinkView;
-use crate::data::links::{LinkEnds, LinkReport, LinkState, LinkStatus};
+use crate::vhost::links::{LinkEnds, LinkReport, LinkState, LinkStatus};
 use quorate_machine::{LinkKey, LinkKind};
 use quorate_types::{HIDDEN_NAME, Reason, Refusal, VhostName};
 use quorate_wire::{error_of, v1};

@@ -2,7 +2,7 @@
 
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::data::gateway::Gateway;
-use crate::data::links::{LinkStatus, LinkVersion, VhostLinks};
+use crate::vhost::links::{LinkStatus, LinkVersion, VhostLinks};
 use quorate_machine::{Link, LinkKind};
 use quorate_topology::Upstreams;
 use quorate_types::{GroupId, Refusal};

@@ -1,7 +1,7 @@
 //! Marks the queues that have no consumer because their link is blocked or paused.
 
 use crate::data::gateway::Gateway;
-use crate::data::links::{LinkReport, LinkState};
+use crate::vhost::links::{LinkReport, LinkState};
 use quorate_wire::v1;
 use std::collections::BTreeSet;
 

@@ -10,9 +10,9 @@
 //! only the replays whose consumers have nothing to do.
 
 use super::block_work::{LeaderTerm, Proposal, StepResult};
-use crate::data::amqp_properties::routing_key_list;
 use crate::data::delivery::{MessageReader, MessageSource, dead_letter_content};
-use crate::data::message_options::routing_options;
+use crate::message::amqp_properties::routing_key_list;
+use crate::message::options::routing_options;
 use quorate_machine::{Match, Op, Provenance, Scan, VhostOp};
 use quorate_types::message::Headers;
 use quorate_types::{QueueId, Reason, Refusal, Rope, TopicId, simulation};

@@ -5,10 +5,10 @@
 //! letters of several queues, so that their moves share one log entry.
 
 use super::block_work::{LeaderTerm, Proposal, StepResult};
-use crate::data::amqp_properties::routing_key_list;
 use crate::data::delivery::{MessageReader, MessageRun, dead_letter_content};
-use crate::data::message_options::options_after_delay;
-use crate::data::message_options::routing_options;
+use crate::message::amqp_properties::routing_key_list;
+use crate::message::options::options_after_delay;
+use crate::message::options::routing_options;
 use quorate_machine::Machine;
 use quorate_machine::{DeadLetterRun, Death, Op, PendingRun, Provenance, VhostOp};
 use quorate_machine::{MeasuredRun, PendingDeadLetters, Unmeasured};

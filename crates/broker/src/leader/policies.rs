@@ -4,7 +4,7 @@
 //! even if a node fails halfway. The leader also visits each new object, whose creator may have used outdated policies.
 
 use super::block_work::LeaderTerm;
-use crate::data::host_settings::HostSettings;
+use crate::vhost::host_settings::HostSettings;
 use futures::future::join_all;
 use quorate_machine::{Entity, VhostState};
 use quorate_topology::Declaration;

@@ -10,7 +10,7 @@ use crate::cluster::health::EXIT_GRACE;
 use crate::cluster::liveness::quorum_age;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
-use crate::data::pressure::Shortage;
+use crate::limits::pressure::Shortage;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate_consensus::{Group, Registry};

@@ -3,7 +3,7 @@
 use super::VhostClient;
 use crate::auth::hide_in_refusal;
 use crate::data::forwarder::Operation;
-use crate::data::pressure::BudgetReservation;
+use crate::limits::pressure::BudgetReservation;
 use futures::future::BoxFuture;
 use quorate_machine::{Answer, DeviceUsage, Entity, Op, VhostOp, VhostState};
 use quorate_types::{Refusal, Rope};

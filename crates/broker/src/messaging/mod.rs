@@ -11,6 +11,7 @@ mod options;
 mod outcome;
 mod permissions;
 mod publish;
+pub(crate) mod session_ids;
 pub(crate) mod sessions;
 mod settle;
 mod standard_topics;

@@ -2,7 +2,7 @@
 
 use super::VhostClient;
 use crate::auth::{Caller, Dialect, Requirement, Rules};
-use crate::data::amqp_properties;
+use crate::message::amqp_properties;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_machine::ConsumerToken;

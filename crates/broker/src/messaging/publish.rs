@@ -2,9 +2,9 @@
 
 use super::VhostClient;
 use super::outcome::{PendingPublish, Submission};
+use super::session_ids;
 use crate::data::forwarder::{Numbering, Operation, Reservation};
-use crate::data::quotas::Exceeded;
-use crate::data::session;
+use crate::limits::quotas::Exceeded;
 use crate::observe::traces::{Kind, Spans};
 use quorate_machine::{CommitSettle, Publishes, VhostOp};
 use quorate_types::{Reason, Refusal, Rope};
@@ -293,10 +293,10 @@ impl VhostClient {
 
     async fn numbering_of(&self, sequence: Option<Sequence>) -> Result<Numbering, Refusal> {
         let Some(sequence) = sequence else { return Ok(self.numbering()) };
-        let session = session::from_client(self.gateway.cluster(), self.group, sequence.session)?;
+        let session = session_ids::from_client(self.gateway.cluster(), self.group, sequence.session)?;
 
         if session != *self.checked_session.lock() {
-            let user = self.client.caller.user().map(session::owner_of_user);
+            let user = self.client.caller.user().map(session_ids::owner_of_user);
             self.gateway
                 .check_client_session(&self.local_group, session, user, self.gateway.deadline())
                 .await?;

@@ -1,8 +1,8 @@
 //! Opens and closes sessions, and opens producers. A client numbers its publishes within a session, so that a retry is
 //! not stored twice. A producer is a named session that survives restarts of the client.
 
+use super::session_ids;
 use crate::data::gateway::{Gateway, unexpected_answer};
-use crate::data::session;
 use crate::net::Client;
 use quorate_machine::{Answer, KeyHash, Op, ProducerInstance, SessionOp, SessionOwner};
 use quorate_types::{GroupId, Refusal, SessionId};
@@ -70,7 +70,7 @@ fn register_session(
 ) -> (u64, String) {
     gateway.record_client_session(group, session, owner);
     let leader = gateway.leader_client_address(group).unwrap_or_default();
-    (session::for_client(gateway.cluster(), group, session), leader)
+    (session_ids::for_client(gateway.cluster(), group, session), leader)
 }
 
 pub(crate) async fn close_session(
@@ -79,7 +79,7 @@ pub(crate) async fn close_session(
     client: &Client,
 ) -> Result<v1::CloseSessionResponse, Refusal> {
     let group = gateway.group_of(&request.vhost).await?;
-    let session = session::from_client(gateway.cluster(), group, request.session)?;
+    let session = session_ids::from_client(gateway.cluster(), group, request.session)?;
 
     gateway.check_session_user(group, session, owner(client)).await?;
     gateway.call(group, SessionOp::CloseSession { session }, gateway.deadline()).await?;
@@ -90,7 +90,7 @@ pub(crate) async fn close_session(
 /// Sessions, producers and cached replies are limited per owner.
 fn owner(client: &Client) -> SessionOwner {
     match client.caller.user() {
-        Some(user) => session::owner_of_user(user),
+        Some(user) => session_ids::owner_of_user(user),
         None => SessionOwner::Address(KeyHash::of(client.remote.ip().to_string().as_bytes())),
     }
 }

@@ -1,9 +1,8 @@
 //! Submits the settlements of a client, and records them.
 
 use super::VhostClient;
-use crate::data::active_consumers::ConsumerKey;
 use crate::data::forwarder::{Operation, Submitted};
-use crate::data::gateway::unexpected_answer;
+use crate::data::gateway::{ConsumerKey, unexpected_answer};
 use crate::observe::traces::Spans;
 use quorate_machine::{Answer, CommitSettle, SettleResult, Settlement, VhostOp};
 use quorate_types::{ConsumerId, Refusal, Rope};

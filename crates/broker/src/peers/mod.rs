@@ -21,7 +21,7 @@ use crate::cluster::formation::{
 };
 use crate::cluster::identity::Identity;
 use crate::cluster::liveness::has_fresh_quorum;
-use crate::data::pressure::Shortage;
+use crate::limits::pressure::Shortage;
 use forward::forward;
 use futures::stream::BoxStream;
 use quorate_consensus::Group;

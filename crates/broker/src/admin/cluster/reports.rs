@@ -4,7 +4,7 @@
 use crate::admin::node_status::NodeStatus;
 use crate::admin::stalls::stall_to_proto;
 use crate::admin::{RpcResult, millis, remote_result};
-use crate::data::links::LinkReport;
+use crate::vhost::links::LinkReport;
 use futures::future::join_all;
 use quorate_consensus::Role;
 use quorate_machine::{Machine, NodeRecord, System};

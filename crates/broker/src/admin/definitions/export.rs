@@ -19,7 +19,7 @@ use crate::admin::links::{self, Secrets};
 use crate::admin::read_system;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::data::gateway::Gateway;
-use crate::data::host_settings::HostSettings;
+use crate::vhost::host_settings::HostSettings;
 use quorate_machine::{System, VhostView};
 use quorate_topology::{
     Declaration, Family, ObjectType, PolicyKind, Route, is_collecting_queue, is_reserved, is_stream_topic,

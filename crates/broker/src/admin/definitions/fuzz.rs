@@ -6,7 +6,7 @@ use super::host_plan;
 use super::steps::Report;
 use super::wanted::Wanted;
 use crate::admin::topology::listing::catalog::Catalog;
-use crate::data::host_settings::HostSettings;
+use crate::vhost::host_settings::HostSettings;
 use futures::FutureExt;
 use quorate_fuzz::run;
 use serde_json::Value as Json;

@@ -1,7 +1,7 @@
 //! Queues, exchanges, bindings and virtual hosts in RabbitMQ's JSON form.
 
 use super::fields::{Fields, decode_json};
-use crate::data::host_settings::HostSettings;
+use crate::vhost::host_settings::HostSettings;
 use quorate_machine::VhostSetting;
 use quorate_topology::Form;
 use quorate_topology::{

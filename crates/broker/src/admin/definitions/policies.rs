@@ -6,7 +6,7 @@ use super::steps::call_all;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::auth::NameMatcher;
 use crate::data::gateway::Gateway;
-use crate::data::host_settings::HostSettings;
+use crate::vhost::host_settings::HostSettings;
 use quorate_machine::{Answer, ConfigureMode, Entity, Op, VhostOp};
 use quorate_topology::table::{EXPIRES, MAX_AGE, MAX_LENGTH, MAX_LENGTH_BYTES};
 use quorate_topology::{Policy, PolicyKind, SettingValue, Settings, parse_age};

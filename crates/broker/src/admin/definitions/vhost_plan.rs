@@ -10,7 +10,7 @@ use crate::admin::outdated_links;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::vhosts::create_and_open_vhost;
 use crate::data::gateway::Gateway;
-use crate::data::host_settings::HostSettings;
+use crate::vhost::host_settings::HostSettings;
 use futures::{StreamExt, stream};
 use quorate_machine::{ConfigureMode, Entity, Op, VhostOp};
 use quorate_topology::{Declaration, Route};

@@ -8,7 +8,7 @@ use super::objects::{arguments_of, parse_declaration};
 use super::steps::Report;
 use crate::admin::topology::listing::catalog::Catalog;
 use crate::admin::topology::operations::checked;
-use crate::data::host_settings::HostSettings;
+use crate::vhost::host_settings::HostSettings;
 use quorate_machine::Declare;
 use quorate_machine::Entity;
 use quorate_topology::{

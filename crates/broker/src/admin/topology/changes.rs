@@ -5,7 +5,7 @@ use crate::admin::topology::operations::{ChangeContext, VhostChange};
 use crate::auth::Requirement;
 use crate::auth::{Caller, hide_in_refusal};
 use crate::data::gateway::Gateway;
-use crate::data::session;
+use crate::messaging::session_ids;
 use quorate_machine::Entity;
 use quorate_machine::{Declare, Envelope, Op, OpError, Origin, SeekTo, Start, VhostOp};
 use quorate_topology::{Reach, Route, Routing, is_reserved};
@@ -129,12 +129,13 @@ async fn change_in<Q: VhostChange>(
     let origin = match request.request_id() {
         // The client sent no sequence number, so the gateway numbers the operation in this node's session.
         None => Origin::Unnumbered,
-        Some(v1::RequestId { session, sequence }) => {
-            Origin::Session { session: session::from_client(gateway.cluster(), group, session)?, sequence }
-        }
+        Some(v1::RequestId { session, sequence }) => Origin::Session {
+            session: session_ids::from_client(gateway.cluster(), group, session)?,
+            sequence,
+        },
     };
     if let (Origin::Session { session, .. }, Some(user)) = (&origin, &context.user) {
-        gateway.check_session_user(group, *session, session::owner_of_user(user.as_str())).await?;
+        gateway.check_session_user(group, *session, session_ids::owner_of_user(user.as_str())).await?;
     }
 
     Q::response(&gateway.call_with_origin(group, Envelope { origin, op }, gateway.deadline()).await?)

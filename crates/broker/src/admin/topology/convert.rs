@@ -2,7 +2,7 @@
 
 use crate::admin::millis;
 use crate::admin::stalls::stall_to_proto;
-use crate::data::session;
+use crate::messaging::session_ids;
 use crate::observe::sessions::is_mqtt_session;
 use bytes::Bytes;
 use quorate_machine::{
@@ -26,7 +26,7 @@ pub(crate) fn producer_to_proto(cluster: ClusterId, group: GroupId, producer: &P
         last_sequence: producer.last_sequence,
         last_seen_ms: producer.last_active.get(),
         timeout_ms: millis(producer.timeout),
-        session: session::for_client(cluster, group, producer.session),
+        session: session_ids::for_client(cluster, group, producer.session),
         group: group.get(),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::parse::{parse_seek, parse_selector, parse_start, parse_topic_selector};
 use crate::data::gateway::unexpected_answer;
-use crate::data::session::owner_of_user;
+use crate::messaging::session_ids::owner_of_user;
 use quorate_machine::Declare;
 use quorate_machine::{
     Answer, ConfigureMode, DeadLetterAction, DeadLetterRange, DeadLetterSource, DeleteConditions, Deletion,

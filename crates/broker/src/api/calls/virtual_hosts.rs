@@ -11,7 +11,7 @@ use crate::admin::topology::vhosts::{close_and_delete_vhost, create_and_open_vho
 use crate::admin::{outdated_links, read_system};
 use crate::auth::Requirement::{AnyInVhost, ChangePolicies, OnAllNames};
 use crate::auth::VisibleNames;
-use crate::data::host_settings::HostSettings;
+use crate::vhost::host_settings::HostSettings;
 use quorate_machine::{
     AccessChange, ConfigureMode, DeleteConditions, LinkChange, Op, OpError, System, SystemOp,
     TopicPermissionChange, UserChange, VhostOp, VhostSetting, VhostView,

@@ -4,7 +4,7 @@
 //! blocks.
 
 use super::{BlockReader, MessageSource, origin_headers};
-use crate::data::amqp_properties;
+use crate::message::amqp_properties;
 use crate::net::Admission;
 use bytes::Bytes;
 use quorate_machine::{BlockSlice, Death, Provenance};

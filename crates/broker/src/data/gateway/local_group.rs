@@ -2,13 +2,13 @@
 //! delivery. Together they are the group's *data plane*.
 
 use super::GatewayParts;
+use super::active_consumers::ActiveConsumers;
+use super::ready_watch::ReadyWatch;
 use super::shared_reads::SharedReads;
 use super::vhost_rules::VhostRules;
-use crate::data::active_consumers::ActiveConsumers;
 use crate::data::batcher::{Batcher, BatcherOptions, GroupProposer};
 use crate::data::delivery::{Delivery, GroupReplica};
 use crate::data::forwarder::{Forwarder, ForwarderOptions, ForwarderParts, GroupRoutes};
-use crate::data::ready_watch::ReadyWatch;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use quorate_consensus::{Group, RecurringWork, spawn_supervised};

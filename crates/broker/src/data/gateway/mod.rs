@@ -1,6 +1,7 @@
 //! The gateway connects the services to the Raft groups: it resolves names to groups, submits operations, and serves
 //! up-to-date reads.
 
+mod active_consumers;
 mod calls;
 mod devices;
 mod handle;
@@ -9,11 +10,13 @@ mod local_group;
 mod names;
 mod node_sessions;
 mod read_index;
+mod ready_watch;
 mod remote;
 mod sessions;
 mod shared_reads;
 mod vhost_rules;
 
+pub(crate) use active_consumers::{ActiveConsumer, ActiveGuard, ConsumerKey};
 pub(crate) use calls::unexpected_answer;
 pub(crate) use handle::{Gateway, GatewayParts};
 pub use limits::{CREDIT_DEFAULT, PUBLISH_BYTES_MAX, RequestLimits};

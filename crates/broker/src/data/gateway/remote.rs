@@ -3,7 +3,7 @@
 
 use super::Gateway;
 use crate::data::forwarder::reply_from_peer;
-use crate::data::links::{LinkReport, VhostLinks};
+use crate::vhost::links::{LinkReport, VhostLinks};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_consensus::Group;

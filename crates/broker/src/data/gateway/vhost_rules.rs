@@ -1,7 +1,7 @@
 //! The connections of a virtual host on this node, and their limit.
 
 use super::LocalGroup;
-use crate::data::host_settings::HostSettings;
+use crate::vhost::host_settings::HostSettings;
 use parking_lot::Mutex;
 use quorate_types::{Reason, Refusal};
 use std::collections::BTreeMap;

@@ -3,8 +3,8 @@
 use super::Consumer;
 use super::registration::Registration;
 use super::window::Window;
-use crate::data::active_consumers::{ActiveConsumer, ConsumerKey};
 use crate::data::forwarder::{Operation, Submitted};
+use crate::data::gateway::{ActiveConsumer, ConsumerKey};
 use crate::messaging::{Denial, Holders, VhostClient};
 use crate::net::ConsumerDetails;
 use futures::future::BoxFuture;

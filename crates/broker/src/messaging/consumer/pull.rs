@@ -4,7 +4,7 @@
 //! take that request. The pulling node keeps the consumer attached until then.
 
 use super::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
-use crate::data::quotas::OpenStream;
+use crate::limits::quotas::OpenStream;
 use crate::messaging::VhostClient;
 use futures::future::{BoxFuture, try_join_all};
 use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, OpError, VhostOp, VhostState};

@@ -3,7 +3,7 @@
 use super::in_flight::Acknowledged;
 use super::session::{Answered, MqttSession};
 use super::stored::{self, StoredMessage};
-use crate::data::pressure::BudgetReservation;
+use crate::limits::pressure::BudgetReservation;
 use crate::messaging::{EncodedPublish, PendingPublish};
 use futures::FutureExt;
 use quorate_machine::{HandshakeStep, MqttOp, MqttOptions, NewMessage, PublishBatch};

@@ -3,7 +3,7 @@
 
 use super::{Source, query};
 use crate::data::gateway::Gateway;
-use crate::data::host_settings::HostSettings;
+use crate::vhost::host_settings::HostSettings;
 use futures::future::BoxFuture;
 use quorate_consensus::run_blocking;
 use quorate_machine::{

@@ -1,0 +1,4 @@
+//! Reads the delivery options and the AMQP properties of a message.
+
+pub mod amqp_properties;
+pub(crate) mod options;
