@@ -1,10 +1,12 @@
 //! The list of commands, and the option `--output`. Each command declares its own arguments next to its code.
 
-use crate::commands::{
-    backup, bench, binding, cluster, completion, connection, consume, dead_letters, definitions, dev, export,
-    health, import, link, migrate, move_messages, mqtt, permission, policy, producer, profile, prove,
-    publish, queue, quota, read, request, restore, role, search, serve, token, top, topic, trace, user,
-    vhost, webhook,
+use crate::commands::access::{connection, permission, profile, quota, role, token, user};
+use crate::commands::cluster::{self, bench, dev, health, prove, serve, top};
+use crate::commands::completion;
+use crate::commands::messages::{consume, dead_letters, producer, publish, read, request, trace};
+use crate::commands::topology::{binding, mqtt, policy, queue, search, topic, vhost};
+use crate::commands::transfer::{
+    backup, definitions, export, import, link, migrate, move_messages, restore, webhook,
 };
 use crate::connect::clients::ClientArgs;
 use crate::output::{COMMON_OPTIONS, Format};

@@ -5,10 +5,10 @@ use crate::app::environment::warn_about_unknown_variables;
 use crate::app::parse::{Invocation, parse};
 use crate::app::rabbitmq_checks;
 use crate::app::{help, not_found};
-use crate::commands;
-use crate::commands::binding::BindingCommand;
+use crate::commands::access::profile::ProfileCommand;
 use crate::commands::cluster::ClusterCommand;
-use crate::commands::profile::ProfileCommand;
+use crate::commands::topology::binding::BindingCommand;
+use crate::commands::{access, cluster, completion, messages, topology, transfer};
 use crate::output::Output;
 use crate::output::failure::{Exit, Failure};
 use crate::process::runtime::{Work, block_on};
@@ -41,52 +41,52 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
         // `serve` builds its own runtime, with the configured number of threads.
         Command::Serve(args) => {
             warn_about_unknown_variables(output);
-            return commands::serve::run(*args, output);
+            return cluster::serve::run(*args, output);
         }
-        Command::Token(args) => return commands::token::run(args, output),
-        Command::Profile(ProfileCommand::List) => return commands::profile::list(output),
-        Command::Completion(args) => return commands::completion::run(&args, Cli::command(), output),
+        Command::Token(args) => return access::token::run(args, output),
+        Command::Profile(ProfileCommand::List) => return access::profile::list(output),
+        Command::Completion(args) => return completion::run(&args, Cli::command(), output),
         Command::Options => return output.text(help::common_options()),
-        Command::Health(args) => Box::pin(commands::health::run(args, output)),
-        Command::Dev(args) => Box::pin(commands::dev::run(args, output)),
-        Command::Topic(args) => Box::pin(commands::topic::run(args, client()?, output)),
-        Command::Queue(args) => Box::pin(commands::queue::run(args, client()?, output)),
-        Command::Top(args) => Box::pin(commands::top::run(args, output)),
-        Command::Vhost(args) => Box::pin(commands::vhost::run(args, client()?, output)),
-        Command::Binding(BindingCommand::List) => Box::pin(commands::binding::list(client()?, output)),
-        Command::Policy(args) => Box::pin(commands::policy::run(args, client()?, output)),
-        Command::Link(args) => Box::pin(commands::link::run(args, client()?, output)),
-        Command::Mqtt(args) => Box::pin(commands::mqtt::run(args, client()?, output)),
-        Command::Webhook(args) => Box::pin(commands::webhook::run(args, client()?, output)),
+        Command::Health(args) => Box::pin(cluster::health::run(args, output)),
+        Command::Dev(args) => Box::pin(cluster::dev::run(args, output)),
+        Command::Topic(args) => Box::pin(topology::topic::run(args, client()?, output)),
+        Command::Queue(args) => Box::pin(topology::queue::run(args, client()?, output)),
+        Command::Top(args) => Box::pin(cluster::top::run(args, output)),
+        Command::Vhost(args) => Box::pin(topology::vhost::run(args, client()?, output)),
+        Command::Binding(BindingCommand::List) => Box::pin(topology::binding::list(client()?, output)),
+        Command::Policy(args) => Box::pin(topology::policy::run(args, client()?, output)),
+        Command::Link(args) => Box::pin(transfer::link::run(args, client()?, output)),
+        Command::Mqtt(args) => Box::pin(topology::mqtt::run(args, client()?, output)),
+        Command::Webhook(args) => Box::pin(transfer::webhook::run(args, client()?, output)),
         Command::Permission(args) => {
-            Box::pin(commands::permission::run(args, client()?, invocation.typed_vhost(), output))
+            Box::pin(access::permission::run(args, client()?, invocation.typed_vhost(), output))
         }
-        Command::Search(args) => Box::pin(commands::search::run(args, output)),
-        Command::Trace(args) => Box::pin(commands::trace::by_id(args, output)),
-        Command::Status(args) => Box::pin(commands::cluster::run(ClusterCommand::Status(args), None, output)),
-        Command::Quota(args) => Box::pin(commands::quota::run(args, client()?, output)),
-        Command::Producer(args) => Box::pin(commands::producer::run(args, client()?, output)),
-        Command::Connection(args) => Box::pin(commands::connection::run(args, client()?, output)),
-        Command::User(args) => Box::pin(commands::user::run(args, client()?, output)),
-        Command::Role(args) => Box::pin(commands::role::run(args, client()?, output)),
-        Command::Publish(args) => commands::publish::run(args, output),
-        Command::Request(args) => Box::pin(commands::request::run(args, output)),
-        Command::Consume(args) => commands::consume::run(args, output),
-        Command::Redrive(args) => Box::pin(commands::dead_letters::redrive(args, output)),
-        Command::Discard(args) => Box::pin(commands::dead_letters::discard(args, output)),
-        Command::Move(args) => commands::move_messages::run(args, output),
-        Command::Read(args) => commands::read::run(args, output),
-        Command::Cluster(args) => Box::pin(commands::cluster::run(args, invocation.typed_vhost(), output)),
-        Command::Backup(args) => Box::pin(commands::backup::run(args, output)),
-        Command::Restore(args) => Box::pin(commands::restore::run(args, output)),
+        Command::Search(args) => Box::pin(topology::search::run(args, output)),
+        Command::Trace(args) => Box::pin(messages::trace::by_id(args, output)),
+        Command::Status(args) => Box::pin(cluster::run(ClusterCommand::Status(args), None, output)),
+        Command::Quota(args) => Box::pin(access::quota::run(args, client()?, output)),
+        Command::Producer(args) => Box::pin(messages::producer::run(args, client()?, output)),
+        Command::Connection(args) => Box::pin(access::connection::run(args, client()?, output)),
+        Command::User(args) => Box::pin(access::user::run(args, client()?, output)),
+        Command::Role(args) => Box::pin(access::role::run(args, client()?, output)),
+        Command::Publish(args) => messages::publish::run(args, output),
+        Command::Request(args) => Box::pin(messages::request::run(args, output)),
+        Command::Consume(args) => messages::consume::run(args, output),
+        Command::Redrive(args) => Box::pin(messages::dead_letters::redrive(args, output)),
+        Command::Discard(args) => Box::pin(messages::dead_letters::discard(args, output)),
+        Command::Move(args) => transfer::move_messages::run(args, output),
+        Command::Read(args) => messages::read::run(args, output),
+        Command::Cluster(args) => Box::pin(cluster::run(args, invocation.typed_vhost(), output)),
+        Command::Backup(args) => Box::pin(transfer::backup::run(args, output)),
+        Command::Restore(args) => Box::pin(transfer::restore::run(args, output)),
         Command::Definitions(args) => {
-            Box::pin(commands::definitions::run(args, client()?, invocation.typed_vhost(), output))
+            Box::pin(transfer::definitions::run(args, client()?, invocation.typed_vhost(), output))
         }
-        Command::Migrate(args) => Box::pin(commands::migrate::run(args, invocation.typed_vhost(), output)),
-        Command::Export(args) => commands::export::run(args, output),
-        Command::Import(args) => commands::import::run(args, output),
-        Command::Bench(args) => commands::bench::run(args, output),
-        Command::Prove(args) => commands::prove::run(args, output),
+        Command::Migrate(args) => Box::pin(transfer::migrate::run(args, invocation.typed_vhost(), output)),
+        Command::Export(args) => transfer::export::run(args, output),
+        Command::Import(args) => transfer::import::run(args, output),
+        Command::Bench(args) => cluster::bench::run(args, output),
+        Command::Prove(args) => cluster::prove::run(args, output),
     };
     block_on(
         None,

@@ -10,7 +10,7 @@ import tomllib
 
 # Created by the user or by a Helm hook, so not part of the release.
 EXTERNAL_SECRETS = {"quorate-admin", "quorate-definitions", "shop-links"}
-# A node exits within this many seconds of SIGTERM (crates/cli/src/commands/serve.rs).
+# A node exits within this many seconds of SIGTERM (crates/cli/src/commands/cluster/serve.rs).
 STOP_SECONDS = 10
 QUANTITY = re.compile(r"^(?:0|[1-9]\d*)(?:\.\d+)?(m|k|M|G|T|Ki|Mi|Gi|Ti)?$")
 SCALE = {None: 1, "m": 1e-3, "k": 1e3, "M": 1e6, "G": 1e9, "T": 1e12} | {

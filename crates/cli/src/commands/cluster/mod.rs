@@ -1,12 +1,21 @@
-//! `quorate cluster`: sets up a cluster, shows its status, and adds, removes, drains and rebalances its nodes.
+//! The commands that run, manage, watch and test the nodes of a cluster.
+//!
+//! This file has `quorate cluster`, which sets up a cluster, shows its status, and adds, removes, drains and rebalances its nodes.
 
+mod authority;
+pub(crate) mod bench;
+pub(crate) mod dev;
 mod drain;
+pub(crate) mod health;
 mod membership;
+pub(crate) mod prove;
 mod rebuild;
 mod recover;
 mod replicas;
+pub(crate) mod serve;
 mod setup;
 mod status;
+pub(crate) mod top;
 
 use crate::connect::clients::ClientArgs;
 use crate::output::Output;

@@ -2,7 +2,7 @@
 
 use super::host::Host;
 use super::node::{DIRECTORY_PREFIX, Node, Role};
-use crate::commands::authority::{Authority, CertifiedKey};
+use crate::commands::cluster::authority::{Authority, CertifiedKey};
 use crate::output::failure::Failure;
 use crate::process::secrets::{self, PRIVATE, write_new};
 use std::fs::{self, Permissions};

@@ -4,7 +4,7 @@ mod directory;
 mod host;
 mod node;
 
-use crate::commands::authority::NODE_VALIDITY_DAYS;
+use crate::commands::cluster::authority::NODE_VALIDITY_DAYS;
 use crate::output::failure::Failure;
 use crate::output::{Output, counted};
 use clap::Args;

@@ -1,6 +1,6 @@
 //! `quorate producer`: lists, shows and deletes producers, which are named publishers with sequence numbers.
 
-use super::time;
+use crate::commands::time;
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output};

@@ -3,7 +3,7 @@
 mod create;
 mod show;
 
-pub(super) use show::{document, summary};
+pub(crate) use show::{document, summary};
 
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;

@@ -3,8 +3,9 @@
 use super::binding::bindings_document;
 use super::consumer_clients::ConsumerClients;
 use crate::commands::queue_state::current_state;
-use crate::commands::setting_output::{policies_cell, settings_text, with_settings};
-use crate::commands::{link, time};
+use crate::commands::time;
+use crate::commands::topology::setting_output::{policies_cell, settings_text, with_settings};
+use crate::commands::transfer::link;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output, counted};
 use quorate_client::{Client, syntax, v1};

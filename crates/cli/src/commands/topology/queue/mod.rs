@@ -12,7 +12,7 @@ mod settings;
 mod show;
 mod stream;
 
-use super::inspect::{self, PeekArgs};
+use crate::commands::messages::inspect::{self, PeekArgs};
 use crate::connect::clients::ClientArgs;
 use crate::output::counters::{counters_of, unsettled};
 use crate::output::failure::Failure;
@@ -167,7 +167,7 @@ pub(crate) enum QueueCommand {
 pub(crate) async fn run(command: QueueCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
     // Wrong usage is reported even if no node is reachable.
     if matches!(&command, QueueCommand::Configure(change) if change.is_empty()) {
-        return Err(super::configure::nothing_to_change("queue"));
+        return Err(crate::commands::configure::nothing_to_change("queue"));
     }
     let client = args.connect().await?;
     match command {

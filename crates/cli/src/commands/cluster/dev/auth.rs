@@ -1,6 +1,6 @@
 //! The certificates and the password of `quorate dev --auth`.
 
-use crate::commands::authority::Authority;
+use crate::commands::cluster::authority::Authority;
 use crate::output::failure::Failure;
 use crate::process::secrets;
 use quorate_client::{Client, ClientOptions, Credentials};

@@ -1,6 +1,6 @@
 //! `quorate policy`: manages the policies and operator policies of a virtual host.
 
-use super::configure::{Confirmation, suggest_yes};
+use crate::commands::configure::{Confirmation, suggest_yes};
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output, counted};

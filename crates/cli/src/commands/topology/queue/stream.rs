@@ -1,6 +1,6 @@
 //! Lets the commands for queues work on a stream, which is stored as a topic.
 
-use crate::commands::topic;
+use crate::commands::topology::topic;
 use crate::output::Output;
 use crate::output::failure::Failure;
 use quorate_client::{Client, Reason};

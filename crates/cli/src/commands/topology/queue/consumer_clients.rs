@@ -1,6 +1,7 @@
 //! Finds the client behind each consumer of a queue, for `quorate queue describe`.
 
-use crate::commands::{connection, time};
+use crate::commands::access::connection;
+use crate::commands::time;
 use quorate_client::{Client, v1};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -300,7 +300,7 @@ async fn describe_unrouted(client: &Client, destination: &Destination) -> String
 }
 
 /// The error for messages that their topic has discarded. `which` names them, with a verb.
-pub(super) fn not_stored(which: &str, topic: &str) -> Failure {
+pub(crate) fn not_stored(which: &str, topic: &str) -> Failure {
     let text = format!("{which} not stored, because no queue matched and topic {topic} has no retention");
     Failure::Refused(Refusal::new(Reason::Unroutable, text))
 }

@@ -5,7 +5,7 @@
 //! `--topic`, `--routing-key`, `--limit` or `--dry-run`, the commands therefore peek at the dead letters and select them
 //! locally.
 
-use super::time;
+use crate::commands::time;
 use crate::connect::clients::ClientArgs;
 use crate::connect::peeker::Peeker;
 use crate::output::failure::Failure;

@@ -1,8 +1,8 @@
 //! `quorate queue peek`: lists the unsettled messages of one queue, without changing their state.
 
-use super::choices::{Choices, one_of, word_for};
 use super::dead_letters::{dead_letter_cause, has_only_queued_dead_letters};
-use super::time;
+use crate::commands::choices::{Choices, one_of, word_for};
+use crate::commands::time;
 use crate::connect::peeker::Peeker;
 use crate::output::Output;
 use crate::output::failure::Failure;
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 #[derive(Args, Debug)]
 pub(crate) struct PeekArgs {
     /// Queue or stream to inspect.
-    pub(super) queue: String,
+    pub(crate) queue: String,
     /// Start at this position.
     #[arg(long, value_name = "N", default_value_t = 0)]
     position: u64,
@@ -61,7 +61,7 @@ const STATES: Choices<v1::PeekState> = &[
     ),
 ];
 
-pub(super) async fn peek(client: &Client, args: &PeekArgs, output: Output) -> Result<(), Failure> {
+pub(crate) async fn peek(client: &Client, args: &PeekArgs, output: Output) -> Result<(), Failure> {
     let wants_dead_letters = args.state.contains(&v1::PeekState::Dead);
 
     let mut shown = show_matching(client, args, &args.state, |_| true, output).await?;
@@ -126,7 +126,7 @@ async fn show_matching(
 }
 
 /// Shows the messages that the topic of a stream retains. They are all ready, and their offsets are their positions.
-pub(super) async fn peek_stream(
+pub(crate) async fn peek_stream(
     client: &Client,
     topic: &str,
     args: &PeekArgs,

@@ -6,7 +6,7 @@ use super::host::{Host, LinkOptions, Source, link_definition, link_name};
 use super::leftovers;
 use super::plan::{Plan, exceptions};
 use super::snapshot::{Freshness, HostSnapshot, Snapshot};
-use crate::commands::definitions::{COLUMNS, check_complete};
+use crate::commands::transfer::definitions::{COLUMNS, check_complete};
 use crate::output::failure::{Exit, Failure};
 use crate::output::table_of;
 use crate::output::{Output, counted};

@@ -1,8 +1,8 @@
 //! `quorate queue create`: creates a queue or a stream, together with its first binding.
 
 use super::binding::bindings_document;
-use crate::commands::setting_args::{NewQueueArgs, SettingArgs};
-use crate::commands::setting_output::note_ineffective;
+use crate::commands::topology::setting_args::{NewQueueArgs, SettingArgs};
+use crate::commands::topology::setting_output::note_ineffective;
 use crate::output::Output;
 use crate::output::failure::Failure;
 use clap::Args;

@@ -1,7 +1,7 @@
 //! `quorate connection`: lists and closes client connections.
 
-use super::choices::{Choices, one_of};
-use super::time;
+use crate::commands::choices::{Choices, one_of};
+use crate::commands::time;
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output};
@@ -108,7 +108,7 @@ pub(crate) async fn run(command: ConnectionCommand, args: ClientArgs, output: Ou
 }
 
 /// Reads all pages. Returns the connections, and the nodes that did not answer.
-pub(super) async fn list_all(
+pub(crate) async fn list_all(
     client: &Client,
     filter: v1::ListConnectionsRequest,
 ) -> Result<(Vec<v1::ClientConnection>, BTreeSet<u64>), CallError> {

@@ -1,6 +1,6 @@
 //! `quorate token`: creates Ed25519 signing keys, and signs and decodes JSON Web Tokens. Works without a cluster.
 
-use super::time;
+use crate::commands::time;
 use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::process::secrets;

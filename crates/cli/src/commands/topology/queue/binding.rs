@@ -3,7 +3,7 @@
 
 use super::stream::or_stream;
 use crate::commands::choices::{Choices, one_of, word_for};
-use crate::commands::topic::{add_forwarding, remove_forwarding};
+use crate::commands::topology::topic::{add_forwarding, remove_forwarding};
 use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::output::message_text::parse_header;
@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 // The condition of a binding to a queue or to a topic.
 #[derive(Args, Debug)]
-pub(in crate::commands) struct ConditionArgs {
+pub(in crate::commands::topology) struct ConditionArgs {
     /// Filter for routing keys [default: '#', or the empty key of an exchange without patterns].
     filter: Option<String>,
     /// How the filter is compared with a routing key.
@@ -37,7 +37,7 @@ const FILTER_KINDS: Choices<v1::FilterKind> = &[
 
 impl ConditionArgs {
     /// The binding that an AMQP client would get, with the kind of filter and the headers that were given.
-    pub(in crate::commands) async fn binding(
+    pub(in crate::commands::topology) async fn binding(
         &self,
         client: &Client,
         topic: &str,
@@ -64,7 +64,7 @@ impl ConditionArgs {
 }
 
 /// The word for a kind of filter in JSON output.
-pub(in crate::commands) fn filter_kind_word(kind: v1::FilterKind) -> &'static str {
+pub(in crate::commands::topology) fn filter_kind_word(kind: v1::FilterKind) -> &'static str {
     word_for(FILTER_KINDS, kind)
 }
 
@@ -163,7 +163,7 @@ fn report(verb: &str, binding: &v1::Binding, output: Output) -> Result<(), Failu
 }
 
 /// Returns the bindings of a topic or queue as a JSON array.
-pub(in crate::commands) fn bindings_document(bindings: &[v1::Binding]) -> Value {
+pub(in crate::commands::topology) fn bindings_document(bindings: &[v1::Binding]) -> Value {
     bindings.iter().map(document).collect()
 }
 
@@ -179,7 +179,10 @@ fn document(binding: &v1::Binding) -> Value {
 }
 
 /// Adds a header filter to the JSON form of its binding.
-pub(in crate::commands) fn with_headers(mut document: Value, required: Option<&v1::HeaderMatch>) -> Value {
+pub(in crate::commands::topology) fn with_headers(
+    mut document: Value,
+    required: Option<&v1::HeaderMatch>,
+) -> Value {
     let Some(required) = required else { return document };
 
     let strings =

@@ -1,10 +1,10 @@
 //! `quorate topic`: creates, describes, configures, binds and deletes topics, and cancels scheduled messages.
 
-use super::configure::{Confirmation, nothing_to_change, suggest_yes};
 use super::queue::binding::{ConditionArgs, bindings_document, filter_kind_word, with_headers};
 use super::setting_args::{NewTopicArgs, SettingArgs, TopicChangeArgs};
 use super::setting_output::{note_ineffective, policies_cell, settings_text, with_settings};
-use super::trace::{self, OffsetArgs};
+use crate::commands::configure::{Confirmation, nothing_to_change, suggest_yes};
+use crate::commands::messages::trace::{self, OffsetArgs};
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output, counted};
@@ -252,7 +252,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         format!(
             "\nunrouted key {} at {}",
             syntax::format_routing_key(name, &key.routing_key),
-            super::time::format_seconds(key.at_ms)
+            crate::commands::time::format_seconds(key.at_ms)
         )
     }));
     text += &format!("\nretention    {}", format_retention(&topic));

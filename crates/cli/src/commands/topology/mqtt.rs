@@ -1,6 +1,6 @@
 //! `quorate mqtt`: shows and deletes the sessions and retained messages of MQTT clients.
 
-use super::time::format_seconds;
+use crate::commands::time::format_seconds;
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output, counted, insert_bytes_field, table_of};

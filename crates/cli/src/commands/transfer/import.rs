@@ -4,7 +4,7 @@
 //! assigns the same numbers, so the cluster recognizes the lines that it has already stored. A refused line keeps its
 //! number, so a repeated import continues with that line.
 
-use super::publish::not_stored;
+use crate::commands::messages::publish::not_stored;
 use crate::connect::clients::ClientArgs;
 use crate::output::Output;
 use crate::output::failure::Failure;

@@ -1,8 +1,8 @@
 //! `quorate queue configure`.
 
 use crate::commands::configure::{Confirmation, suggest_yes};
-use crate::commands::setting_args::QueueChangeArgs;
-use crate::commands::setting_output::note_ineffective;
+use crate::commands::topology::setting_args::QueueChangeArgs;
+use crate::commands::topology::setting_output::note_ineffective;
 use crate::output::Output;
 use crate::output::failure::Failure;
 use clap::Args;

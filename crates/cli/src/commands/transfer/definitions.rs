@@ -1,6 +1,6 @@
 //! `quorate definitions`: exports and imports everything except messages.
 
-use super::configure::suggest_yes;
+use crate::commands::configure::suggest_yes;
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output, counted, table_of};

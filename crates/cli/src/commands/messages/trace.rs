@@ -1,7 +1,7 @@
 //! `quorate trace` and `quorate topic trace`: tell what has happened to a message.
 
 use super::inspect::print_amqp_lines;
-use super::time::format_millis;
+use crate::commands::time::format_millis;
 use crate::connect::clients::ClientArgs;
 use crate::output::Output;
 use crate::output::failure::Failure;
@@ -69,7 +69,7 @@ pub(crate) async fn by_id(args: TraceArgs, output: Output) -> Result<(), Failure
     print(&found, output)
 }
 
-pub(super) async fn by_offset(
+pub(crate) async fn by_offset(
     client: &Client,
     OffsetArgs { topic, offset }: OffsetArgs,
     output: Output,

@@ -119,5 +119,5 @@ pub(super) fn exceptions(objects: &[v1::ImportedObject]) -> Option<String> {
     let exceptions: Vec<_> =
         objects.iter().filter(|object| object.action != "create" || !object.detail.is_empty()).collect();
 
-    (!exceptions.is_empty()).then(|| table_of(crate::commands::definitions::COLUMNS, exceptions))
+    (!exceptions.is_empty()).then(|| table_of(crate::commands::transfer::definitions::COLUMNS, exceptions))
 }
