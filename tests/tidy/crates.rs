@@ -27,6 +27,7 @@ pub const ALL: &[&str] = &[
     "dashboard",
     "processes",
     "bench",
+    "prove",
     "cli",
     "fuzz",
     "tests",
@@ -73,7 +74,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     // Manages arbitrary processes from outside. It only knows the command line that starts a node.
     ("processes", &[]),
     ("bench", &["types", "amqp", "mqtt", "client", "processes"]),
-    ("cli", &["types", "topology", "amqp", "mqtt", "node", "client", "dashboard", "processes", "bench"]),
+    ("prove", &["types", "topology", "amqp", "mqtt", "client", "processes"]),
+    ("cli", &["types", "topology", "node", "client", "dashboard", "processes", "bench", "prove"]),
     // Helpers shared by fuzz targets, independent of the formats under test.
     ("fuzz", &[]),
     ("tests", ALL),

@@ -2,6 +2,7 @@
 
 use crate::changes::ChangeSession;
 use crate::channel::Channel;
+use crate::entropy::FixedFirstEntropy;
 use crate::error::{CallError, ConnectError};
 use crate::nodes::{Nodes, is_final, unavailable};
 use crate::options::ClientOptions;
@@ -58,6 +59,23 @@ impl Client {
     pub fn new(nodes: &[impl AsRef<str>], options: ClientOptions) -> Result<Self, ConnectError> {
         let nodes = Nodes::new(nodes, &options, RequestSecrets::WithoutPasswords)?;
         Ok(Self::from_nodes(nodes, Arc::new(options)))
+    }
+
+    /// Creates a client whose first call goes to the node at `index`, and fails over to the other nodes. Later calls and
+    /// streams start at pseudo-random nodes.
+    ///
+    /// This is meant for load generators. It replaces [`ClientOptions::entropy`] with a generator whose seed is `index`, so
+    /// clients with the same index also draw the same IDs.
+    ///
+    /// # Errors
+    /// [`ConnectError`] as for [`Client::new`].
+    pub fn starting_at(
+        nodes: &[impl AsRef<str>],
+        index: usize,
+        options: ClientOptions,
+    ) -> Result<Self, ConnectError> {
+        let entropy = Arc::new(FixedFirstEntropy::new(index as u64));
+        Self::new(nodes, ClientOptions { entropy, ..options })
     }
 
     /// Creates a client for a node that runs in this process. This opens no socket and spawns no task.

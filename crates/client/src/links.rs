@@ -70,7 +70,7 @@ impl Client {
     /// described.
     pub async fn messages_of_link(&self, link: &v1::Link) -> Option<u64> {
         let counters = self.describe_queue(&link.source_queue).await.ok()?.queue?.counters?;
-        Some(counters.ready + counters.leased + counters.delayed)
+        Some(counters.unsettled())
     }
 
     /// Pauses, resumes or restarts a link.

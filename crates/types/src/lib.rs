@@ -17,6 +17,7 @@ pub mod mqtt;
 mod name;
 mod name_pattern;
 mod parts;
+mod random;
 mod refusal;
 mod rope;
 mod selector;
@@ -45,6 +46,7 @@ pub use name::{
 };
 pub use name_pattern::NamePattern;
 pub use parts::Parts;
+pub use random::SplitMix64;
 pub use refusal::{Kind, Reason, Refusal};
 pub use rope::Rope;
 pub use selector::{HeaderMatch, HeaderMatchError, MatchRule, Selector};

@@ -33,6 +33,7 @@ mod net;
 mod parse;
 mod peer_convert;
 mod ping;
+mod queue_counters;
 mod queue_health;
 mod quorum;
 mod settings;

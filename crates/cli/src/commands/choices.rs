@@ -1,6 +1,6 @@
 //! Options that take one word from a fixed list, such as `--match any`.
 //!
-//! The words stand for values of protobuf enums, which cannot derive clap's `ValueEnum`.
+//! The words stand for values of enums from other crates, which do not derive clap's `ValueEnum`.
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 

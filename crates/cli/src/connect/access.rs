@@ -4,7 +4,9 @@ use crate::output::COMMON_OPTIONS;
 use crate::output::failure::Failure;
 use crate::process::secrets;
 use clap::Args;
-use quorate_client::{ClientFiles, ClientOptions, ClientTls, Credentials, CredentialsError, KeyFiles};
+use quorate_client::{
+    Client, ClientFiles, ClientOptions, ClientTls, Credentials, CredentialsError, KeyFiles,
+};
 use std::path::PathBuf;
 
 /// The certificates and credentials of a command.
@@ -65,7 +67,7 @@ impl AccessArgs {
     }
 
     /// Returns the same options as arguments for a child process.
-    fn arguments(&self) -> Vec<String> {
+    pub(crate) fn arguments(&self) -> Vec<String> {
         let paths = [
             ("ca", &self.ca),
             ("cert", &self.cert),
@@ -86,20 +88,22 @@ impl AccessArgs {
 pub(crate) struct ClusterTarget {
     /// Client addresses of the nodes.
     pub(crate) nodes: Vec<String>,
-    /// Options for clients in this process.
-    pub(crate) options: ClientOptions,
-    /// The same options as arguments for child processes.
-    pub(crate) arguments: Vec<String>,
+    options: ClientOptions,
 }
 
 impl ClusterTarget {
     /// Creates a target that uses the certificates and credentials in `access`.
     pub(crate) fn new(nodes: Vec<String>, access: &AccessArgs) -> Result<Self, Failure> {
-        Ok(Self { nodes, options: access.options()?, arguments: access.arguments() })
+        Ok(Self { nodes, options: access.options()? })
     }
 
     /// Creates a target for a local cluster without TLS or authentication.
     pub(crate) fn without_auth(nodes: Vec<String>) -> Self {
-        Self { nodes, options: ClientOptions::default(), arguments: Vec::new() }
+        Self { nodes, options: ClientOptions::default() }
+    }
+
+    /// Returns a client that connects first to the node at `index`.
+    pub(crate) fn client(&self, index: usize) -> Result<Client, Failure> {
+        Ok(Client::starting_at(&self.nodes, index, self.options.clone())?)
     }
 }

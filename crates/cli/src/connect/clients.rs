@@ -1,16 +1,13 @@
 //! The common options for connecting to a cluster, and the clients that commands create from them.
 
-use crate::connect::access::{AccessArgs, ClusterTarget};
+use crate::connect::access::AccessArgs;
 use crate::output::COMMON_OPTIONS;
 use crate::output::failure::Failure;
 use crate::process::default_user;
-use crate::process::random::SplitMix64;
 use clap::{Args, Command};
-use parking_lot::Mutex;
 use quorate_client::{Client, ClientOptions, Credentials};
 use quorate_node::DefaultUser;
-use quorate_types::{Entropy, VhostName};
-use std::sync::Arc;
+use quorate_types::VhostName;
 use std::time::Duration;
 
 const LOCAL_NODES: &str = "127.0.0.1:7411,127.0.0.1:7412,127.0.0.1:7413";
@@ -89,24 +86,5 @@ impl ClientArgs {
             options.credentials = Credentials::password(&user.name, &user.password).ok();
         }
         Ok(Client::new(&self.nodes, options)?)
-    }
-}
-
-/// Returns a client whose first call goes to the node at `index`, and fails over to the other nodes. Later calls and
-/// streams start at pseudo-random nodes.
-pub(crate) fn client_starting_at(cluster: &ClusterTarget, index: usize) -> Result<Client, Failure> {
-    let first = index as u64;
-    let entropy = Arc::new(FixedFirstEntropy(Mutex::new((Some(first), SplitMix64::new(first)))));
-    Ok(Client::new(&cluster.nodes, ClientOptions { entropy, ..cluster.options.clone() })?)
-}
-
-/// A source of randomness whose first value is fixed. A client draws a value to choose the first node of each call or
-/// stream.
-struct FixedFirstEntropy(Mutex<(Option<u64>, SplitMix64)>);
-
-impl Entropy for FixedFirstEntropy {
-    fn next_u64(&self) -> u64 {
-        let mut state = self.0.lock();
-        state.0.take().unwrap_or_else(|| state.1.next_u64())
     }
 }

@@ -10,6 +10,7 @@ use quorate_node::{
     DiskOpenError, EnvironmentError, ExposureError, IdentityError, RecoveryError, StartError, TlsError,
 };
 use quorate_processes::{PortsError, ProcessError};
+use quorate_prove::ProveError;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use thiserror::Error;
@@ -333,6 +334,22 @@ impl From<BenchError<QuorateError>> for Failure {
                 error.into()
             }
             other => Self::Bench(other),
+        }
+    }
+}
+
+impl From<ProveError> for Failure {
+    fn from(error: ProveError) -> Self {
+        match error {
+            ProveError::NoNode => Self::Usage(error.to_string()),
+            ProveError::Connect(error) => error.into(),
+            ProveError::Call(error) => error.into(),
+            ProveError::Publish(error) => error.into(),
+            ProveError::Consume(error) => error.into(),
+            ProveError::NotSubscribed { .. } => Self::Inconclusive(error.to_string()),
+            ProveError::Process(error) => error.into(),
+            ProveError::FaultLog { path, source } => Self::Directory { path, source },
+            ProveError::OwnProgram(source) => Self::Runtime { source },
         }
     }
 }

@@ -6,7 +6,6 @@
 //! and pipes receive the exact bytes.
 
 pub(crate) mod config_failure;
-pub(crate) mod counters;
 pub(crate) mod failure;
 pub(crate) mod json_line;
 pub(crate) mod line_ranges;

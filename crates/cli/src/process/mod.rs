@@ -3,7 +3,6 @@
 pub(crate) mod default_user;
 pub(crate) mod input;
 pub(crate) mod output_file;
-pub(crate) mod random;
 pub(crate) mod runtime;
 pub(crate) mod secrets;
 pub(crate) mod signals;

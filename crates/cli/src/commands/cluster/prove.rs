@@ -1,17 +1,19 @@
-//! `quorate prove`: checks the delivery guarantees under load and faults. The test itself is in [`crate::prove`].
+//! `quorate prove`: checks the delivery guarantees under load and faults. The test itself is in [`quorate_prove`].
 
+use crate::commands::choices::{Choices, one_of};
 use crate::connect::access::{AccessArgs, ClusterTarget};
-use crate::connect::clients::client_starting_at;
 use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::process::runtime::Work;
 use crate::process::signals::Signals;
 use crate::process::temp_cluster::TempCluster;
-use crate::prove::{Nemesis, Protocol, Report, Trial, TrialOptions, work};
 use clap::Args;
+use indicatif::ProgressBar;
 use quorate_client::OsEntropy;
+use quorate_prove::{Cluster, Nemesis, Progress, Protocol, Report, Trial, TrialOptions, work};
 use quorate_types::Entropy;
 use std::path::PathBuf;
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// Disables the free disk space limit, so that a nearly full disk cannot stop the test. That limit has its own tests.
@@ -34,12 +36,18 @@ Examples:
   quorate prove --nodes 10.0.0.1:7411,10.0.0.2:7411,10.0.0.3:7411
                                                     audit a running cluster; nothing is killed";
 
+const PROTOCOLS: Choices<Protocol> = &[
+    ("grpc", Protocol::Grpc, "Quorate's own protocol"),
+    ("amqp", Protocol::Amqp, "AMQP 0-9-1, with confirms and transactions"),
+    ("mqtt", Protocol::Mqtt, "MQTT 5, with QoS 1 and 2, persistent sessions and wills"),
+];
+
 /// The arguments of `quorate prove`.
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ProveArgs {
     #[command(flatten)]
-    options: TrialOptions,
+    options: TrialArgs,
     /// Seed that determines the faults [default: random].
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
@@ -61,6 +69,38 @@ pub(crate) struct ProveArgs {
     access: AccessArgs,
 }
 
+/// The load and duration of a trial.
+#[derive(Args, Clone, Copy, Debug)]
+struct TrialArgs {
+    /// How long to publish and inject faults.
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = quorate_client::syntax::parse_duration)]
+    duration: Duration,
+    /// How publishers and consumers connect.
+    #[arg(long, default_value = "grpc", value_parser = one_of(PROTOCOLS))]
+    protocol: Protocol,
+    /// Also check that workers move each message exactly once.
+    ///
+    /// Workers publish each message to another topic and ack it in the same commit. They are killed at random.
+    #[arg(long)]
+    exactly_once: bool,
+    /// Number of publishers, each with its own client and session.
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    publishers: u32,
+    /// Messages per second, over all publishers.
+    #[arg(long, value_name = "N", default_value_t = 2_000)]
+    rate: u32,
+    /// Message size in bytes.
+    #[arg(long, value_name = "BYTES", default_value_t = 256)]
+    message_bytes: usize,
+}
+
+impl From<TrialArgs> for TrialOptions {
+    fn from(args: TrialArgs) -> Self {
+        let TrialArgs { duration, protocol, exactly_once, publishers, rate, message_bytes } = args;
+        Self { duration, protocol, exactly_once, publishers, rate, message_bytes }
+    }
+}
+
 /// Runs the command.
 pub(crate) fn run(args: ProveArgs, output: Output) -> Work<'static> {
     Box::pin(execute(args, output))
@@ -69,7 +109,7 @@ pub(crate) fn run(args: ProveArgs, output: Output) -> Work<'static> {
 async fn execute(args: ProveArgs, output: Output) -> Result<(), Failure> {
     if let [queue, topic] = &args.worker[..] {
         let target = ClusterTarget::new(args.nodes.clone(), &args.access)?;
-        return work(&client_starting_at(&target, 0)?, queue, topic).await;
+        return Ok(work(&target.client(0)?, queue, topic).await?);
     }
 
     check_protocol(&args)?;
@@ -103,15 +143,15 @@ async fn prove(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     let mut cluster = TempCluster::start(3, args.dir.as_deref(), NODE_ARGUMENTS).await?;
     spinner.finish_and_clear();
     let directory = cluster.directory.path().to_owned();
-    let target = ClusterTarget::without_auth(cluster.processes.addresses());
+    let target = Cluster { nodes: cluster.processes.addresses(), ..Cluster::default() };
     let addresses = match args.options.protocol {
         Protocol::Grpc => Vec::new(),
         Protocol::Amqp => cluster.processes.amqp_addresses(),
         Protocol::Mqtt => cluster.processes.mqtt_addresses(),
     };
-    let trial = Trial::new(args.options, target, addresses, output);
+    let trial = Trial::new(args.options.into(), target, addresses);
     let nemesis = Nemesis::new(&mut cluster.processes, seed, &directory)?;
-    let report = trial.run(Some(nemesis), seed, Some(&directory)).await;
+    let report = trial.run(Some(nemesis), seed, Some(&directory), &mut ProgressDisplay::new(output)).await;
     let keep = args.keep || !report.as_ref().is_ok_and(|r| r.passed);
     if let Some(kept_directory) = cluster.stop(keep).await? {
         output.note(format!("data, logs and faults.log are in {}", kept_directory.display()));
@@ -127,9 +167,14 @@ async fn audit(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     // The directory is only for the workers' logs, so it is optional: the container image has no writable temporary
     // directory.
     let directory = TempDir::with_prefix("quorate-prove-").ok();
-    let target = ClusterTarget::new(args.nodes.clone(), &args.access)?;
-    let trial = Trial::new(args.options, target, Vec::new(), output);
-    let report = trial.run(None, OsEntropy.next_u64(), directory.as_ref().map(TempDir::path)).await?;
+    let target = Cluster {
+        nodes: args.nodes.clone(),
+        options: args.access.options()?,
+        worker_arguments: args.access.arguments(),
+    };
+    let trial = Trial::new(args.options.into(), target, Vec::new());
+    let logs = directory.as_ref().map(TempDir::path);
+    let report = trial.run(None, OsEntropy.next_u64(), logs, &mut ProgressDisplay::new(output)).await?;
     if !args.keep && report.passed {
         trial.clean_up().await?;
     }
@@ -150,4 +195,45 @@ fn print_verdict(report: &Report, output: Output) -> Result<(), Failure> {
     }
     output.note("\nAll checks passed.");
     Ok(())
+}
+
+/// Shows the current step of a trial as a bar or a spinner. Dropping the display clears it.
+struct ProgressDisplay {
+    output: Output,
+    bar: ProgressBar,
+}
+
+impl ProgressDisplay {
+    fn new(output: Output) -> Self {
+        Self { output, bar: ProgressBar::hidden() }
+    }
+}
+
+impl Progress for ProgressDisplay {
+    fn begin_step(&mut self, text: &str, duration: Option<Duration>) {
+        self.bar = match duration {
+            Some(duration) => self.output.bar(milliseconds(duration), text),
+            None => self.output.spinner(text),
+        };
+    }
+
+    fn set_text(&mut self, text: &str) {
+        self.bar.set_message(text.to_owned());
+    }
+
+    fn set_elapsed(&mut self, elapsed: Duration) {
+        self.bar.set_position(milliseconds(elapsed));
+    }
+
+    fn end_step(&mut self) {
+        self.bar.finish_and_clear();
+    }
+
+    fn note(&mut self, text: &str) {
+        self.output.note(text);
+    }
+}
+
+fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -4,7 +4,6 @@ mod idle;
 mod overload;
 
 use crate::connect::access::{AccessArgs, ClusterTarget};
-use crate::connect::clients::client_starting_at;
 use crate::output::failure::Failure;
 use crate::output::{Output, table};
 use crate::process::runtime::Work;
@@ -153,7 +152,7 @@ fn requested_load(args: &BenchArgs) -> Load {
 
 /// Creates the topics and queues of `load`, measures the load, and deletes them again.
 async fn measure_load(load: &Load, cluster: &ClusterTarget, output: Output) -> Result<Report, Failure> {
-    let clients = (0..cluster.nodes.len()).map(|i| client_starting_at(cluster, i));
+    let clients = (0..cluster.nodes.len()).map(|i| cluster.client(i));
     let target = Quorate::new(clients.collect::<Result<Vec<_>, _>>()?);
     let is_message_count = matches!(load.until, StopCondition::Messages(_));
     let length = match load.until {

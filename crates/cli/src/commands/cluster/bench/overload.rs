@@ -2,7 +2,6 @@
 
 use super::{BenchArgs, measure_load, requested_load, with_cluster};
 use crate::connect::access::ClusterTarget;
-use crate::connect::clients::client_starting_at;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output, table_of};
 use quorate_bench::{FloodStats, Load, Pace, StopCondition};
@@ -74,7 +73,7 @@ async fn overload(
         pace: Pace::Flood { per_second },
         ..requested_load(args)
     };
-    let client = client_starting_at(cluster, 0)?;
+    let client = cluster.client(0)?;
     let before = sample_memory(&client).await;
     let mut memory_peaks = [MemoryByNode::new(), MemoryByNode::new()];
     let flood_report = tokio::select! {

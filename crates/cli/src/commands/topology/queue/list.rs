@@ -2,7 +2,6 @@
 
 use crate::commands::choices::{Choices, one_of};
 use crate::output::Output;
-use crate::output::counters::unsettled;
 use crate::output::failure::Failure;
 use clap::Args;
 use quorate_client::Client;
@@ -116,7 +115,7 @@ fn rank(queue: &v1::Queue, order: QueueOrder) -> u64 {
     match order {
         QueueOrder::Unspecified => 0,
         QueueOrder::Oldest => queue.oldest_due_ms.unwrap_or(u64::MAX),
-        QueueOrder::Unsettled => u64::MAX - unsettled(&queue.counters.unwrap_or_default()),
+        QueueOrder::Unsettled => u64::MAX - queue.counters.unwrap_or_default().unsettled(),
     }
 }
 

@@ -14,7 +14,6 @@ mod stream;
 
 use crate::commands::messages::inspect::{self, PeekArgs};
 use crate::connect::clients::ClientArgs;
-use crate::output::counters::{counters_of, unsettled};
 use crate::output::failure::Failure;
 use crate::output::{Output, counted};
 use binding::Binding;
@@ -238,8 +237,8 @@ async fn delete(client: &Client, name: &str, yes: bool, output: Output) -> Resul
 
 /// Refuses to delete a queue that has unsettled messages or dead letters.
 async fn check_empty(client: &Client, name: &str) -> Result<(), Failure> {
-    let counters = counters_of(&client.describe_queue(name).await?);
-    let amounts = [(unsettled(&counters), "unsettled message"), (counters.dead, "dead letter")];
+    let counters = client.describe_queue(name).await?.counters();
+    let amounts = [(counters.unsettled(), "unsettled message"), (counters.dead, "dead letter")];
     let contents: Vec<String> =
         amounts.iter().filter(|(count, _)| *count > 0).map(|(count, noun)| counted(*count, noun)).collect();
     if contents.is_empty() {

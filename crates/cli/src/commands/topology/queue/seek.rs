@@ -3,7 +3,6 @@
 //! After a seek, the cluster routes the retained messages of each bound topic to the queue again. This
 //! is called a backfill.
 
-use crate::output::counters::{counters_of, unsettled};
 use crate::output::failure::Failure;
 use crate::output::{Output, counted};
 use quorate_client::syntax::Command;
@@ -51,7 +50,7 @@ pub(super) async fn run(
     timeout: Duration,
     output: Output,
 ) -> Result<(), Failure> {
-    let routed_before = counters_of(&client.describe_queue(name).await?).routed;
+    let routed_before = client.describe_queue(name).await?.counters().routed;
     let purged = client.seek_queue(name, to).await?;
     let mut current = client.describe_queue(name).await?;
     let goal = Goal { routed_before, backfill_ends: current.backfills.clone() };
@@ -73,7 +72,7 @@ pub(super) async fn run(
         current = client.describe_queue(name).await?;
     }
     spinner.finish_and_clear();
-    let unsettled = unsettled(&counters_of(&current));
+    let unsettled = current.counters().unsettled();
     let paused = current.backfills.iter().filter(|backfill| backfill.paused);
     let unrouted: u64 = paused.map(|backfill| backfill.next_offset.saturating_sub(backfill.offset)).sum();
 
@@ -101,9 +100,9 @@ impl Goal {
     /// The number of messages that still have to be removed or routed. A paused backfill waits for consumers, so its
     /// messages do not count.
     fn remaining(&self, current: &v1::DescribeQueueResponse) -> u64 {
-        let counters = counters_of(current);
+        let counters = current.counters();
         let to_remove =
-            self.routed_before.saturating_sub(counters.routed.saturating_sub(unsettled(&counters)));
+            self.routed_before.saturating_sub(counters.routed.saturating_sub(counters.unsettled()));
         let to_route = current.backfills.iter().filter(|cursor| !cursor.paused).filter_map(|cursor| {
             let end = self.backfill_ends.iter().find(|end| end.topic == cursor.topic)?;
             Some(end.next_offset.saturating_sub(cursor.offset))

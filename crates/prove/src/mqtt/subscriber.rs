@@ -1,10 +1,10 @@
 //! The MQTT subscribers. Each subscribes only once, so a session that the cluster has lost shows as lost messages.
 
 use super::connect;
-use crate::output::failure::Failure;
-use crate::prove::connector::{Connector, Interrupted, in_time};
-use crate::prove::consumers::wait_for_stop;
-use crate::prove::trial::Trial;
+use crate::connector::{Connector, Interrupted, in_time};
+use crate::consumers::wait_for_stop;
+use crate::error::ProveError;
+use crate::trial::Trial;
 use quorate_mqtt::client::Event;
 use quorate_mqtt::codec::Qos;
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use tokio::sync::watch;
 const QOS: [Qos; 2] = [Qos::ExactlyOnce, Qos::AtLeastOnce];
 
 /// Creates the sessions, before the first message is published.
-pub(in crate::prove) async fn subscribe(trial: &Trial) -> Result<(), Failure> {
+pub(crate) async fn subscribe(trial: &Trial) -> Result<(), ProveError> {
     let mut connector = Connector { addresses: &trial.addresses, next: 0 };
 
     for (client_id, qos) in trial.queues.iter().zip(QOS) {
@@ -25,14 +25,14 @@ pub(in crate::prove) async fn subscribe(trial: &Trial) -> Result<(), Failure> {
         };
 
         if subscribed.await.ok() != Some(qos) {
-            return Err(Failure::Inconclusive(format!("the MQTT client {client_id} could not subscribe")));
+            return Err(ProveError::NotSubscribed { client_id: client_id.clone() });
         }
     }
     Ok(())
 }
 
 /// Receives the messages of the session with the index `queue` until `stop` is set.
-pub(in crate::prove) async fn consume(trial: Arc<Trial>, queue: usize, mut stop: watch::Receiver<bool>) {
+pub(crate) async fn consume(trial: Arc<Trial>, queue: usize, mut stop: watch::Receiver<bool>) {
     let mut connector = Connector { addresses: &trial.addresses, next: queue };
     let mut unreleased = BTreeSet::new();
 

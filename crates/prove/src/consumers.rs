@@ -1,20 +1,20 @@
 //! The consumers of a trial (one run of `quorate prove`). They ack most messages, nack a few, and record every delivery
 //! and ack in the [`History`].
 
-use super::checker::ObservedDelivery;
-use super::exclusive::ExclusivityCheck;
-use super::history::History;
-use super::payload::MessageId;
-use super::trial::Trial;
-use crate::process::random::SplitMix64;
+use crate::checker::ObservedDelivery;
+use crate::exclusive::ExclusivityCheck;
+use crate::history::History;
+use crate::payload::MessageId;
+use crate::trial::Trial;
 use quorate_client::{Client, Consumer, ConsumerOptions, SettleFuture};
+use quorate_types::SplitMix64;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 /// Maximum unsettled messages per consumer. It is small, so that a killed node leaves a queue to redeliver.
-pub(super) const CREDIT: u16 = 200;
+pub(crate) const CREDIT: u16 = 200;
 
 /// One in this many first deliveries is nacked, so that redelivery is also tested without faults.
 const NACK_ONE_IN: u64 = 50;
@@ -28,7 +28,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Consumes the trial's queue with the index `queue` until `stop` is set, then waits for the results of
 /// the pending acks. With `exclusive`, the consumer attaches only when no other consumer is attached.
-pub(super) async fn consume(
+pub(crate) async fn consume(
     client: Client,
     trial: Arc<Trial>,
     queue: usize,
@@ -56,7 +56,7 @@ pub(super) async fn consume(
     let _ = timeout(CLOSE_TIMEOUT, recorder).await;
 }
 
-pub(super) async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
+pub(crate) async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
     // An error means that the trial was dropped, which is also a reason to stop.
     let _ = stop.wait_for(|stop| *stop).await;
 }
@@ -105,7 +105,7 @@ async fn settle_deliveries(
     }
 }
 
-pub(super) fn is_nacked(trial_id: u64, id: MessageId) -> bool {
+pub(crate) fn is_nacked(trial_id: u64, id: MessageId) -> bool {
     SplitMix64::new(trial_id ^ id.sequence).below(NACK_ONE_IN) == 0
 }
 

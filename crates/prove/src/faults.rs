@@ -1,7 +1,7 @@
 //! Generates the faults of a trial (one run of `quorate prove`) from a seed. The same seed always yields the same plan,
 //! but `nemesis`, which injects the faults, redirects a fault to the previous victim if that node is not ready yet.
 
-use crate::process::random::SplitMix64;
+use quorate_types::SplitMix64;
 use std::fmt;
 use std::time::Duration;
 

@@ -3,8 +3,8 @@
 //! Most faults affect one node at a time, the *victim*, so that a majority stays available. Occasionally all nodes are
 //! killed at once.
 
-use super::faults::{Fault, FaultPlan};
-use crate::output::failure::Failure;
+use crate::error::ProveError;
+use crate::faults::{Fault, FaultPlan};
 use quorate_processes::{LocalCluster, ProcessError};
 use serde::Serialize;
 use std::fs::File;
@@ -40,21 +40,24 @@ pub(crate) struct FaultCounts {
 }
 
 /// Kills, pauses and restarts nodes according to a plan.
-pub(crate) struct Nemesis<'a> {
+pub struct Nemesis<'a> {
     processes: &'a mut LocalCluster,
     plan: FaultPlan,
     log: File,
     started: Instant,
-    pub(super) counts: FaultCounts,
+    pub(crate) counts: FaultCounts,
     /// The last victim, until it is ready again.
     recovering: Option<usize>,
 }
 
 impl<'a> Nemesis<'a> {
     /// Creates a nemesis that logs each fault to `faults.log` in `directory`.
-    pub(crate) fn new(processes: &'a mut LocalCluster, seed: u64, directory: &Path) -> Result<Self, Failure> {
+    ///
+    /// # Errors
+    /// [`ProveError::FaultLog`] if that file cannot be created.
+    pub fn new(processes: &'a mut LocalCluster, seed: u64, directory: &Path) -> Result<Self, ProveError> {
         let path = directory.join("faults.log");
-        let log = File::create(&path).map_err(|source| Failure::Directory { path, source })?;
+        let log = File::create(&path).map_err(|source| ProveError::FaultLog { path, source })?;
         let plan = FaultPlan::new(seed, processes.nodes().len());
         let (started, counts) = (Instant::now(), FaultCounts::default());
         Ok(Self { processes, plan, log, started, counts, recovering: None })
@@ -65,7 +68,7 @@ impl<'a> Nemesis<'a> {
         &mut self,
         deadline: Instant,
         mut on_fault: impl FnMut(FaultCounts),
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ProveError> {
         self.started = Instant::now();
         while let Some(planned) = self.plan.next() {
             if Instant::now() + planned.delay >= deadline {
@@ -85,7 +88,7 @@ impl<'a> Nemesis<'a> {
 
     /// Restarts nodes that have exited and waits until all are ready. Fails if they are not ready within `timeout` of
     /// the last restart, or if nodes keep exiting.
-    pub(crate) async fn heal(&mut self, timeout: Duration) -> Result<(), Failure> {
+    pub(crate) async fn heal(&mut self, timeout: Duration) -> Result<(), ProveError> {
         self.write_log("heal");
         self.restart_exited()?;
         loop {
@@ -98,7 +101,7 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    async fn inject(&mut self, fault: Fault) -> Result<(), Failure> {
+    async fn inject(&mut self, fault: Fault) -> Result<(), ProveError> {
         match fault {
             Fault::Kill { node, downtime } => {
                 self.kill(node).await?;
@@ -128,7 +131,7 @@ impl<'a> Nemesis<'a> {
         Ok(())
     }
 
-    async fn kill(&mut self, node: usize) -> Result<(), Failure> {
+    async fn kill(&mut self, node: usize) -> Result<(), ProveError> {
         let Some(victim) = self.processes.node_mut(node) else { return Ok(()) };
         match victim.kill_running().await {
             Ok(()) => self.counts.kills += 1,
@@ -171,14 +174,14 @@ impl<'a> Nemesis<'a> {
     }
 
     /// Restarts nodes that exited unexpectedly, so that the trial can continue. Each such exit counts as a violation.
-    fn restart_exited(&mut self) -> Result<(), Failure> {
+    fn restart_exited(&mut self) -> Result<(), ProveError> {
         while let Err(exit_error) = self.processes.check() {
             self.handle_exit(&exit_error)?;
         }
         Ok(())
     }
 
-    fn handle_exit(&mut self, exit_error: &ProcessError) -> Result<(), Failure> {
+    fn handle_exit(&mut self, exit_error: &ProcessError) -> Result<(), ProveError> {
         self.record_exit(exit_error);
         Ok(self.processes.start_all()?)
     }

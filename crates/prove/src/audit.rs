@@ -1,14 +1,13 @@
 //! Checks the state of the cluster at the end of `quorate prove`: the topic's messages as read through every node, the
 //! counters of the queues, and the state hashes of the replicas of each Raft group.
 
-use super::checker::Checker;
-use super::history::History;
-use super::mqtt::DEVICE_ROUTING_KEY;
-use super::payload::MessageId;
-use super::verdict::Violations;
-use crate::output::counters::{counters_of, unsettled};
-use crate::output::failure::Failure;
-use indicatif::ProgressBar;
+use crate::checker::Checker;
+use crate::error::ProveError;
+use crate::history::History;
+use crate::mqtt::DEVICE_ROUTING_KEY;
+use crate::payload::MessageId;
+use crate::progress::Progress;
+use crate::verdict::Violations;
 use quorate_client::{Client, ReadFrom, ReadOptions, v1};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,13 +20,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Reads the whole topic through each client, and passes the id and offset of each message to `record`.
-pub(super) async fn read_back(
+pub(crate) async fn read_back(
     clients: &[Client],
     topic: &str,
     history: &History,
     record: fn(&mut Checker, MessageId, u64),
-    spinner: &ProgressBar,
-) -> Result<(), Failure> {
+    progress: &mut dyn Progress,
+) -> Result<(), ProveError> {
     let mut count = 0_u64;
     for client in clients {
         let all = ReadOptions { from: ReadFrom::Oldest, limit: None, linearizable: true, key: None };
@@ -40,7 +39,7 @@ pub(super) async fn read_back(
             }
             count += 1;
             if count.is_multiple_of(1_000) {
-                spinner.set_message(format!("reading back: {count} messages"));
+                progress.set_text(&format!("reading back: {count} messages"));
             }
         }
     }
@@ -48,14 +47,14 @@ pub(super) async fn read_back(
 }
 
 /// Waits until the queue has no unsettled messages, or until their number has not changed for `stall_timeout`.
-pub(super) async fn wait_until_settled(
+pub(crate) async fn wait_until_settled(
     client: &Client,
     queue: &str,
     stall_timeout: Duration,
-) -> Result<(), Failure> {
+) -> Result<(), ProveError> {
     let mut last_change = (u64::MAX, Instant::now());
     loop {
-        let unsettled = unsettled(&counters_of(&client.describe_queue(queue).await?));
+        let unsettled = client.describe_queue(queue).await?.counters().unsettled();
         if unsettled == 0 {
             return Ok(());
         }
@@ -73,13 +72,13 @@ pub(super) async fn wait_until_settled(
 ///
 /// Only replicas at the same log index can be compared. A replica that is still behind or unreachable after
 /// [`CONVERGENCE_TIMEOUT`] is not a violation, so it may go unchecked. Returns whether all replicas were compared.
-pub(super) async fn check_consistency(
+pub(crate) async fn check_consistency(
     client: &Client,
     queues: &[String],
     violations: &mut Violations,
-) -> Result<bool, Failure> {
+) -> Result<bool, ProveError> {
     for queue in queues {
-        let counters = counters_of(&client.describe_queue(queue).await?);
+        let counters = client.describe_queue(queue).await?.counters();
         violations.not_conserved += u64::from(!adds_up(&counters));
     }
     let started = Instant::now();
@@ -96,7 +95,7 @@ pub(super) async fn check_consistency(
 /// Returns true if routed = ready + leased + delayed + dead + acked + expired + dead-lettered + dropped + purged.
 fn adds_up(counters: &v1::QueueCounters) -> bool {
     let v1::QueueCounters { dead, acked, expired, dead_lettered, dropped, purged, .. } = *counters;
-    counters.routed == unsettled(counters) + dead + acked + expired + dead_lettered + dropped + purged
+    counters.routed == counters.unsettled() + dead + acked + expired + dead_lettered + dropped + purged
 }
 
 /// Returns the number of groups in which replicas have different states at the same log index, and whether all replicas

@@ -1,8 +1,8 @@
 //! The payloads of a trial (one run of `quorate prove`). Each contains the id of its message, followed by pseudo-random
 //! bytes derived from that id, so that any corruption is detected.
 
-use crate::process::random::SplitMix64;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quorate_types::SplitMix64;
 
 /// Identifies the payload format. A new format needs a new number.
 const MAGIC: u32 = 0x5150_5631;

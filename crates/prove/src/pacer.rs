@@ -1,6 +1,6 @@
 //! Keeps a publisher of a trial at a steady rate.
 
-use super::trial::TrialOptions;
+use crate::trial::TrialOptions;
 use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
@@ -11,7 +11,7 @@ const TICK: Duration = Duration::from_millis(10);
 const CATCH_UP_MAX: Duration = Duration::from_millis(200);
 
 /// Tells one publisher when to send, and how many messages.
-pub(super) struct Pacer {
+pub(crate) struct Pacer {
     messages_per_second: u32,
     ticks: Interval,
     last_tick: Instant,
@@ -19,7 +19,7 @@ pub(super) struct Pacer {
 }
 
 impl Pacer {
-    pub(super) fn new(options: &TrialOptions) -> Self {
+    pub(crate) fn new(options: &TrialOptions) -> Self {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
@@ -28,7 +28,7 @@ impl Pacer {
     }
 
     /// Waits for the next burst, and returns its number of messages, which can be 0. Cancel safe.
-    pub(super) async fn next_burst(&mut self) -> u32 {
+    pub(crate) async fn next_burst(&mut self) -> u32 {
         self.ticks.tick().await;
 
         // Catch up after a late tick, but not after an outage, so that the rate stays steady.

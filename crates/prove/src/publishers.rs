@@ -1,23 +1,23 @@
 //! The publishers of a trial (one run of `quorate prove`). Each has its own client and session, and publishes at a
 //! steady rate. Their clients are spread evenly over the nodes.
 
-use super::checker::Outcome;
-use super::pacer::Pacer;
-use super::payload::MessageId;
-use super::trial::Trial;
+use crate::checker::Outcome;
+use crate::pacer::Pacer;
+use crate::payload::MessageId;
+use crate::trial::Trial;
 use quorate_client::{Client, Confirmation, Message, PublishError, PublisherOptions};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 /// Maximum number of unconfirmed messages per publisher.
-pub(super) const WINDOW_MESSAGES: u32 = 1_000;
+pub(crate) const WINDOW_MESSAGES: u32 = 1_000;
 
 /// Time without a confirm after which the outcome is unknown. It is far longer than any planned outage.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the publisher with this `index` until `stop` is set, then waits for the outcome of every message.
-pub(super) async fn publish(client: Client, trial: Arc<Trial>, index: u32, stop: watch::Receiver<bool>) {
+pub(crate) async fn publish(client: Client, trial: Arc<Trial>, index: u32, stop: watch::Receiver<bool>) {
     let history = &trial.history;
     let options = PublisherOptions {
         window_messages: WINDOW_MESSAGES,

@@ -5,13 +5,13 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 /// Time without an answer after which a client leaves its node. It is longer than an election.
-pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pause before each new connection.
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
 /// A connection has failed or timed out. Faults make that normal, so the cause is not kept.
-pub(super) struct Interrupted;
+pub(crate) struct Interrupted;
 
 impl<E: std::error::Error> From<E> for Interrupted {
     fn from(_: E) -> Self {
@@ -20,13 +20,13 @@ impl<E: std::error::Error> From<E> for Interrupted {
 }
 
 /// Connects to the nodes in turn.
-pub(super) struct Connector<'a> {
-    pub(super) addresses: &'a [String],
-    pub(super) next: usize,
+pub(crate) struct Connector<'a> {
+    pub(crate) addresses: &'a [String],
+    pub(crate) next: usize,
 }
 
 impl Connector<'_> {
-    pub(super) async fn next_socket(&mut self) -> Result<TcpStream, Interrupted> {
+    pub(crate) async fn next_socket(&mut self) -> Result<TcpStream, Interrupted> {
         sleep(RECONNECT_DELAY).await;
 
         let address = self.addresses.iter().cycle().nth(self.next).ok_or(Interrupted)?;
@@ -38,7 +38,7 @@ impl Connector<'_> {
     }
 }
 
-pub(super) async fn in_time<T, E: std::error::Error>(
+pub(crate) async fn in_time<T, E: std::error::Error>(
     request: impl Future<Output = Result<T, E>>,
 ) -> Result<T, Interrupted> {
     Ok(timeout(REPLY_TIMEOUT, request).await??)

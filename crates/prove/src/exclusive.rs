@@ -5,10 +5,9 @@
 //! longer check the order. A consumer that only lost its node reattaches with the same identity, and must receive all
 //! messages in order.
 
-use super::trial::Trial;
-use crate::connect::access::ClusterTarget;
-use crate::connect::clients::client_starting_at;
-use crate::output::failure::Failure;
+use crate::cluster::Cluster;
+use crate::error::ProveError;
+use crate::trial::Trial;
 use quorate_client::{CallError, Client, ReadFrom, ReadOptions};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -27,9 +26,9 @@ pub(crate) struct ExclusivityCheck {
 }
 
 impl ExclusivityCheck {
-    pub(crate) fn new(Trial { cluster, topic, .. }: &Trial) -> Result<Self, Failure> {
-        let only = |node: &String| ClusterTarget { nodes: vec![node.clone()], ..cluster.clone() };
-        let nodes = cluster.nodes.iter().map(|node| client_starting_at(&only(node), 0));
+    pub(crate) fn new(Trial { cluster, topic, .. }: &Trial) -> Result<Self, ProveError> {
+        let only = |node: &String| Cluster { nodes: vec![node.clone()], ..cluster.clone() };
+        let nodes = cluster.nodes.iter().map(|node| only(node).client(0));
         Ok(Self { nodes: nodes.collect::<Result<_, _>>()?, topic: topic.clone() })
     }
 

@@ -1,14 +1,13 @@
 //! The workers of `quorate prove --exactly-once`: processes that are killed at random while they publish a copy of each
 //! message and ack it in one commit.
 
-use super::trial::Trial;
-use crate::output::failure::Failure;
-use crate::process::random::SplitMix64;
-use crate::process::temp_cluster::current_binary;
+use crate::error::ProveError;
+use crate::trial::Trial;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate_client::{Client, Commit, ConsumerOptions, PublishError, PublisherOptions, Reason};
 use quorate_processes::{Command, Process, ProcessError};
+use quorate_types::SplitMix64;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -26,20 +25,20 @@ const CREDIT: u32 = 200;
 const PANIC_EXIT_CODE: i32 = 101;
 
 /// The worker processes. They are killed when this value is dropped.
-pub(super) struct Workers {
+pub(crate) struct Workers {
     processes: Vec<Process>,
     rng: SplitMix64,
     /// Number of kills so far.
-    pub(super) kills: u64,
+    pub(crate) kills: u64,
     /// Number of workers that crashed so far.
-    pub(super) crashes: u64,
+    pub(crate) crashes: u64,
 }
 
 impl Workers {
     /// Starts the workers. They write their logs into `directory`; without one, their logs are discarded.
-    pub(super) fn start(trial: &Trial, seed: u64, directory: Option<&Path>) -> Result<Self, Failure> {
+    pub(crate) fn start(trial: &Trial, seed: u64, directory: Option<&Path>) -> Result<Self, ProveError> {
         let Trial { cluster, worker_route: (queue, topic), .. } = trial;
-        let program = current_binary()?;
+        let program = std::env::current_exe().map_err(ProveError::OwnProgram)?;
         let worker = |number: usize| {
             // Each worker lists a different node first.
             let mut nodes = cluster.nodes.clone();
@@ -49,7 +48,7 @@ impl Workers {
             Process::new(Command {
                 name: format!("worker {number}"),
                 program: program.clone(),
-                arguments: [&arguments[..], &cluster.arguments].concat(),
+                arguments: [&arguments[..], &cluster.worker_arguments].concat(),
                 environment: Vec::new(),
                 log: directory.map_or_else(|| "/dev/null".into(), |d| d.join(format!("worker-{number}.log"))),
             })
@@ -65,7 +64,7 @@ impl Workers {
     }
 
     /// Kills a random worker and restarts it immediately, in an endless loop.
-    pub(super) async fn kill_repeatedly(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn kill_repeatedly(&mut self) -> Result<(), ProveError> {
         loop {
             sleep(Duration::from_millis(self.rng.between(KILL_INTERVAL_MS.0, KILL_INTERVAL_MS.1))).await;
             let victim = usize::try_from(self.rng.below(WORKERS as u64)).unwrap_or(0);
@@ -82,7 +81,7 @@ impl Workers {
 
     /// Starts every worker that is not running, whatever the reason. A worker also exits by itself if no node is
     /// reachable for too long.
-    pub(super) fn restart_stopped(&mut self) -> Result<(), Failure> {
+    pub(crate) fn restart_stopped(&mut self) -> Result<(), ProveError> {
         for process in &mut self.processes {
             if let Err(exit) = process.check_not_exited() {
                 self.crashes += u64::from(is_crash(&exit));
@@ -96,7 +95,13 @@ impl Workers {
 }
 
 /// The program of a worker process. Runs until it is killed, or until an error, after which the trial starts it again.
-pub(crate) async fn work(client: &Client, queue: &str, topic: &str) -> Result<(), Failure> {
+///
+/// A trial starts each worker as the running program, with the arguments `prove --nodes=NODES --worker QUEUE TOPIC` and the
+/// [`worker_arguments`](crate::Cluster::worker_arguments). The program must then call this function.
+///
+/// # Errors
+/// [`ProveError`] if the worker cannot consume or commit.
+pub async fn work(client: &Client, queue: &str, topic: &str) -> Result<(), ProveError> {
     let publisher = client.publisher(PublisherOptions::default());
     let mut consumer =
         client.consume(queue, ConsumerOptions { credit: CREDIT, ..Default::default() }).await?;

@@ -1,13 +1,13 @@
 //! Checks that each lost connection has one will, and that the will precedes the messages of the client's next connection.
 
 use super::{connect, finish_in_time};
-use crate::output::failure::Failure;
-use crate::process::random::SplitMix64;
-use crate::prove::connector::Connector;
-use crate::prove::trial::Trial;
-use crate::prove::verdict::Violations;
+use crate::connector::Connector;
+use crate::error::ProveError;
+use crate::trial::Trial;
+use crate::verdict::Violations;
 use quorate_client::{Client, ReadFrom, ReadOptions};
 use quorate_mqtt::codec::{Publish, Qos, Will};
+use quorate_types::SplitMix64;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// The routing key and the topic name of the devices' messages.
-pub(in crate::prove) const DEVICE_ROUTING_KEY: &str = "status";
+pub(crate) const DEVICE_ROUTING_KEY: &str = "status";
 
 /// The longest time after which a device drops its connection, in milliseconds.
 const LIFETIME_MS_MAX: u64 = 1_500;
@@ -43,14 +43,14 @@ impl Status {
 
 /// The attempts of all devices.
 #[derive(Clone, Debug, Default)]
-pub(in crate::prove) struct Devices {
+pub(crate) struct Devices {
     begun: Vec<Attempt>,
     /// The attempts that were answered with `CONNACK`. Any other attempt may have a will or none.
     accepted: BTreeSet<Attempt>,
 }
 
 /// Connects and drops the connection again, until `stop` is set.
-pub(in crate::prove) async fn run_device(trial: Arc<Trial>, device: usize, stop: watch::Receiver<bool>) {
+pub(crate) async fn run_device(trial: Arc<Trial>, device: usize, stop: watch::Receiver<bool>) {
     let client_id = format!("device-{device}");
     let mut connector = Connector { addresses: &trial.addresses, next: device };
     let mut rng = SplitMix64::new(trial.history.trial_id ^ device as u64);
@@ -88,12 +88,12 @@ pub(in crate::prove) async fn run_device(trial: Arc<Trial>, device: usize, stop:
 
 impl Devices {
     /// Reads the messages of the devices, and adds their violations. Returns the number of lost connections.
-    pub(in crate::prove) async fn check(
+    pub(crate) async fn check(
         &self,
         client: &Client,
         topic: &str,
         violations: &mut Violations,
-    ) -> Result<u64, Failure> {
+    ) -> Result<u64, ProveError> {
         let mut reader = client
             .read(topic, ReadOptions { from: ReadFrom::Oldest, limit: None, linearizable: true, key: None });
         let sent =

@@ -7,12 +7,12 @@ mod devices;
 mod publisher;
 mod subscriber;
 
-pub(super) use devices::{DEVICE_ROUTING_KEY, Devices, run_device};
-pub(super) use publisher::publish;
-pub(super) use subscriber::{consume, subscribe};
+pub(crate) use devices::{DEVICE_ROUTING_KEY, Devices, run_device};
+pub(crate) use publisher::publish;
+pub(crate) use subscriber::{consume, subscribe};
 
-use super::connector::{Connector, Interrupted, in_time};
-use super::consumers::wait_for_stop;
+use crate::connector::{Connector, Interrupted, in_time};
+use crate::consumers::wait_for_stop;
 use quorate_mqtt::client::ConnectOptions;
 use quorate_mqtt::codec::Will;
 use std::time::Duration;

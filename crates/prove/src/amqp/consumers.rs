@@ -3,12 +3,12 @@
 //! Both ack in transactions, because `tx.commit-ok` is the only answer that AMQP gives to an ack.
 
 use super::{CHANNEL, Client, Connector, Interrupted, NO_PROPERTIES, connect, in_time};
-use crate::process::random::SplitMix64;
-use crate::prove::checker::{AmqpAck, AmqpDelivery};
-use crate::prove::consumers::{CREDIT, is_nacked, wait_for_stop};
-use crate::prove::trial::Trial;
+use crate::checker::{AmqpAck, AmqpDelivery};
+use crate::consumers::{CREDIT, is_nacked, wait_for_stop};
+use crate::trial::Trial;
 use quorate_amqp::client::{Delivery, Event};
 use quorate_amqp::codec::method::{BasicConsume, BasicPublish, TxCommit, TxSelect};
+use quorate_types::SplitMix64;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,12 +23,7 @@ const BATCH_TIME: Duration = Duration::from_millis(10);
 const WORKER_LIFETIME_MS: (u64, u64) = (300, 2_700);
 
 /// Consumes the trial's queue with the index `queue` until `stop` is set. Connects to `node` first.
-pub(in crate::prove) async fn consume(
-    trial: Arc<Trial>,
-    queue: usize,
-    node: usize,
-    mut stop: watch::Receiver<bool>,
-) {
+pub(crate) async fn consume(trial: Arc<Trial>, queue: usize, node: usize, mut stop: watch::Receiver<bool>) {
     let mut connector = Connector { addresses: &trial.addresses, next: node };
 
     loop {
@@ -42,12 +37,7 @@ pub(in crate::prove) async fn consume(
 
 /// Moves messages to the trial's second topic until `stop` is set. At random times it drops its connection without a
 /// `connection.close`, as a killed process does. Connects to `node` first.
-pub(in crate::prove) async fn work(
-    trial: Arc<Trial>,
-    node: usize,
-    seed: u64,
-    mut stop: watch::Receiver<bool>,
-) {
+pub(crate) async fn work(trial: Arc<Trial>, node: usize, seed: u64, mut stop: watch::Receiver<bool>) {
     let mut connector = Connector { addresses: &trial.addresses, next: node };
     let mut rng = SplitMix64::new(seed ^ node as u64);
 

@@ -1,11 +1,11 @@
 //! An AMQP publisher with confirms. It never repeats a message, so none may be stored twice.
 
 use super::{CHANNEL, Client, Connector, Interrupted, NO_PROPERTIES, REPLY_TIMEOUT, connect, in_time};
-use crate::prove::checker::Outcome;
-use crate::prove::pacer::Pacer;
-use crate::prove::payload::MessageId;
-use crate::prove::publishers::WINDOW_MESSAGES;
-use crate::prove::trial::Trial;
+use crate::checker::Outcome;
+use crate::pacer::Pacer;
+use crate::payload::MessageId;
+use crate::publishers::WINDOW_MESSAGES;
+use crate::trial::Trial;
 use quorate_amqp::client::{Confirm, Event, Unconfirmed};
 use quorate_amqp::codec::method::{BasicPublish, ConfirmSelect};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 /// Runs the publisher with this `index` until `stop` is set, then waits for the outcome of every message.
-pub(in crate::prove) async fn publish(trial: Arc<Trial>, index: u32, stop: watch::Receiver<bool>) {
+pub(crate) async fn publish(trial: Arc<Trial>, index: u32, stop: watch::Receiver<bool>) {
     let mut connector = Connector { addresses: &trial.addresses, next: index as usize };
 
     while !*stop.borrow() {

@@ -2,11 +2,11 @@
 //! message may be stored twice.
 
 use super::{Client, connect, finish_in_time};
-use crate::prove::checker::Outcome;
-use crate::prove::connector::{Connector, Interrupted, REPLY_TIMEOUT};
-use crate::prove::pacer::Pacer;
-use crate::prove::payload::MessageId;
-use crate::prove::trial::Trial;
+use crate::checker::Outcome;
+use crate::connector::{Connector, Interrupted, REPLY_TIMEOUT};
+use crate::pacer::Pacer;
+use crate::payload::MessageId;
+use crate::trial::Trial;
 use quorate_mqtt::client::Event;
 use quorate_mqtt::codec::{Publish, Qos, ReasonCode};
 use std::collections::VecDeque;
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 /// Runs the publisher with this `index` until `stop` is set, then waits for the outcome of every message.
-pub(in crate::prove) async fn publish(trial: Arc<Trial>, index: u32, stop: watch::Receiver<bool>) {
+pub(crate) async fn publish(trial: Arc<Trial>, index: u32, stop: watch::Receiver<bool>) {
     let qos = if index.is_multiple_of(2) { Qos::ExactlyOnce } else { Qos::AtLeastOnce };
     let mut publisher =
         Publisher { trial: &trial, index, qos, last_packet_id: 0, in_flight: VecDeque::new() };

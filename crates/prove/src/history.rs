@@ -1,10 +1,10 @@
 //! The record of a trial (one run of `quorate prove`), which all publishers and consumers share. It holds the
 //! [`Checker`], decodes payloads for the checker, and measures the longest time without a confirm.
 
-use super::checker::{Checker, Outcome};
-use super::mqtt::Devices;
-use super::payload::MessageId;
-use super::trial::TrialOptions;
+use crate::checker::{Checker, Outcome};
+use crate::mqtt::Devices;
+use crate::payload::MessageId;
+use crate::trial::TrialOptions;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
@@ -18,12 +18,12 @@ pub(crate) struct History {
     /// The size of every payload.
     message_bytes: usize,
     /// Do not hold the guard across an `await`.
-    pub(super) checker: Mutex<Checker>,
+    pub(crate) checker: Mutex<Checker>,
     gap: Mutex<ConfirmGap>,
     last_attachment_id: AtomicU32,
     /// How often an AMQP worker has dropped its connection on purpose.
-    pub(super) amqp_worker_kills: AtomicU64,
-    pub(super) devices: Mutex<Devices>,
+    pub(crate) amqp_worker_kills: AtomicU64,
+    pub(crate) devices: Mutex<Devices>,
 }
 
 /// The time of the last confirm, and the longest interval between two confirms.

@@ -6,23 +6,23 @@ use serde::Serialize;
 
 /// Counts of normal events. These counts do not indicate a problem.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Counts {
+pub struct Counts {
     /// Messages sent to the cluster.
-    pub(crate) sent: u64,
+    pub sent: u64,
     /// Messages with a receipt.
-    pub(crate) confirmed: u64,
+    pub confirmed: u64,
     /// Messages that were definitely not stored.
-    pub(crate) refused: u64,
+    pub refused: u64,
     /// Messages whose outcome is unknown.
-    pub(crate) unknown: u64,
+    pub unknown: u64,
     /// Deliveries in all queues, including redeliveries.
-    pub(crate) delivered: u64,
+    pub delivered: u64,
     /// Deliveries of a message that the same queue had delivered before.
-    pub(crate) redelivered: u64,
+    pub redelivered: u64,
     /// Acks that the cluster confirmed as committed.
-    pub(crate) acked: u64,
+    pub acked: u64,
     /// Messages that workers moved to the second topic.
-    pub(crate) moved: u64,
+    pub moved: u64,
 }
 
 /// Violations of the delivery guarantees. The trial fails if any count is above zero.

@@ -5,10 +5,10 @@
 mod consumers;
 mod publisher;
 
-pub(super) use consumers::{consume, work};
-pub(super) use publisher::publish;
+pub(crate) use consumers::{consume, work};
+pub(crate) use publisher::publish;
 
-use super::connector::{Connector, Interrupted, REPLY_TIMEOUT, in_time};
+use crate::connector::{Connector, Interrupted, REPLY_TIMEOUT, in_time};
 use quorate_amqp::client::ConnectOptions;
 use tokio::net::TcpStream;
 

@@ -3,22 +3,19 @@
 //!
 //! The [`Nemesis`] injects the faults. With `--exactly-once`, [`Workers`] also move every message to a second topic.
 
-use super::checker::Checker;
-use super::consumers::consume;
-use super::exclusive::ExclusivityCheck;
-use super::history::History;
-use super::nemesis::{FaultCounts, Nemesis};
-use super::publishers::publish;
-use super::report::Report;
-use super::verdict::Violations;
-use super::workers::Workers;
-use super::{amqp, audit, mqtt};
-use crate::connect::access::ClusterTarget;
-use crate::connect::clients::client_starting_at;
-use crate::output::Output;
-use crate::output::failure::Failure;
-use clap::{Args, ValueEnum};
-use indicatif::ProgressBar;
+use crate::checker::Checker;
+use crate::cluster::Cluster;
+use crate::consumers::consume;
+use crate::error::ProveError;
+use crate::exclusive::ExclusivityCheck;
+use crate::history::History;
+use crate::nemesis::{FaultCounts, Nemesis};
+use crate::progress::Progress;
+use crate::publishers::publish;
+use crate::report::Report;
+use crate::verdict::Violations;
+use crate::workers::Workers;
+use crate::{amqp, audit, mqtt};
 use quorate_client::{Client, ConfigureMode, OsEntropy};
 use quorate_topology::Settings;
 use quorate_types::Entropy;
@@ -47,8 +44,8 @@ const HEAL_TIMEOUT: Duration = Duration::from_secs(90);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The protocol of a trial's publishers and consumers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Protocol {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
     /// Quorate's own protocol.
     Grpc,
     /// AMQP 0-9-1, with confirms and transactions.
@@ -58,43 +55,36 @@ pub(crate) enum Protocol {
 }
 
 /// The load and duration of a trial.
-#[derive(Args, Clone, Copy, Debug)]
-pub(crate) struct TrialOptions {
+#[derive(Clone, Copy, Debug)]
+pub struct TrialOptions {
     /// How long to publish and inject faults.
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = quorate_client::syntax::parse_duration)]
-    pub(crate) duration: Duration,
+    pub duration: Duration,
     /// How publishers and consumers connect.
-    #[arg(long, value_enum, default_value_t = Protocol::Grpc)]
-    pub(crate) protocol: Protocol,
+    pub protocol: Protocol,
     /// Also check that workers move each message exactly once.
     ///
     /// Workers publish each message to another topic and ack it in the same commit. They are killed at random.
-    #[arg(long)]
-    pub(crate) exactly_once: bool,
+    pub exactly_once: bool,
     /// Number of publishers, each with its own client and session.
-    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1_000))]
-    pub(crate) publishers: u32,
+    pub publishers: u32,
     /// Messages per second, over all publishers.
-    #[arg(long, value_name = "N", default_value_t = 2_000)]
-    pub(crate) rate: u32,
+    pub rate: u32,
     /// Message size in bytes.
-    #[arg(long, value_name = "BYTES", default_value_t = 256)]
-    pub(crate) message_bytes: usize,
+    pub message_bytes: usize,
 }
 
 /// A trial on a running cluster. Its publishers and consumers share it.
-pub(crate) struct Trial {
-    pub(super) options: TrialOptions,
-    pub(super) cluster: ClusterTarget,
+pub struct Trial {
+    pub(crate) options: TrialOptions,
+    pub(crate) cluster: Cluster,
     /// The nodes' ports for AMQP or MQTT, as `host:port`. Empty for gRPC.
-    pub(super) addresses: Vec<String>,
-    pub(super) topic: String,
+    pub(crate) addresses: Vec<String>,
+    pub(crate) topic: String,
     /// The checker identifies a queue by its index in this list. With MQTT, these are the client IDs of sessions.
-    pub(super) queues: [String; 2],
+    pub(crate) queues: [String; 2],
     /// The queue that workers consume, and the topic that they publish to.
-    pub(super) worker_route: (String, String),
-    pub(super) history: History,
-    output: Output,
+    pub(crate) worker_route: (String, String),
+    pub(crate) history: History,
 }
 
 /// Whether each queue is exclusive. The first has one consumer, so order can be checked. The second has one
@@ -103,12 +93,9 @@ const EXCLUSIVE: [bool; 2] = [true, false];
 
 impl Trial {
     /// Creates a trial. Its random id is part of its payloads and of the names of its topics and queues.
-    pub(crate) fn new(
-        options: TrialOptions,
-        cluster: ClusterTarget,
-        addresses: Vec<String>,
-        output: Output,
-    ) -> Arc<Self> {
+    ///
+    /// `addresses` are the nodes' ports for AMQP or MQTT, as `host:port`. A trial over gRPC needs none.
+    pub fn new(options: TrialOptions, cluster: Cluster, addresses: Vec<String>) -> Arc<Self> {
         let trial_id = OsEntropy.next_u64();
         let topic = format!("prove-{trial_id:016x}");
         let queues = [format!("{topic}-one"), format!("{topic}-many")];
@@ -125,12 +112,11 @@ impl Trial {
             queues,
             worker_route,
             history,
-            output,
         })
     }
 
     /// Whether the queue with this index has one consumer at a time.
-    pub(super) fn is_exclusive(queue: usize) -> bool {
+    pub(crate) fn is_exclusive(queue: usize) -> bool {
         EXCLUSIVE[queue]
     }
 
@@ -138,16 +124,19 @@ impl Trial {
     ///
     /// `seed` decides when workers are killed. They write their logs into `directory`; without one, their logs are
     /// discarded.
-    pub(crate) async fn run(
+    ///
+    /// # Errors
+    /// [`ProveError`] if the trial cannot be prepared or audited, or if a process cannot be controlled.
+    pub async fn run(
         self: &Arc<Self>,
         mut nemesis: Option<Nemesis<'_>>,
         seed: u64,
         directory: Option<&Path>,
-    ) -> Result<Report, Failure> {
+        progress: &mut dyn Progress,
+    ) -> Result<Report, ProveError> {
         let clients: Vec<Client> =
             (0..self.cluster.nodes.len()).map(|index| self.client(index)).collect::<Result<_, _>>()?;
-        let first_client =
-            clients.first().ok_or_else(|| Failure::Usage("no node address was given".to_owned()))?;
+        let first_client = clients.first().ok_or(ProveError::NoNode)?;
         self.prepare(first_client).await?;
         let started = Instant::now();
         let (stop_publishers, publishers_stop) = watch::channel(false);
@@ -157,39 +146,39 @@ impl Trial {
         let mut workers = self.start_workers(seed, directory, &mut consumers, &consumers_stop)?;
 
         self.history.mark_load_boundary();
-        self.run_load(nemesis.as_mut(), workers.as_mut()).await?;
+        self.run_load(nemesis.as_mut(), workers.as_mut(), progress).await?;
         self.history.mark_load_boundary();
         // The send fails only if all publishers have already exited.
         let _ = stop_publishers.send(true);
-        let spinner = self.output.spinner("waiting for all nodes to recover");
+        progress.begin_step("waiting for all nodes to recover", None);
         if let Some(nemesis) = nemesis.as_mut() {
             nemesis.heal(HEAL_TIMEOUT).await?;
         }
         while publishers.join_next().await.is_some() {}
-        self.wait_for_deliveries(&spinner).await;
+        self.wait_for_deliveries(progress).await;
         if let Some(workers) = workers.as_mut() {
             workers.restart_stopped()?;
         }
         if self.options.exactly_once {
-            spinner.set_message("waiting for the workers");
+            progress.set_text("waiting for the workers");
             audit::wait_until_settled(first_client, &self.worker_route.0, STALL_TIMEOUT).await?;
         }
         let _ = stop_consumers.send(true);
         while consumers.join_next().await.is_some() {}
-        spinner.set_message("reading the topic back through every node");
+        progress.set_text("reading the topic back through every node");
         self.history.checker.lock().expect_final_reads(clients.len());
-        audit::read_back(&clients, &self.topic, &self.history, Checker::record_stored, &spinner).await?;
+        audit::read_back(&clients, &self.topic, &self.history, Checker::record_stored, progress).await?;
         if self.options.exactly_once {
             let topic = &self.worker_route.1;
-            audit::read_back(&clients, topic, &self.history, Checker::record_moved, &spinner).await?;
+            audit::read_back(&clients, topic, &self.history, Checker::record_moved, progress).await?;
         }
         let (counts, mut violations) = self.history.checker.lock().finish(self.options.exactly_once);
         let wills = self.check_wills(first_client, &mut violations).await?;
         let all_compared =
             audit::check_consistency(first_client, &self.queue_names(), &mut violations).await?;
-        spinner.finish_and_clear();
+        progress.end_step();
         if !all_compared {
-            self.output.note("some replicas were behind or unreachable, so their state was not compared");
+            progress.note("some replicas were behind or unreachable, so their state was not compared");
         }
         violations.workers_crashed = workers.as_ref().map_or(0, |workers| workers.crashes);
         let fault_counts = nemesis.map(|n| n.counts).unwrap_or_default();
@@ -207,7 +196,10 @@ impl Trial {
 
     /// Deletes the trial's queues and topics, and its virtual host if it created one. Used after a run with
     /// `--nodes`.
-    pub(crate) async fn clean_up(&self) -> Result<(), Failure> {
+    ///
+    /// # Errors
+    /// [`ProveError`] if the cluster refuses a deletion or does not answer.
+    pub async fn clean_up(&self) -> Result<(), ProveError> {
         let client = self.client(0)?;
         for queue in &self.queues {
             client.delete_queue(queue).await?;
@@ -232,7 +224,7 @@ impl Trial {
         &self,
         client: &Client,
         violations: &mut Violations,
-    ) -> Result<Option<u64>, Failure> {
+    ) -> Result<Option<u64>, ProveError> {
         if self.options.protocol != Protocol::Mqtt {
             return Ok(None);
         }
@@ -242,11 +234,11 @@ impl Trial {
     }
 
     /// Returns a client that connects first to the node at `index`.
-    fn client(&self, index: usize) -> Result<Client, Failure> {
-        client_starting_at(&self.cluster, index)
+    fn client(&self, index: usize) -> Result<Client, ProveError> {
+        Ok(self.cluster.client(index)?)
     }
 
-    async fn prepare(&self, client: &Client) -> Result<(), Failure> {
+    async fn prepare(&self, client: &Client) -> Result<(), ProveError> {
         let retention = Settings::new().with("retention-age", Some(RETENTION_MS));
         if self.options.protocol == Protocol::Mqtt {
             // A standard exchange is always created with its standard settings.
@@ -268,7 +260,7 @@ impl Trial {
         Ok(())
     }
 
-    fn start_publishers(self: &Arc<Self>, stop: &watch::Receiver<bool>) -> Result<JoinSet<()>, Failure> {
+    fn start_publishers(self: &Arc<Self>, stop: &watch::Receiver<bool>) -> Result<JoinSet<()>, ProveError> {
         let mut tasks = JoinSet::new();
         for index in 0..self.options.publishers {
             let (trial, stop) = (Arc::clone(self), stop.clone());
@@ -288,7 +280,7 @@ impl Trial {
         Ok(tasks)
     }
 
-    fn start_consumers(self: &Arc<Self>, stop: &watch::Receiver<bool>) -> Result<JoinSet<()>, Failure> {
+    fn start_consumers(self: &Arc<Self>, stop: &watch::Receiver<bool>) -> Result<JoinSet<()>, ProveError> {
         let mut tasks = JoinSet::new();
         for (queue, is_exclusive) in EXCLUSIVE.into_iter().enumerate() {
             let count = if is_exclusive || self.options.protocol == Protocol::Mqtt {
@@ -319,7 +311,7 @@ impl Trial {
         directory: Option<&Path>,
         tasks: &mut JoinSet<()>,
         stop: &watch::Receiver<bool>,
-    ) -> Result<Option<Workers>, Failure> {
+    ) -> Result<Option<Workers>, ProveError> {
         match self.options.protocol {
             _ if !self.options.exactly_once => Ok(None),
             Protocol::Mqtt => Ok(None),
@@ -337,9 +329,9 @@ impl Trial {
         &self,
         nemesis: Option<&mut Nemesis<'_>>,
         workers: Option<&mut Workers>,
-    ) -> Result<(), Failure> {
-        let duration_ms = u64::try_from(self.options.duration.as_millis()).unwrap_or(u64::MAX);
-        let bar = self.output.bar(duration_ms, "publishing and consuming");
+        progress: &mut dyn Progress,
+    ) -> Result<(), ProveError> {
+        progress.begin_step("publishing and consuming", Some(self.options.duration));
         let (faults, fault_counts) = watch::channel(FaultCounts::default());
         let deadline = Instant::now() + self.options.duration;
         let injecting = async {
@@ -359,22 +351,22 @@ impl Trial {
             biased;
             result = injecting => result,
             result = killing_workers => result,
-            () = self.show_progress(&bar, &fault_counts) => Ok(()),
+            () = self.show_progress(progress, &fault_counts) => Ok(()),
         };
-        bar.finish_and_clear();
+        progress.end_step();
         result
     }
 
-    /// Updates the progress bar. Never returns.
-    async fn show_progress(&self, bar: &ProgressBar, fault_counts: &watch::Receiver<FaultCounts>) {
+    /// Updates the progress display. Never returns.
+    async fn show_progress(&self, progress: &mut dyn Progress, fault_counts: &watch::Receiver<FaultCounts>) {
         let started = Instant::now();
         let mut ticks = interval(PROGRESS_INTERVAL);
         loop {
             ticks.tick().await;
             let (counts, fault_counts) =
                 (self.history.checker.lock().counts().clone(), *fault_counts.borrow());
-            bar.set_position(u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX));
-            bar.set_message(format!(
+            progress.set_elapsed(started.elapsed());
+            progress.set_text(&format!(
                 "{} kills, {} pauses, {} confirmed, {} delivered",
                 fault_counts.kills, fault_counts.pauses, counts.confirmed, counts.delivered
             ));
@@ -382,14 +374,14 @@ impl Trial {
     }
 
     /// Waits until all confirmed messages are delivered, or until deliveries stop.
-    async fn wait_for_deliveries(&self, spinner: &ProgressBar) {
+    async fn wait_for_deliveries(&self, progress: &mut dyn Progress) {
         let mut last_change = (0, Instant::now());
         loop {
             let outstanding = self.history.checker.lock().outstanding();
             if outstanding == 0 {
                 break;
             }
-            spinner.set_message(format!("draining: {outstanding} to be delivered"));
+            progress.set_text(&format!("draining: {outstanding} to be delivered"));
             let delivered = self.history.checker.lock().counts().delivered;
             if delivered != last_change.0 {
                 last_change = (delivered, Instant::now());

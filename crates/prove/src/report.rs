@@ -1,7 +1,7 @@
 //! The report that `quorate prove` prints.
 
-use super::nemesis::FaultCounts;
-use super::verdict::{Counts, Violations};
+use crate::nemesis::FaultCounts;
+use crate::verdict::{Counts, Violations};
 use serde::Serialize;
 use std::fmt::Display;
 
@@ -10,18 +10,22 @@ const NODES: u64 = 3;
 
 /// The result of a trial (one run of `quorate prove`).
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Report {
+pub struct Report {
     /// The seed of the faults. Absent if no faults were injected.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) seed: Option<u64>,
+    pub seed: Option<u64>,
     pub(crate) seconds: f64,
     pub(crate) publishers: u32,
     pub(crate) queues: usize,
+    /// The counts of normal events.
     #[serde(flatten)]
-    pub(crate) counts: Counts,
-    pub(crate) lost: u64,
-    pub(crate) duplicates: u64,
-    pub(crate) out_of_order: u64,
+    pub counts: Counts,
+    /// Number of times that a confirmed message was missing from a queue or a topic.
+    pub lost: u64,
+    /// Number of messages that were stored or moved twice, or delivered after their ack.
+    pub duplicates: u64,
+    /// Number of messages that were first delivered after a later message of the same publisher.
+    pub out_of_order: u64,
     /// The count of each kind of violation.
     pub(crate) violations: Violations,
     pub(crate) longest_time_without_confirm_ms: u64,
@@ -34,7 +38,7 @@ pub(crate) struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) wills: Option<u64>,
     /// True if there was no violation.
-    pub(crate) passed: bool,
+    pub passed: bool,
 }
 
 impl Report {
@@ -66,7 +70,7 @@ impl Report {
     }
 
     /// Formats the report. Indented numbers add up to the number above them.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         [self.fault_lines(), self.message_lines(), self.violation_lines()]
             .map(|lines| lines.join("\n"))
             .join("\n\n")

@@ -4,8 +4,8 @@
 //! Most violations are detected when an event is recorded. Lost messages, refused messages that were stored, and wrong
 //! order are counted by [`Checker::finish`]. The checker stores no payloads, only a small record per message.
 
-use super::payload::MessageId;
-use super::verdict::{Counts, Violations};
+use crate::payload::MessageId;
+use crate::verdict::{Counts, Violations};
 
 /// The outcome of a publish, as far as the publisher knows. After a timeout, the outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
