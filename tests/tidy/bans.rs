@@ -101,8 +101,7 @@ impl<'ast> Visit<'ast> for PanicFinder<'_> {
 /// Reports print macros in libraries. Libraries log through `tracing`, which operators can filter. Only binaries and
 /// examples may print.
 pub fn libraries_do_not_print(source: &Source) -> Vec<Violation> {
-    let is_binary = ["cli", "tests", "xtask"].contains(&source.krate.as_str())
-        || source.path.starts_with("crates/bench/src/compare");
+    let is_binary = ["cli", "tests", "compare", "xtask"].contains(&source.krate.as_str());
     let is_library = !is_binary && source.scope == Scope::Shipped;
     let mut finder = PrintFinder { source, found: Vec::new() };
     source.shipped.iter().filter(|_| is_library).for_each(|item| finder.visit_item(item));

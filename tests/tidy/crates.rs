@@ -31,6 +31,7 @@ pub const ALL: &[&str] = &[
     "cli",
     "fuzz",
     "tests",
+    "compare",
     "xtask",
 ];
 
@@ -73,12 +74,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dashboard", &["types", "topology", "broker", "client"]),
     // Manages arbitrary processes from outside. It only knows the command line that starts a node.
     ("processes", &[]),
-    ("bench", &["types", "amqp", "mqtt", "client", "processes"]),
+    ("bench", &["client"]),
     ("prove", &["types", "topology", "amqp", "mqtt", "client", "processes"]),
     ("cli", &["types", "topology", "node", "client", "dashboard", "processes", "bench", "prove"]),
     // Helpers shared by fuzz targets, independent of the formats under test.
     ("fuzz", &[]),
     ("tests", ALL),
+    ("compare", &["amqp", "mqtt", "client", "processes", "bench"]),
     ("xtask", &[]),
 ];
 

@@ -10,7 +10,7 @@ use syn::{ExprPath, ImplItemFn, ItemFn};
 pub const TABLE: &str = "docs/development/fuzzing.md";
 
 /// Exempt crates: test code, and crates that only parse benchmark results or process information from the kernel.
-const EXEMPT_CRATES: &[&str] = &["bench", "processes", "fuzz", "tests", "xtask"];
+const EXEMPT_CRATES: &[&str] = &["processes", "fuzz", "tests", "compare", "xtask"];
 
 /// Reports a file that defines a decoder or parses JSON or TOML, unless the table lists the file or the `mod.rs` in its
 /// folder.

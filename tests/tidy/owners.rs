@@ -22,13 +22,13 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("prometheus-client", &["broker"]),
     // A test collects the spans that nodes export.
     ("opentelemetry", &["broker", "tests"]),
-    ("clap", &["cli", "bench", "tests"]),
+    ("clap", &["cli", "tests", "compare"]),
     ("indicatif", &["cli", "tests"]),
     ("comfy-table", &["cli"]),
     ("turmoil", &["tests"]),
     ("bolero", &["fuzz"]),
     // Libraries use error enums. `anyhow` is for binaries, including the benchmark driver, and for tests.
-    ("anyhow", &["cli", "bench", "tests"]),
+    ("anyhow", &["cli", "tests", "compare"]),
 ];
 
 /// Reports dependencies on a technology by a crate that does not own it.

@@ -112,7 +112,7 @@ fn prepare(suite: &Suite, arguments: &[&str]) -> io::Result<Command> {
         Program::Clippy(words) => {
             // Cargo locks a target directory during a build, so Clippy needs its own.
             prepared = cargo(suite.schedule());
-            prepared.args(["clippy", "--workspace", "--locked", "--features=quorate-bench/compare"]);
+            prepared.args(["clippy", "--workspace", "--locked", "--features=quorate-compare/binary"]);
             prepared.args(words.split(' ')).args(["--", "-D", "warnings"]);
             prepared.env("CARGO_TARGET_DIR", workspace::target_directory()?.join("lint"));
         }

@@ -2,7 +2,7 @@
 //!
 //! A [`Load`] describes the producers and consumers, a [`Target`] adapts a broker's client library, and [`run`] returns
 //! a [`Report`]. `quorate bench` uses this library against a Quorate cluster. The library does not start processes or
-//! print anything. The `compare` binary in this crate does, and it has the targets for other brokers.
+//! print anything. The `compare` binary in `tools/compare` does, and it has the targets for other brokers.
 
 mod consumers;
 mod error;

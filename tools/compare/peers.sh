@@ -2,7 +2,7 @@
 # Installs the brokers that `compare` measures Quorate against into a separate root directory: Debian's nats-server and
 # rabbitmq-server, with Erlang. The rest of the system is unchanged; delete the directory to uninstall them.
 #
-#     sudo crates/bench/peers.sh DIRECTORY
+#     sudo tools/compare/peers.sh DIRECTORY
 #     sudo compare --peers-root DIRECTORY
 #
 # Needs root and mmdebstrap (Debian, Ubuntu: `apt-get install mmdebstrap`), which downloads the packages from its default
