@@ -35,13 +35,8 @@ const IN_DEFINITIONS: &[&str] = &[
     "ImportedObject",
 ];
 
-/// Their fields that are written by the module of the same name in `enum_names`.
-const NAMED_FIELDS: &[(&str, &str)] = &[
-    ("Binding", "filter_kind"),
-    ("TopicBinding", "filter_kind"),
-    ("HeaderMatch", "rule"),
-    ("Header", "value"),
-];
+/// The type of the messages that users publish. They stay encoded: see the module `raw_messages`.
+const USER_MESSAGE: &str = "quorate.v1.Message";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
@@ -55,7 +50,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("repeated_fields.rs"), repeated_fields_table(&public.descriptor_pool()))?;
 
     let all = protox::compile([PUBLIC, PEER].concat(), [&root])?;
-    with_serde(tonic_prost_build::configure())
+    with_serde(tonic_prost_build::configure(), &public.descriptor_pool())
         .codec_path("crate::codec::Codec")
         .bytes(".")
         // Maps keep their order, so that equal messages have equal bytes.
@@ -68,20 +63,62 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Derives serde's traits for a definitions file.
-fn with_serde(mut builder: Builder) -> Builder {
-    let derive = |options| format!("#[derive(serde::Serialize, serde::Deserialize)] #[serde({options})]");
+/// Derives `Serialize` for the types of the API, and `Deserialize` for those of a definitions file.
+fn with_serde(mut builder: Builder, api: &DescriptorPool) -> Builder {
+    // The variants of enums and oneofs get the names of `proto/`. prost has already removed the prefix of an enum.
+    let serialize = r#"#[derive(serde::Serialize)] #[serde(rename_all = "snake_case")]"#;
+    let deserialize = "#[derive(serde::Deserialize)]";
 
-    for message in IN_DEFINITIONS {
-        builder = builder
-            .message_attribute(format!(".quorate.v1.{message}"), derive("default, deny_unknown_fields"));
+    for enumeration in api.all_enums() {
+        let path = format!(".{}", enumeration.full_name());
+        builder = builder.type_attribute(path, format!("{serialize} {deserialize}"));
     }
-    for (message, field) in NAMED_FIELDS {
-        let attribute = format!(r#"#[serde(with = "crate::enum_names::{field}")]"#);
-        builder = builder.field_attribute(format!(".quorate.v1.{message}.{field}"), attribute);
+
+    for message in api.all_messages().filter(|message| !contains_user_messages(message)) {
+        // The path of a message also selects its oneofs.
+        let path = format!(".{}", message.full_name());
+        builder = builder.type_attribute(&path, serialize);
+
+        if IN_DEFINITIONS.contains(&message.name()) {
+            builder = builder
+                .type_attribute(&path, format!("{deserialize} #[serde(default, deny_unknown_fields)]"));
+        }
+        for field in message.fields() {
+            if let Some(options) = serde_options(&field) {
+                builder = builder
+                    .field_attribute(format!(".{}", field.full_name()), format!("#[serde({options})]"));
+            }
+        }
     }
 
     builder
+}
+
+fn contains_user_messages(message: &MessageDescriptor) -> bool {
+    message.fields().any(|field| match field.kind() {
+        Kind::Message(inner) => inner.full_name() == USER_MESSAGE || contains_user_messages(&inner),
+        _ => false,
+    })
+}
+
+/// The options for a field that needs a function of the module `json`, or that must not be written.
+fn serde_options(field: &FieldDescriptor) -> Option<String> {
+    let serialize_with = |function: &str| format!(r#"serialize_with = "crate::json::{function}""#);
+
+    match field.kind() {
+        Kind::String if field.name() == "password" => Some("skip_serializing".to_owned()),
+        Kind::Bytes if field.supports_presence() => Some(serialize_with("serialize_optional_bytes")),
+        Kind::Bytes => Some(serialize_with("serialize_bytes")),
+        Kind::Enum(inner) if field.is_list() => {
+            Some(serialize_with(&format!("serialize_enums::<{}, _>", inner.name())))
+        }
+        Kind::Enum(inner) => {
+            let name = inner.name();
+            let serialize = serialize_with(&format!("serialize_enum::<{name}, _>"));
+            Some(format!(r#"{serialize}, deserialize_with = "crate::json::deserialize_enum::<{name}, _>""#))
+        }
+        _ => None,
+    }
 }
 
 /// Generates the table of the module `decode_limits`: every request type that has repeated fields, with these fields.
@@ -107,7 +144,7 @@ fn repeated_fields(message: &MessageDescriptor) -> String {
         let is_repeated = field.is_list() || field.is_map();
         let nested = match field.kind() {
             // Published messages are not decoded, so their headers take no memory: see the module `raw_messages`.
-            Kind::Message(inner) if is_repeated && inner.full_name() == "quorate.v1.Message" => String::new(),
+            Kind::Message(inner) if is_repeated && inner.full_name() == USER_MESSAGE => String::new(),
             Kind::Message(inner) => repeated_fields(&inner),
             Kind::String | Kind::Bytes => String::new(),
             _ => return is_repeated.then(|| format!("({}, Self::Numbers),", field.number())),

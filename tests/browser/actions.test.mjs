@@ -165,7 +165,7 @@ test("paused queue delivers nothing until it is resumed", async (t) => {
   assert.deepEqual(await shop.peek("shipping --state ready"), ["parcel"]);
 
   await tab.press("Resume", { within: "#remedies" });
-  await eventually(async () => assert.equal((await shop.queue("shipping")).acked, 1));
+  await eventually(async () => assert.equal((await shop.counters("shipping")).acked, 1));
 });
 
 test("seek returns to a mark", async (t) => {
@@ -263,7 +263,7 @@ test("closed connection gives its message back, and the audit log names the user
   await cluster.addUser("ann", "admin");
   const tab = await newTab(t, shop, { user: "ann" });
   await tab.open("/connections");
-  const [{ connection }] = await shop.run("connection list --queue billing");
+  const [{ id: connection }] = await shop.run("connection list --queue billing");
   await tab.press(`Close connection ${connection}`);
   await tab.confirm(connection, "Close the connection");
   await tab.notice(/The connection is closed/);

@@ -82,7 +82,7 @@ test("declaration needs the permissions that it needs over AMQP", async () => {
 test("user is added, permitted, demoted and deleted", async (t) => {
   const host = await cluster.vhost("people");
   const tab = await newTab(t, host);
-  const stored = async () => (await cli.run("user list")).find(({ user }) => user === "ann");
+  const stored = async () => (await cli.run("user list")).find(({ name }) => name === "ann");
   await tab.open("/access");
   await tab.press("Add a user");
   await tab.fill({ Name: "ann", Password: cluster.password, Tags: "administrator, impersonator", Roles: "unknown" });
@@ -137,7 +137,7 @@ test("policy says how many messages it removes, and only a policymaker sets it",
   assert.equal((await host.peek("jobs")).length, 5);
   await tab.confirm("short", "Save and remove the messages");
   await eventually(async () => assert.deepEqual(await host.peek("jobs"), ["3", "4"]));
-  assert.deepEqual((await host.run("policy list")).map(({ definition }) => definition), [{ "max-length": 2 }]);
+  assert.deepEqual((await host.run("policy list")).map(({ definition }) => JSON.parse(definition)), [{ "max-length": 2 }]);
 
   await tab.press("Delete short");
   await tab.press("Delete");
@@ -165,7 +165,7 @@ test("virtual host is added, and its deletion first counts its messages", async 
   await tab.press("Delete doomed");
   assert.match(await tab.text("h1"), /^Delete doomed and its 7 messages/);
   await tab.confirm("doomed", "Delete the virtual host");
-  assert.ok(!(await cli.run("vhost list")).some(({ vhost }) => vhost === "doomed"));
+  assert.ok(!(await cli.run("vhost list")).some(({ name }) => name === "doomed"));
   assert.deepEqual(await cli.run("permission list -p doomed"), []);
 });
 
@@ -196,9 +196,9 @@ test("search covers all virtual hosts and their streams, but only the names that
 
   await eventually(async () => assert.deepEqual(await search(cli), ["east stream audit", "west queue audit.open", "west queue audit.secret"]));
   await eventually(async () => assert.deepEqual(await search(clerk), ["west queue audit.open"]));
-  assert.deepEqual((await clerk.run("vhost list")).map(({ vhost, queues }) => [vhost, queues]), [["west", 1]]);
+  assert.deepEqual((await clerk.run("vhost list")).map(({ name, queues }) => [name, queues]), [["west", 1]]);
   await assert.rejects(clerk.run("policy list -p west"), /PERMISSION_DENIED/);
-  assert.equal((await cli.run("queue describe audit -p east"))[0].topic, "amq.stream.audit");
+  assert.equal((await cli.run("queue describe audit -p east"))[0].topic.name, "amq.stream.audit");
 
   const tab = await newTab(t, cli);
   await tab.open("/");

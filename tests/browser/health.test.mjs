@@ -25,7 +25,7 @@ await shop.failEmails(3);
 await declare("payments");
 await declare("payments.delay", { "x-message-ttl": 1, ...toQueue("payments") });
 shop.publish("", "payments.delay", "delayed");
-await eventually(async () => assert.equal((await cli.queue("payments")).ready, 1));
+await eventually(async () => assert.equal((await cli.counters("payments")).ready, 1));
 shop.publish("", "payments", "direct");
 
 // The consumer of exports has stopped. The queue has the same arguments as a delay queue.
@@ -111,7 +111,7 @@ test("dashboard, top, describe and the metrics report the unhealthy queues, and 
 
   await eventually(async () => {
     const reader = (await cli.run("queue list")).flat().find(({ type, state }) => type === "stream-reader" && state !== "reads a stream");
-    UNHEALTHY[reader.queue] = UNHEALTHY.billing;
+    UNHEALTHY[reader.name] = UNHEALTHY.billing;
     for (const [name, [state]] of Object.entries(UNHEALTHY)) assert.match(await tab.text(`${row(name)} span:is(.warn, .bad)`), state);
   }, DIAGNOSIS_MS);
   const reported = await tab.text("tbody tr:has(.warn, .bad) th a");
@@ -127,7 +127,7 @@ test("dashboard, top, describe and the metrics report the unhealthy queues, and 
   assert.match(await tab.text("#remedies"), /when the channel or connection of that consumer closes/);
 
   const [{ queues }] = await cli.run("top --once --rows 100 --interval 1s");
-  for (const { queue, state } of queues.filter(({ vhost }) => vhost === "shop")) {
+  for (const { name: queue, state } of queues.filter(({ vhost }) => vhost === "shop")) {
     const healthy = { "imports.dlq": /^no consumer$/, payments: /^parked$/ }[queue] ?? /^(keeps up|delays messages|reads a stream)$/;
     assert.match(state, UNHEALTHY[queue]?.[1] ?? healthy, queue);
     assert.equal((await cli.queue(queue)).state, state, queue);
@@ -181,7 +181,7 @@ test("messages that expire before any consumer has started are dead letters, wit
   await declare("reports.dlq");
   await declare("reports", { "x-message-ttl": 1, ...toQueue("reports.dlq") });
   shop.publish("", "reports", "report");
-  await eventually(async () => assert.equal((await cli.queue("reports.dlq")).ready, 1));
+  await eventually(async () => assert.equal((await cli.counters("reports.dlq")).ready, 1));
 
   const tab = await newTab(t, cli);
   await tab.open("/dead-letters?name=reports.dlq", { heading: /^1 message failed/ });

@@ -56,7 +56,7 @@ test("dashboard and top both report a queue that does not keep up", async (t) =>
   await tab.waitFor("h1", /^worker is (falling behind|behind|\d+ minutes? behind)/);
   await eventually(async () => {
     const [{ queues }] = await slow.run("top --once --interval 200ms");
-    assert.match(queues.find((row) => row.queue === "worker").state, /behind$/);
+    assert.match(queues.find((row) => row.name === "worker").state, /behind$/);
   });
 });
 

@@ -30,7 +30,7 @@ await sensor.endAsync();
 await shop.run("policy set limit ^unused max-length=1000");
 await shop.as("admin").run("link create relay --src-queue paused --dest-queue mailer --paused");
 shop.startStuckConsumer("billing --credit 1");
-const connection = await eventually(async () => (await shop.run("connection list --queue billing"))[0].connection);
+const connection = await eventually(async () => (await shop.run("connection list --queue billing"))[0].id);
 const group = (await cluster.groupOf("shop")).id;
 
 /** Each page, with its heading for an administrator. */
@@ -121,8 +121,8 @@ async function state() {
     cluster.status(),
   ]);
   const lists = await Promise.all(["user list", "policy list", "mqtt sessions", "mqtt retained"].map((words) => shop.run(words)));
-  const links = (await shop.run("link list")).map((link) => `${link.link} ${link.state}`);
-  const hosts = (await shop.run("vhost list")).map(({ vhost }) => vhost);
+  const links = (await shop.run("link list")).map((link) => `${link.key.name} ${link.state}`);
+  const hosts = (await shop.run("vhost list")).map(({ name }) => name);
   const all = { lists, links, hosts, queues, topics, orders, billing, draining: status.nodes.map((node) => node.draining) };
 
   // A queue falls behind as time passes, without any action.

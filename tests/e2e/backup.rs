@@ -39,10 +39,15 @@ async fn run_failing(cluster: &Cluster, arguments: &[&str]) -> Result<(Option<i3
     Ok((output.code, error["error"]["code"].as_str().context("the error has no code")?.to_owned()))
 }
 
-/// Extracts the content hashes from the output of a backup or restore, keyed by virtual host.
+/// The content hash of each virtual host in the output of `backup` or `restore`.
 fn hashes(document: &Value) -> BTreeMap<&str, &str> {
-    let vhosts = document["vhosts"].as_array().into_iter().flatten();
-    vhosts.filter_map(|vhost| Some((vhost["vhost"].as_str()?, vhost["content_hash"].as_str()?))).collect()
+    let vhosts = document.get("vhosts").unwrap_or(document).as_array().into_iter().flatten();
+    let hashes = vhosts.filter_map(|vhost| {
+        let summary = vhost.get("source").unwrap_or(vhost);
+        Some((vhost["vhost"].as_str()?, summary["content_hash"].as_str()?))
+    });
+
+    hashes.collect()
 }
 
 fn payload(number: u64) -> Vec<u8> {

@@ -133,11 +133,11 @@ async fn rejected_message_stays_until_it_is_redriven(cluster: &Cluster) -> Resul
     let (_, listed) = run_json(cluster, &["redrive", "parcels", "--reason", "rejected", "--dry-run"]).await?;
     assert_eq!((listed.len(), &listed[0]["number"]), (1, &Value::from(0)));
     let (_, json) = run_json(cluster, &["redrive", "parcels", "--yes"]).await?;
-    assert_eq!(json[0]["redriven"], 1);
+    assert_eq!(json[0]["messages"], 1);
     let (_, consumed) = run_json(cluster, &["consume", "parcels", "--count", "1", "--reject"]).await?;
     assert_eq!((&consumed[0]["payload"], &consumed[0]["attempt"]), (&Value::from("a vase"), &Value::from(1)));
     let (_, json) = run_json(cluster, &["discard", "parcels", "--number", "1", "--yes"]).await?;
-    assert_eq!(json[0]["discarded"], 1);
+    assert_eq!(json[0]["messages"], 1);
     Ok(())
 }
 
@@ -158,7 +158,7 @@ async fn move_acks_only_stored_messages(cluster: &Cluster) -> Result<()> {
     })
     .await?;
     let (_, json) = run_json(cluster, &["redrive", "failed", "--to-origin", "--yes"]).await?;
-    assert_eq!(json[0]["redriven"], 1);
+    assert_eq!(json[0]["messages"], 1);
     let (_, consumed) = run_json(cluster, &["consume", "shipping", "--count", "1"]).await?;
     let shown = [&consumed[0]["payload"], &consumed[0]["topic"], &consumed[0]["headers"]];
     assert_eq!(shown, [&Value::from("a book"), &Value::from("books"), &Value::Null]);
@@ -197,7 +197,7 @@ async fn discard_removes_only_the_numbered_dead_letter(cluster: &Cluster) -> Res
     }
 
     let (_, json) = run_json(cluster, &["discard", "numbered", "--number", "1", "--yes"]).await?;
-    assert_eq!(json[0]["discarded"], 1);
+    assert_eq!(json[0]["messages"], 1);
     let (_, remaining) = run_json(cluster, &["discard", "numbered", "--dry-run"]).await?;
     assert_eq!((remaining.len(), &remaining[0]["number"]), (1, &Value::from(0)));
     Ok(())

@@ -1,7 +1,7 @@
-//! Rules against banned constructs: panics, printing in libraries, nondeterminism in the state machine, and unbiased
-//! `select!`.
+//! Rules against banned constructs: panics, printing in libraries, nondeterminism in the state machine, unbiased
+//! `select!`, and hand-written JSON in the command line.
 //!
-//! Clippy enforces the same bans by type and reports them in the editor. These rules match names, also inside macros,
+//! Clippy enforces some of these bans by type and reports them in the editor. These rules match names, also inside macros,
 //! and an attribute cannot silence them.
 
 use crate::source::{Scope, Source, Violation};
@@ -250,6 +250,60 @@ impl<'ast> Visit<'ast> for SelectFinder<'_> {
     }
 }
 
+/// The files of `quorate migrate` that build requests in RabbitMQ's formats. They print no JSON.
+const MIGRATE_REQUESTS: &[&str] =
+    &["migrate/definitions.rs", "migrate/delays.rs", "migrate/delivery_limits.rs", "migrate/host.rs"];
+
+/// Reports `json!` in the command line. Its output is derived from the messages of the API, so that both have the same
+/// names.
+pub fn cli_json_is_derived(source: &Source) -> Vec<Violation> {
+    if source.krate != "cli" || MIGRATE_REQUESTS.iter().any(|file| source.path.ends_with(file)) {
+        return Vec::new();
+    }
+
+    let mut finder = JsonFinder { source, found: Vec::new() };
+    for item in &source.shipped {
+        finder.visit_item(item);
+    }
+    finder.found
+}
+
+struct JsonFinder<'a> {
+    source: &'a Source,
+    found: Vec<Violation>,
+}
+
+impl JsonFinder<'_> {
+    fn check(&mut self, macro_name: &proc_macro2::Ident) {
+        if macro_name == "json" {
+            let what = "json! in the command line: print a message of the API, or derive Serialize";
+            self.found.push(self.source.violation(macro_name.span().start().line, what));
+        }
+    }
+
+    fn scan(&mut self, tokens: TokenStream) {
+        let mut tokens = tokens.into_iter().peekable();
+        while let Some(token) = tokens.next() {
+            match (token, tokens.peek()) {
+                (TokenTree::Ident(name), Some(TokenTree::Punct(bang))) if bang.as_char() == '!' => {
+                    self.check(&name)
+                }
+                (TokenTree::Group(group), _) => self.scan(group.stream()),
+                _ => {}
+            }
+        }
+    }
+}
+
+impl<'ast> Visit<'ast> for JsonFinder<'_> {
+    fn visit_macro(&mut self, call: &'ast Macro) {
+        if let Some(name) = call.path.segments.last() {
+            self.check(&name.ident);
+        }
+        self.scan(call.tokens.clone());
+    }
+}
+
 #[test]
 fn explicit_panics_are_reported_even_inside_macros() {
     let count = |text: &str| no_explicit_panics(&Source::snippet("node", "src/x.rs", text)).len();
@@ -293,4 +347,18 @@ fn unbiased_select_is_reported() {
     let count = |text: &str| select_is_biased(&Source::snippet("node", "src/x.rs", text)).len();
     assert_eq!(count("fn f() { tokio::select! { a = b => {} } }"), 1);
     assert_eq!(count("fn f() { tokio::select! { biased; a = b => {} } }"), 0);
+}
+
+#[test]
+fn hand_written_json_is_reported_only_in_the_command_line() {
+    let count =
+        |krate: &str, path: &str, text: &str| cli_json_is_derived(&Source::snippet(krate, path, text)).len();
+    let by_hand = "fn f() { serde_json::json!({}); }";
+
+    assert_eq!(count("cli", "src/x.rs", by_hand), 1);
+    assert_eq!(count("cli", "src/x.rs", "fn f() { select! { biased; a = b => print(json!(a)) } }"), 1);
+    assert_eq!(count("cli", "src/migrate/migration.rs", by_hand), 1);
+    assert_eq!(count("cli", "src/migrate/host.rs", by_hand), 0);
+    assert_eq!(count("cli", "src/x.rs", "#[cfg(test)] mod tests { fn f() { json!({}); } }"), 0);
+    assert_eq!(count("management", "src/x.rs", by_hand), 0);
 }

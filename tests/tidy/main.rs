@@ -117,6 +117,11 @@ fn every_select_is_biased() {
 }
 
 #[test]
+fn command_line_derives_its_json() {
+    enforce_in_every_source(bans::cli_json_is_derived);
+}
+
+#[test]
 fn lib_rs_holds_docs_modules_and_re_exports_only() {
     enforce_in_every_source(layout::lib_is_a_table_of_contents);
 }

@@ -133,7 +133,7 @@ impl Client {
     }
 
     /// The name of this client's virtual host.
-    pub(crate) fn vhost_name(&self) -> String {
+    pub fn vhost_name(&self) -> String {
         self.options.vhost.clone()
     }
 

@@ -5,9 +5,10 @@ use crate::client::Client;
 use crate::error::CallError;
 use quorate_types::Reason;
 use quorate_wire::v1::{DeadLetterRange, DiscardDeadLettersRequest, RedriveDeadLettersRequest};
+use serde::Serialize;
 
 /// The result of [`Client::redrive`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct RedriveResult {
     /// Number of dead letters that were requeued.
     pub messages: u64,

@@ -4,6 +4,7 @@ use crate::options::millis;
 use bytes::Bytes;
 use quorate_types::{GroupId, LogId, Millis, TraceParent};
 use quorate_wire::v1;
+use serde::Serialize;
 use std::time::Duration;
 
 /// A message to publish, or one that was consumed.
@@ -161,9 +162,10 @@ impl From<v1::Message> for Message {
 }
 
 /// Confirms that messages are synced to disk on a majority of nodes and routed to every matching queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Receipt {
     /// Offset of the (first) message in its topic.
+    #[serde(rename = "first_offset")]
     pub offset: u64,
     /// Number of messages that this receipt confirms. Their offsets are consecutive.
     pub count: u32,
@@ -173,6 +175,7 @@ pub struct Receipt {
     /// The Raft group that stores the messages.
     pub group: GroupId,
     /// The log entry that contains the messages.
+    #[serde(flatten)]
     pub log_id: LogId,
     /// The topic recognized the message ID and did not store the message again. The other fields describe the original
     /// publish.

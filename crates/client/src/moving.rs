@@ -6,6 +6,7 @@ use crate::error::{CallError, is_refused};
 use quorate_types::{Reason, Refusal};
 use quorate_wire::refusal_of_error;
 use quorate_wire::v1::{self, LinkAction, LinkState, start_move_request};
+use serde::Serialize;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -22,7 +23,7 @@ pub struct MoveOptions {
 }
 
 /// The result of a move.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct MoveOutcome {
     /// Number of messages that are known to be moved.
     pub moved: u64,
@@ -30,6 +31,7 @@ pub struct MoveOutcome {
     /// in the destination.
     pub unknown: u64,
     /// Why the move could not continue. The other messages stay in the source.
+    #[serde(skip)]
     pub refusal: Option<Refusal>,
 }
 

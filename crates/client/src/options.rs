@@ -89,7 +89,8 @@ pub enum Start {
 }
 
 impl Start {
-    pub(crate) fn to_proto(self) -> Option<v1::Start> {
+    /// The field `start` of a request. It is absent for [`Start::Latest`].
+    pub fn to_proto(self) -> Option<v1::Start> {
         let from = match self {
             Self::Latest => return None,
             Self::Earliest => v1::start::From::Offset(0),

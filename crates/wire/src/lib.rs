@@ -20,11 +20,11 @@ mod client_name;
 mod closed_port;
 mod codec;
 mod decode_limits;
-mod enum_names;
 #[cfg(test)]
 mod fuzz;
 mod headers;
 mod in_process;
+mod json;
 mod known_addresses;
 mod limits;
 mod links;

@@ -1,6 +1,7 @@
 //! The public API, `quorate.v1`. Generated from `proto/quorate/v1`, which documents every message and field.
 //!
-//! The types that contain user messages are hand-written: see [`crate::raw_messages`].
+//! The types that contain user messages are hand-written: see [`crate::raw_messages`]. The other messages implement
+//! `Serialize` with the field names of `proto/`, and leave out passwords.
 
 #![allow(
     missing_docs,

@@ -60,6 +60,10 @@ export class Cli {
     return (await this.run(`queue describe ${name}`))[0];
   }
 
+  async counters(queue) {
+    return (await this.queue(queue)).queue.counters;
+  }
+
   async topic(name) {
     return (await this.run(`topic describe ${name}`))[0];
   }

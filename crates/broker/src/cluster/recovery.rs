@@ -12,6 +12,7 @@ use quorate_consensus::recovery::{GroupRecovery, start_empty};
 use quorate_machine::{Envelope, Link, NodeRecord, Op, Origin, System, SystemOp, VhostOp, VhostState, entry};
 use quorate_storage::{OpenError, Storage, StorageError, file};
 use quorate_types::{ClusterId, GroupId, Millis, NodeId};
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -44,7 +45,7 @@ pub struct RecoveryOptions {
 }
 
 /// A group that can be recovered.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RecoverableGroup {
     /// The ID of the group.
     pub id: GroupId,
@@ -55,12 +56,14 @@ pub struct RecoverableGroup {
     pub last_index: u64,
     /// The timestamp of the newest kept entry. Newer messages of the group are lost. `None` if nothing was ever
     /// written.
+    #[serde(rename = "written_ms")]
     pub written: Option<Millis>,
     /// Number of entries whose message payloads are lost although the state still needs them.
     pub damaged_entries: usize,
     /// Number of entries that are discarded from the end of the log, because an entry is missing or unreadable.
     pub cut_entries: u64,
-    /// The links of the group.
+    /// The links of the group. They are not serialized, because their definitions can contain passwords.
+    #[serde(skip)]
     pub links: Vec<Arc<Link>>,
 }
 

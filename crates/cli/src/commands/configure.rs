@@ -5,7 +5,6 @@ use crate::output::{Output, counted};
 use clap::Args;
 use quorate_client::syntax::format_rounded_size;
 use quorate_client::{CallError, ConfigureMode, Reason, Refusal, v1};
-use serde_json::json;
 
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Confirmation {
@@ -40,8 +39,9 @@ impl Confirmation {
             (false, 0) => format!("updated {kind} {name}"),
             (false, _) => format!("updated {kind} {name} and deleted {amount}"),
         };
-        let deleted = json!({ "messages": messages, "bytes": bytes });
-        output.result(text, &json!({ kind: name, "deleted": deleted, "dry_run": self.dry_run }))
+
+        // The response for a topic has the same field.
+        output.result(text, &v1::ConfigureQueueResponse { deleted: Some(deleted) })
     }
 }
 

@@ -1,8 +1,9 @@
 //! Formats messages as text and as JSON, and parses headers from the command line.
 
-use crate::output::insert_bytes_field;
 use quorate_client::{Message, StoredMessage};
-use serde_json::{Value, json};
+use quorate_types::Millis;
+use serde::Serialize;
+use serde_json::{Map, Value};
 
 /// Returns the payload followed by a line feed.
 pub(crate) fn raw_line(message: &Message) -> Vec<u8> {
@@ -30,35 +31,75 @@ pub(crate) fn message_line(topic: &str, offset: u64, message: &Message) -> Strin
     line + &String::from_utf8_lossy(&message.payload)
 }
 
-/// Returns the JSON output for a stored message.
-pub(crate) fn message_document(topic: &str, stored: &StoredMessage) -> Value {
-    let mut document = content_document(&stored.message);
-    document["topic"] = topic.into();
-    document["offset"] = stored.offset.into();
-    document["timestamp_ms"] = stored.timestamp.get().into();
-    document
+/// The JSON output for a stored message.
+#[derive(Serialize)]
+pub(crate) struct MessageDocument<'a> {
+    topic: &'a str,
+    offset: u64,
+    timestamp_ms: Millis,
+    #[serde(flatten)]
+    content: ContentDocument<'a>,
 }
 
-/// Returns the routing key, key, id, headers, AMQP properties and payload of a message as a JSON object.
-pub(crate) fn content_document(message: &Message) -> Value {
-    let mut document = json!({ "routing_key": message.routing_key });
-    insert_bytes_field(&mut document, "key", &message.key);
-    if !message.message_id.is_empty() {
-        document["message_id"] = message.message_id.as_str().into();
+impl<'a> MessageDocument<'a> {
+    pub(crate) fn new(topic: &'a str, stored: &'a StoredMessage) -> Self {
+        let content = ContentDocument::new(&stored.message);
+        Self { topic, offset: stored.offset, timestamp_ms: stored.timestamp, content }
     }
-    if !message.headers.is_empty() {
-        let headers = message.headers.iter().map(|(name, value)| {
-            let mut header = json!({ "name": name });
-            insert_bytes_field(&mut header, "value", value);
-            header
+}
+
+/// The JSON output for the content of a message. Bytes that are not UTF-8 are in a field with the suffix `_hex`.
+#[derive(Serialize)]
+pub(crate) struct ContentDocument<'a> {
+    routing_key: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_hex: Option<String>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    message_id: &'a str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    headers: Vec<Header<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    properties: Option<Map<String, Value>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload_hex: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Header<'a> {
+    name: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_hex: Option<String>,
+}
+
+impl<'a> ContentDocument<'a> {
+    pub(crate) fn new(message: &'a Message) -> Self {
+        let headers = message.headers.iter().map(|(name, value)| Header {
+            name,
+            value: str::from_utf8(value).ok(),
+            value_hex: hex_if_binary(value),
         });
-        document["headers"] = headers.collect();
+
+        Self {
+            routing_key: &message.routing_key,
+            key: str::from_utf8(&message.key).ok(),
+            key_hex: hex_if_binary(&message.key),
+            message_id: &message.message_id,
+            headers: headers.collect(),
+            properties: message.properties().map(|properties| properties.to_json()),
+            payload: str::from_utf8(&message.payload).ok(),
+            payload_hex: hex_if_binary(&message.payload),
+        }
     }
-    if let Some(properties) = message.properties() {
-        document["properties"] = properties.to_json().into();
-    }
-    insert_bytes_field(&mut document, "payload", &message.payload);
-    document
+}
+
+fn hex_if_binary(bytes: &[u8]) -> Option<String> {
+    str::from_utf8(bytes).is_err().then(|| bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 /// Parses the value of `--header`.
@@ -70,15 +111,31 @@ pub(crate) fn parse_header(text: &str) -> Result<(String, String), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn message_is_formatted_as_text_and_json() {
         let message = Message::new("a book").routing_key("7.paid").header("h", "v");
         assert_eq!(message_line("orders", 3, &message), "orders@3  7.paid  a book");
-        let stored = StoredMessage { offset: 3, timestamp: quorate_types::Millis::new(5), message };
-        let document = message_document("orders", &stored);
-        assert_eq!(document["payload"], "a book");
-        assert_eq!(document["headers"], json!([{ "name": "h", "value": "v" }]));
+        let stored = StoredMessage { offset: 3, timestamp: Millis::new(5), message };
+        let expected = json!({
+            "topic": "orders",
+            "offset": 3,
+            "timestamp_ms": 5,
+            "routing_key": "7.paid",
+            "key": "",
+            "headers": [{ "name": "h", "value": "v" }],
+            "payload": "a book",
+        });
+        assert_eq!(json!(MessageDocument::new("orders", &stored)), expected);
+    }
+
+    #[test]
+    fn binary_bytes_are_written_as_hexadecimal() {
+        let message = Message::new(vec![0xff, 0x00]).key("abc");
+
+        let expected = json!({ "routing_key": "", "key": "abc", "payload_hex": "ff00" });
+        assert_eq!(json!(ContentDocument::new(&message)), expected);
     }
 
     #[test]

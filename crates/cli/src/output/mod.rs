@@ -1,6 +1,7 @@
 //! Writes results as text or JSON, and shows progress on a terminal.
 //!
-//! Throughout this crate, a *document* is the JSON form of a result, which `--output json` prints.
+//! Throughout this crate, a *document* is the JSON form of a result, which `--output json` prints. It is a
+//! message of the API where one exists, and otherwise a type that derives `Serialize`.
 //!
 //! Control characters are escaped in all output to a terminal, because the text may come from other users. Files
 //! and pipes receive the exact bytes.
@@ -19,7 +20,6 @@ use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
-use serde_json::{Value, json};
 use std::io::{ErrorKind, IsTerminal, Write};
 
 /// The warning of the commands whose speed users measure. `None` in an optimised build.
@@ -65,13 +65,8 @@ impl Output {
     }
 
     /// Writes a list: a table in the text format, or an array of documents in the JSON format.
-    pub(crate) fn list<T>(
-        self,
-        items: &[T],
-        columns: &[Column<T>],
-        document: fn(&T) -> Value,
-    ) -> Result<(), Failure> {
-        self.result(table_of(columns, items), &items.iter().map(document).collect::<Value>())
+    pub(crate) fn list<T: Serialize>(self, items: &[T], columns: &[Column<T>]) -> Result<(), Failure> {
+        self.result(table_of(columns, items), &items)
     }
 
     /// Writes one line that contains text from other users. On a terminal, that text cannot start a new line.
@@ -90,9 +85,7 @@ impl Output {
 
     /// Writes one JSON document and a line feed.
     pub(crate) fn document(self, document: &impl Serialize) -> Result<(), Failure> {
-        let mut bytes = serde_json::to_vec(document).map_err(|e| Failure::Output(e.into()))?;
-        bytes.push(b'\n');
-        self.bytes(&bytes)
+        self.text(to_json(document)?)
     }
 
     /// Writes bytes, which are escaped only on a terminal.
@@ -121,26 +114,32 @@ impl Output {
 
     /// Writes the [`SLOW_BUILD_WARNING`] to standard error, in either format.
     pub(crate) fn warn_of_slow_build(self) {
-        match SLOW_BUILD_WARNING {
-            Some(warning) if self.is_json() => write_to_stderr(&json!({ "warning": warning }).to_string()),
-            Some(warning) => write_to_stderr(&format!("warning: {warning}")),
-            None => {}
+        if let Some(warning) = SLOW_BUILD_WARNING {
+            self.diagnostic(&format!("warning: {warning}"), &Diagnostic::Warning(warning));
         }
     }
 
     /// Writes the error of a failed command to standard error, and returns the command's exit status. Writes nothing
     /// for [`Failure::OutputClosed`], which counts as success.
     pub(crate) fn failure(self, failure: &Failure) -> Exit {
-        let (code, message, exit) = (failure.code(), failure.to_string(), failure.exit());
-        let line = if self.is_json() {
-            json!({ "error": { "code": code, "message": message, "exit": exit as u8 } }).to_string()
-        } else {
-            format!("error: {code}: {message}")
-        };
+        let code = failure.code();
+        let message = &failure.to_string();
+        let exit = failure.exit();
+
         if exit != Exit::Success {
-            write_to_stderr(&line);
+            self.diagnostic(
+                &format!("error: {code}: {message}"),
+                &Diagnostic::Error { code, message, exit: exit as u8 },
+            );
         }
         exit
+    }
+
+    fn diagnostic(self, text: &str, document: &Diagnostic<'_>) {
+        match to_json(document) {
+            Ok(json) if self.is_json() => write_to_stderr(&json),
+            _ => write_to_stderr(text),
+        }
     }
 
     /// Returns a spinner for work of unknown length. It is hidden in the JSON format, or if standard error is no
@@ -165,6 +164,19 @@ impl Output {
         bar.enable_steady_tick(std::time::Duration::from_millis(120));
         bar
     }
+}
+
+/// A document on standard error.
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Diagnostic<'a> {
+    Warning(&'a str),
+    Error { code: &'a str, message: &'a str, exit: u8 },
+}
+
+/// Formats a value as one line of JSON.
+pub(crate) fn to_json(value: &impl Serialize) -> Result<String, Failure> {
+    serde_json::to_string(value).map_err(|error| Failure::Output(error.into()))
 }
 
 /// Converts the error of a write to the command's output.
@@ -207,17 +219,6 @@ pub(crate) fn table(header: &[&str], rows: Vec<Vec<String>>) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Inserts `bytes` as the string field `name` if they are UTF-8, and otherwise in hexadecimal as `{name}_hex`.
-pub(crate) fn insert_bytes_field(document: &mut Value, name: &str, bytes: &[u8]) {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => document[name] = text.into(),
-        Err(_) => {
-            let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
-            document[format!("{name}_hex")] = hex.into();
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -230,13 +231,5 @@ mod tests {
         assert_eq!(lines.len(), 3);
         assert_eq!(lines[1].find('1'), lines[2].find("22"));
         assert!(lines.iter().all(|l| !l.ends_with(' ')));
-    }
-
-    #[test]
-    fn binary_bytes_are_written_as_hexadecimal() {
-        let mut document = json!({});
-        insert_bytes_field(&mut document, "key", b"abc");
-        insert_bytes_field(&mut document, "payload", &[0xff, 0x00]);
-        assert_eq!(document, json!({ "key": "abc", "payload_hex": "ff00" }));
     }
 }

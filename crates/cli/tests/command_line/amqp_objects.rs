@@ -4,10 +4,6 @@ use crate::dev::Dev;
 use crate::stderr;
 use serde_json::Value;
 
-fn json(dev: &Dev, line: &str) -> Value {
-    serde_json::from_str(&dev.run(&format!("{line} --output json"))).unwrap()
-}
-
 #[test]
 fn binding_matches_as_the_type_of_its_exchange_says() {
     let dev = Dev::prepare(&[
@@ -37,7 +33,7 @@ fn standard_exchange_has_its_type_before_an_amqp_client_has_connected() {
     dev.assert_refused("publish amq.direct x --routing-key paid", "UNROUTABLE");
     dev.assert_refused("publish amq.fanout x", "UNROUTABLE");
     for kind in ["direct", "fanout"] {
-        assert_eq!(json(&dev, &format!("topic describe amq.{kind}"))["type"], kind);
+        assert_eq!(dev.json(&format!("topic describe amq.{kind}"))["type"], kind);
     }
 }
 
@@ -59,8 +55,8 @@ fn only_the_type_decides_the_defaults_of_a_queue() {
         dev.assert_refused(&publish, "BACKLOG_FULL");
         dev.run(&format!("consume {name} --reject --count 1"));
 
-        let queue = json(&dev, &format!("queue describe {name}"));
-        assert_eq!((&queue["type"], &queue["dead"]), (&"standard".into(), &1.into()), "{name}");
+        assert_eq!(dev.json(&format!("queue describe {name}"))["type"], "standard", "{name}");
+        assert_eq!(dev.counters(name)["dead"], 1, "{name}");
     }
 
     let warning = stderr(&dev.command("definitions export").output().unwrap());
@@ -75,7 +71,7 @@ fn setting_without_an_effect_is_pointed_out() {
     );
 
     assert!(note.contains("overflow is drop-head (No effect.") && note.contains("x-max-lenght"), "{note}");
-    assert_eq!(json(&dev, "queue describe q")["no_effect"][0], "overflow");
+    assert_eq!(dev.json("queue describe q")["no_effect"][0], "overflow");
     dev.assert_refused("queue configure q --max-age 1d", "does not allow the setting max-age");
 }
 
@@ -95,11 +91,11 @@ fn commands_for_queues_find_a_stream() {
     assert!(dev.run("publish audit first --queue").contains("appended to the stream audit"));
     assert!(dev.run("publish amq.fanout second").contains("forwarded"));
     assert_eq!(dev.run("read audit --raw"), "first\nsecond\n");
-    assert_eq!(json(&dev, "queue peek audit --contains sec")["payload"], "second");
+    assert_eq!(dev.json("queue peek audit --contains sec")["payload"], "second");
 
-    let listed = &json(&dev, "queue list")[0];
-    assert_eq!([&listed["queue"], &listed["type"]], ["audit", "stream"]);
-    assert_eq!(listed["ready"], 2);
+    let listed = &dev.json("queue list")[0];
+    assert_eq!([&listed["name"], &listed["type"]], ["audit", "stream"]);
+    assert_eq!(listed["counters"]["ready"], 2);
 
     dev.assert_refused("queue purge audit", "`audit` is a stream");
     dev.assert_refused("queue delete audit", "2 retained messages");
@@ -116,13 +112,13 @@ fn commands_for_dead_letters_work_on_a_dead_letter_queue() {
         "publish work b --queue",
         "consume work --reject --count 2",
     ]);
-    let have_arrived = (0..500).any(|_| json(&dev, "queue describe dlq")["ready"] == 2);
+    let have_arrived = (0..500).any(|_| dev.counters("dlq")["ready"] == 2);
     assert!(have_arrived, "the dead letters did not arrive");
 
     assert_eq!(dev.run("queue peek dlq --state dead --output json").lines().count(), 2);
     dev.assert_refused("discard dlq", "2 dead letters");
-    assert_eq!(json(&dev, "redrive dlq --limit 1")["redriven"], 1);
-    assert_eq!(json(&dev, "discard dlq --yes")["discarded"], 1);
+    assert_eq!(dev.json("redrive dlq --limit 1")["messages"], 1);
+    assert_eq!(dev.json("discard dlq --yes")["messages"], 1);
     assert_eq!(dev.run("consume work --count 1 --raw"), "a\n");
 }
 
@@ -134,8 +130,8 @@ fn connection_options_may_precede_the_command() {
         "queue --vhost=shop -o json create second",
     ]);
 
-    assert_eq!(json(&dev, "-pshop --timeout 5s queue list").as_array().unwrap().len(), 2);
-    assert_eq!(json(&dev, "queue list"), Value::Array(Vec::new()));
+    assert_eq!(dev.json("-pshop --timeout 5s queue list").as_array().unwrap().len(), 2);
+    assert_eq!(dev.json("queue list"), Value::Array(Vec::new()));
 }
 
 #[test]

@@ -65,6 +65,18 @@ impl Dev {
         stdout(&output)
     }
 
+    /// Runs a command that must succeed, and returns the one JSON document that it prints.
+    #[track_caller]
+    pub(crate) fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("{line} --output json"))).unwrap()
+    }
+
+    /// The counters of a queue.
+    #[track_caller]
+    pub(crate) fn counters(&self, queue: &str) -> Value {
+        self.json(&format!("queue describe {queue}"))["queue"]["counters"].take()
+    }
+
     /// Runs a command that must fail with an error that contains `expected`.
     #[track_caller]
     pub(crate) fn assert_refused(&self, line: &str, expected: &str) {

@@ -188,8 +188,7 @@ fn seek_returns_when_the_messages_are_ready() {
     for (to, ready) in [("earliest", 30_000), ("offset:10", 29_990), ("latest", 0)] {
         let text = dev.run(&format!("queue seek packing {to} --yes"));
         assert!(text.ends_with(&format!("it now has {ready}\n")), "{to}: {text}");
-        let described = dev.run("queue describe packing --output json");
-        assert!(described.contains(&format!("\"ready\":{ready},")), "{to}: {described}");
+        assert_eq!(dev.counters("packing")["ready"], ready, "{to}");
     }
 }
 

@@ -45,9 +45,8 @@ async fn first_signal_stops_consume_after_the_current_message() {
         }
         assert_eq!(child.wait().unwrap().code(), Some(0), "{line}");
         assert!(printed < 80, "{line} printed {printed} messages");
-        let described = dev.run("queue describe packing --output json");
         let acked = if acks { printed } else { 0 };
-        assert!(described.contains(&format!("\"acked\":{acked},")), "{printed} printed: {described}");
+        assert_eq!(dev.counters("packing")["acked"], acked, "{line} printed {printed} messages");
     }
 }
 
@@ -82,10 +81,7 @@ async fn interrupted_move_counts_every_message_that_it_moved() {
         "publish t --lines --file {}",
         crate::write_file(dev.dir(), "lines", &"x\n".repeat(50_000))
     ));
-    let acked = || {
-        let described = dev.run("queue describe loop --output json");
-        serde_json::from_str::<serde_json::Value>(&described).unwrap()["acked"].as_u64().unwrap()
-    };
+    let acked = || dev.counters("loop")["acked"].as_u64().unwrap();
 
     let child = dev.command("move loop --topic t --yes --credit 1").stdout(Stdio::piped()).spawn().unwrap();
     let started = timeout(Duration::from_secs(60), async {

@@ -6,11 +6,12 @@ use crate::client::Client;
 use crate::error::CallError;
 use bytes::Bytes;
 use quorate_wire::v1::{self, backup_part::Part};
+use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::io::AsyncRead;
 
 /// A virtual host that was restored.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RestoredVhost {
     /// Name of the restored virtual host.
     pub vhost: String,

@@ -49,7 +49,7 @@ pub fn format_arguments(json: &str) -> Vec<String> {
 }
 
 /// Reads a value as JSON, or as a string if it is not valid JSON.
-pub fn parse_value(text: &str) -> Json {
+fn parse_value(text: &str) -> Json {
     serde_json::from_str(text).unwrap_or_else(|_| text.into())
 }
 

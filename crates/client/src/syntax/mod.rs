@@ -13,7 +13,7 @@ mod shovel;
 mod size;
 mod time;
 
-pub use arguments::{format_arguments, parse_arguments, parse_value};
+pub use arguments::{format_arguments, parse_arguments};
 pub use command::{Command, is_invisible};
 pub use metadata::Metadata;
 pub use object_kind::format_object_kind;

@@ -48,7 +48,7 @@ def create_webhook(cluster, api, cleanup):
         name = name or api.name
         created = json.loads(cluster.run(f"webhook create {name} --queue {name} --url {url} {options}"))
         cleanup.callback(cluster.run, f"link delete {name}")
-        return created["key"]
+        return created["signing_key"]
 
     return create_webhook
 
@@ -120,7 +120,7 @@ def test_both_keys_sign_until_a_rotation_is_finished(cluster, api, start_receive
         assert len(request.headers["webhook-signature"].split()) == count, "the change has not reached the link"
         return request
 
-    new_key = json.loads(cluster.run(f"webhook rotate {api.name}"))["key"]
+    new_key = json.loads(cluster.run(f"webhook rotate {api.name}"))["signing_key"]
     request = eventually(lambda: request_with_signatures(2))
     verify(old_key, request)
     verify(new_key, request)

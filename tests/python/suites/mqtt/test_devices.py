@@ -47,7 +47,7 @@ class Site:
 
     def wait_for_session(self, **expected):
         def check():
-            session = json.loads(self.cluster.run(f"mqtt session {self.root}device"))
+            session = json.loads(self.cluster.run(f"mqtt session {self.root}device"))["session"]
             assert {key: session[key] for key in expected} == expected
 
         eventually(check)

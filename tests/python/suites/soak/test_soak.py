@@ -220,8 +220,8 @@ def check_settled(cluster):
     queues = [("/", name) for name in QUEUES]
 
     for vhost, name in [*queues, (ARCHIVE, SHOVEL)]:
-        queue = json.loads(cluster.run(f"queue describe {name} --vhost {vhost}"))
-        backlog = queue["ready"] + queue["unacked"] + queue["delayed"]
+        counters = json.loads(cluster.run(f"queue describe {name} --vhost {vhost}"))["queue"]["counters"]
+        backlog = counters["ready"] + counters["leased"] + counters["delayed"]
         assert not backlog, f"the queue {name} in {vhost} still has {backlog} messages"
 
     problems = json.loads(cluster.run("cluster status"))["problems"]

@@ -9,7 +9,6 @@ use clap::Subcommand;
 use quorate_client::syntax::format_address;
 use quorate_client::{CallError, Client, Reason, v1};
 use quorate_types::mqtt::ClientId;
-use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -98,11 +97,12 @@ pub(crate) async fn run(command: ConnectionCommand, args: ClientArgs, output: Ou
             for node in unreachable {
                 output.note(format!("node {node} does not answer, so its connections are missing"));
             }
-            output.list(&connections, COLUMNS, document)
+            output.list(&connections, COLUMNS)
         }
         ConnectionCommand::Close { id, reason } => {
-            client.close_connection(&id, &reason.unwrap_or_default()).await?;
-            output.result(format!("closed connection {id}"), &json!({ "connection": id }))
+            let reason = reason.unwrap_or_default();
+            client.close_connection(&id, &reason).await?;
+            output.result(format!("closed connection {id}"), &v1::CloseConnectionRequest { id, reason })
         }
     }
 }
@@ -166,40 +166,4 @@ fn queues_text(connection: &v1::ClientConnection) -> String {
         .collect();
     let more = (names.len() > QUEUES_SHOWN_MAX).then_some("…");
     names.into_iter().take(QUEUES_SHOWN_MAX).chain(more).collect::<Vec<_>>().join(",")
-}
-
-fn document(connection: &v1::ClientConnection) -> Value {
-    json!({
-        "connection": connection.id,
-        "node": connection.node,
-        "user": Some(&connection.user).filter(|user| !user.is_empty()),
-        "address": connection.address,
-        "protocol": connection.protocol,
-        "tls": connection.tls,
-        "virtual_host": Some(&connection.virtual_host).filter(|host| !host.is_empty()),
-        "name": Some(&connection.name).filter(|name| !name.is_empty()),
-        "connected_at_ms": connection.connected_at_ms,
-        "channels": connection.channels_total,
-        "published": connection.published.unwrap_or_default().total,
-        "published_per_second": publish_rate(connection),
-        "last_publish": connection.last_publish.as_ref().map(|address| {
-            json!({ "vhost": address.vhost, "topic": address.topic, "routing_key": address.routing_key })
-        }),
-        "consumers": connection.consumers.iter().map(consumer_document).collect::<Value>(),
-        "consumers_total": connection.consumers_total,
-        "unsettled": connection.unsettled,
-    })
-}
-
-fn consumer_document(consumer: &v1::ConnectedConsumer) -> Value {
-    json!({
-        "consumer": consumer.consumer,
-        "vhost": consumer.vhost,
-        "queue": consumer.queue,
-        "user": Some(&consumer.user).filter(|user| !user.is_empty()),
-        "address": consumer.address,
-        "client_name": Some(&consumer.client_name).filter(|name| !name.is_empty()),
-        "outstanding": consumer.outstanding,
-        "last_ack_ms": consumer.last_ack_ms,
-    })
 }

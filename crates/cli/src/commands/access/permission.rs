@@ -6,7 +6,7 @@ use crate::output::failure::Failure;
 use crate::output::{Column, Output};
 use clap::Subcommand;
 use quorate_client::v1;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 const EXAMPLES: &str = "\
 Each pattern is a regular expression for the names of queues and exchanges, as in RabbitMQ. '.*' matches all names, and
@@ -69,13 +69,17 @@ pub(crate) enum PermissionCommand {
     },
 }
 
+#[derive(Serialize)]
 struct TopicRow {
     user: String,
+    #[serde(flatten)]
     permission: v1::TopicPermission,
 }
 
+#[derive(Serialize)]
 struct Row {
     user: String,
+    #[serde(flatten)]
     permissions: v1::Permissions,
 }
 
@@ -95,7 +99,7 @@ pub(crate) async fn run(
             let permissions = v1::Permissions { vhost, configure, write, read };
             client.set_permissions(&name, permissions.clone()).await?;
 
-            output.result(text, &document(&Row { user: name, permissions }))
+            output.result(text, &Row { user: name, permissions })
         }
         PermissionCommand::List => {
             let mut rows = Vec::new();
@@ -108,7 +112,7 @@ pub(crate) async fn run(
                 rows.retain(|row| row.permissions.vhost == vhost);
             }
 
-            output.list(&rows, COLUMNS, document)
+            output.list(&rows, COLUMNS)
         }
         PermissionCommand::Delete { name } => revoke(&client, &name, &[vhost], output).await,
         PermissionCommand::SetTopic { name, exchange, write, read } => {
@@ -116,7 +120,7 @@ pub(crate) async fn run(
             let permission = v1::TopicPermission { vhost, topic: exchange, write, read };
             client.set_topic_permission(&name, permission.clone()).await?;
 
-            output.result(text, &topic_document(&TopicRow { user: name, permission }))
+            output.result(text, &TopicRow { user: name, permission })
         }
         PermissionCommand::ListTopic => {
             let mut rows = Vec::new();
@@ -129,7 +133,7 @@ pub(crate) async fn run(
             }
             rows.retain(|row| only.is_none() || row.permission.vhost == vhost);
 
-            output.list(&rows, TOPIC_COLUMNS, topic_document)
+            output.list(&rows, TOPIC_COLUMNS)
         }
         PermissionCommand::DeleteTopic { name, exchange } => {
             // The request reads an empty name as all exchanges.
@@ -137,7 +141,8 @@ pub(crate) async fn run(
             client.remove_topic_permission(&name, &vhost, &exchange).await?;
 
             let text = format!("user {name} has no topic permission of its own for exchange {exchange}");
-            output.result(text, &json!({ "user": name, "vhost": &vhost, "exchange": exchange }))
+            let permission = v1::TopicPermission { vhost, topic: exchange, ..Default::default() };
+            output.result(text, &TopicRow { user: name, permission })
         }
     }
 }
@@ -150,12 +155,6 @@ const TOPIC_COLUMNS: &[Column<TopicRow>] = &[
     ("READ", |row| format_pattern(&row.permission.read)),
 ];
 
-fn topic_document(row: &TopicRow) -> Value {
-    let v1::TopicPermission { vhost, topic, write, read } = &row.permission;
-
-    json!({ "user": row.user, "vhost": vhost, "exchange": topic, "write": write, "read": read })
-}
-
 const COLUMNS: &[Column<Row>] = &[
     ("USER", |row| row.user.clone()),
     ("VHOST", |row| row.permissions.vhost.clone()),
@@ -166,16 +165,4 @@ const COLUMNS: &[Column<Row>] = &[
 
 fn format_pattern(pattern: &str) -> String {
     if pattern.is_empty() { "''" } else { pattern }.to_owned()
-}
-
-fn document(row: &Row) -> Value {
-    let v1::Permissions { vhost, configure, write, read } = &row.permissions;
-
-    json!({
-        "user": row.user,
-        "vhost": vhost,
-        "configure": configure,
-        "write": write,
-        "read": read,
-    })
 }

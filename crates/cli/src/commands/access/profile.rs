@@ -4,7 +4,7 @@ use crate::connect::profiles::{Profile, Profiles};
 use crate::output::failure::Failure;
 use crate::output::{Output, table};
 use clap::Subcommand;
-use serde_json::json;
+use serde::Serialize;
 
 const EXAMPLES: &str = "\
 A profile holds the settings for connecting to one cluster. Write your profiles to
@@ -31,14 +31,20 @@ pub(crate) enum ProfileCommand {
     List,
 }
 
+#[derive(Serialize)]
+struct NamedProfile<'a> {
+    name: &'a str,
+    #[serde(flatten)]
+    profile: &'a Profile,
+}
+
 pub(crate) fn list(output: Output) -> Result<(), Failure> {
     let Profiles { path, by_name } = Profiles::load()?;
     if by_name.is_empty() && !output.is_json() {
         return output.text(format!("no profiles in {}; see `quorate profile --help`", path.display()));
     }
     let rows = by_name.iter().map(|(name, profile)| row(name, profile)).collect();
-    let documents: Vec<_> =
-        by_name.iter().map(|(name, profile)| json!({ "profile": name, "settings": profile })).collect();
+    let documents: Vec<_> = by_name.iter().map(|(name, profile)| NamedProfile { name, profile }).collect();
     output.result(table(&["PROFILE", "NODES", "VHOST", "TLS", "LOGIN"], rows), &documents)
 }
 

@@ -7,7 +7,6 @@ use clap::{Args, Subcommand};
 use quorate_client::syntax::{format_size, parse_size};
 use quorate_client::v1;
 use quorate_client::v1::quota::Scope;
-use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
 Each node enforces a quota separately. Publishers that exceed a rate are slowed down. Streams beyond the
@@ -67,15 +66,15 @@ pub(crate) async fn run(command: QuotaCommand, args: ClientArgs, output: Output)
             let quota =
                 v1::Quota { scope: of.into_scope(), messages_per_second, bytes_per_second, streams_max };
             client.put_quota(quota.clone()).await?;
-            output.result(format!("set the quota of {}", target_name(&quota)), &document(&quota))
+            output.result(format!("set the quota of {}", target_name(&quota)), &quota)
         }
-        QuotaCommand::List => output.list(&client.quotas().await?, COLUMNS, document),
+        QuotaCommand::List => output.list(&client.quotas().await?, COLUMNS),
         QuotaCommand::Delete(of) => {
             let quota = v1::Quota { scope: of.into_scope(), ..Default::default() };
             if let Some(scope) = quota.scope.clone() {
                 client.delete_quota(scope).await?;
             }
-            output.result(format!("{} now has no quota", target_name(&quota)), &document(&quota))
+            output.result(format!("{} now has no quota", target_name(&quota)), &quota)
         }
     }
 }
@@ -97,19 +96,4 @@ fn target_name(quota: &v1::Quota) -> String {
         Some(Scope::User(name)) => format!("user {name}"),
         None => "(unknown)".to_owned(),
     }
-}
-
-fn document(quota: &v1::Quota) -> Value {
-    let (vhost, user) = match &quota.scope {
-        Some(Scope::Vhost(name)) => (Some(name), None),
-        Some(Scope::User(name)) => (None, Some(name)),
-        None => (None, None),
-    };
-    json!({
-        "vhost": vhost,
-        "user": user,
-        "messages_per_second": quota.messages_per_second,
-        "bytes_per_second": quota.bytes_per_second,
-        "streams_max": quota.streams_max,
-    })
 }

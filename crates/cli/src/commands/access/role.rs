@@ -7,7 +7,6 @@ use crate::output::{Column, Output};
 use clap::Subcommand;
 use quorate_client::{Reason, Refusal, v1};
 use quorate_types::{Permission, RoleName};
-use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
 A grant is PERMISSIONS@VHOST:NAMES. PERMISSIONS is a comma-separated list of publish, consume, configure, administer
@@ -68,12 +67,12 @@ pub(crate) async fn run(command: RoleCommand, args: ClientArgs, output: Output) 
             let role = v1::UserRole { name, grants, topic_permissions };
             client.put_role_from(role.clone()).await?;
 
-            output.result(format!("saved role {}", role.name), &document(&role))
+            output.result(format!("saved role {}", role.name), &role)
         }
         RoleCommand::List => {
             let columns: &[Column<v1::UserRole>] =
                 &[("ROLE", |role| role.name.clone()), ("GRANTS", |role| format_grants(role).join(" "))];
-            output.list(&client.roles().await?, columns, document)
+            output.list(&client.roles().await?, columns)
         }
         RoleCommand::Show { name } => {
             let roles = client.roles().await?;
@@ -81,11 +80,11 @@ pub(crate) async fn run(command: RoleCommand, args: ClientArgs, output: Output) 
                 let message = format!("role {name} does not exist");
                 return Err(Failure::Refused(Refusal::new(Reason::RoleNotFound, message)));
             };
-            output.result(format_grants(&role).join("\n"), &document(&role))
+            output.result(format_grants(&role).join("\n"), &role)
         }
         RoleCommand::Delete { name } => {
             client.delete_role(&name).await?;
-            output.result(format!("deleted role {name}"), &json!({ "role": name }))
+            output.result(format!("deleted role {name}"), &v1::DeleteRoleRequest { role: name })
         }
     }
 }
@@ -143,19 +142,6 @@ fn format_grants(role: &v1::UserRole) -> Vec<String> {
         });
 
     role.grants.iter().map(format_grant).chain(restrictions).collect()
-}
-
-pub(super) fn grant_document(grant: &v1::Grant) -> Value {
-    let mut document = json!({ "permissions": grant.permissions, "vhost": grant.vhost });
-    match &grant.name_regex {
-        Some(regex) => document["name_regex"] = json!(regex),
-        None => document["names"] = json!(grant.name_filter),
-    }
-    document
-}
-
-fn document(role: &v1::UserRole) -> Value {
-    json!({ "role": role.name, "grants": role.grants.iter().map(grant_document).collect::<Vec<_>>(), "topic_permissions": role.topic_permissions })
 }
 
 #[cfg(test)]

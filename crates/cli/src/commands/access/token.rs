@@ -1,8 +1,8 @@
 //! `quorate token`: creates Ed25519 signing keys, and signs and decodes JSON Web Tokens. Works without a cluster.
 
 use crate::commands::time;
-use crate::output::Output;
 use crate::output::failure::Failure;
+use crate::output::{Output, to_json};
 use crate::process::secrets;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -11,7 +11,9 @@ use quorate_node::SystemClock;
 use quorate_types::{Clock, UserName};
 use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -71,6 +73,25 @@ pub(crate) struct Create {
     valid: Duration,
 }
 
+/// The result of `token keys`.
+#[derive(Serialize)]
+struct KeyFiles<'a> {
+    key_file: &'a Path,
+    jwks_file: &'a Path,
+}
+
+/// The claims of a token (RFC 7519 §4.1).
+#[derive(Serialize)]
+struct Claims<'a> {
+    iss: &'a str,
+    aud: &'a str,
+    sub: &'a str,
+    iat: u64,
+    exp: u64,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    roles: &'a [String],
+}
+
 pub(crate) fn run(command: TokenCommand, output: Output) -> Result<(), Failure> {
     match command {
         TokenCommand::Keys { key_file, jwks_file } => create_keys(&key_file, &jwks_file, output),
@@ -88,11 +109,16 @@ fn create_keys(key_file: &Path, jwks_file: &Path, output: Output) -> Result<(), 
         "-----BEGIN PRIVATE KEY-----\n{}\n-----END PRIVATE KEY-----\n",
         STANDARD.encode(document.as_ref())
     );
-    let jwk = json!({
-        "kty": "OKP", "crv": "Ed25519", "use": "sig", "alg": "EdDSA", "kid": key_id(&pair),
-        "x": URL_SAFE_NO_PAD.encode(pair.public_key().as_ref()),
-    });
-    let jwks = format!("{:#}\n", json!({ "keys": [jwk] }));
+
+    let jwk = Value::from_iter([
+        ("kty", "OKP"),
+        ("crv", "Ed25519"),
+        ("use", "sig"),
+        ("alg", "EdDSA"),
+        ("kid", &key_id(&pair)),
+        ("x", &URL_SAFE_NO_PAD.encode(pair.public_key().as_ref())),
+    ]);
+    let jwks = format!("{:#}\n", Value::from_iter([("keys", [jwk])]));
 
     secrets::write_new(key_file, &pem, secrets::PRIVATE).map_err(Failure::cannot_use(key_file))?;
     if let Err(error) = secrets::write_new(jwks_file, &jwks, 0o644) {
@@ -105,7 +131,7 @@ fn create_keys(key_file: &Path, jwks_file: &Path, output: Output) -> Result<(), 
         key_file.display(),
         jwks_file.display()
     );
-    output.result(text, &json!({ "key_file": key_file, "jwks_file": jwks_file }))
+    output.result(text, &KeyFiles { key_file, jwks_file })
 }
 
 /// Returns the key id: a prefix of the public key that is long enough to distinguish the keys of one issuer.
@@ -117,16 +143,20 @@ fn sign_token(create: &Create) -> Result<String, Failure> {
     let user = UserName::parse(&create.subject).map_err(|error| Failure::Usage(error.to_string()))?;
     let pair = read_signing_key(&create.key_file)?;
     let now_seconds = SystemClock.now().get() / 1_000;
-    let mut claims = json!({
-        "iss": create.issuer, "aud": create.audience, "sub": user.as_str(),
-        "iat": now_seconds, "exp": now_seconds.saturating_add(create.valid.as_secs()),
-    });
-    if !create.roles.is_empty() {
-        claims["roles"] = json!(create.roles);
-    }
-    let header = json!({ "alg": "EdDSA", "typ": "JWT", "kid": key_id(&pair) });
-    let part = |value: &Value| URL_SAFE_NO_PAD.encode(value.to_string());
-    let message = format!("{}.{}", part(&header), part(&claims));
+
+    let id = key_id(&pair);
+    let header = BTreeMap::from([("alg", "EdDSA"), ("typ", "JWT"), ("kid", &id)]);
+    let claims = Claims {
+        iss: &create.issuer,
+        aud: &create.audience,
+        sub: user.as_str(),
+        iat: now_seconds,
+        exp: now_seconds.saturating_add(create.valid.as_secs()),
+        roles: &create.roles,
+    };
+
+    let parts = [to_json(&header)?, to_json(&claims)?];
+    let message = parts.map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
     let signature = URL_SAFE_NO_PAD.encode(pair.sign(message.as_bytes()).as_ref());
     Ok(format!("{message}.{signature}"))
 }

@@ -1,6 +1,6 @@
 //! `quorate user`: manages users, with their passwords, roles, tags and personal grants.
 
-use super::role::{format_grant, grant_document};
+use super::role::format_grant;
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output};
@@ -8,7 +8,7 @@ use crate::process::secrets;
 use clap::{Args, Subcommand};
 use quorate_client::{Client, v1};
 use quorate_types::Refusal;
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
@@ -59,16 +59,24 @@ impl NewPassword {
     fn report(
         &self,
         mut text: String,
-        mut document: Value,
+        request: impl Serialize,
         password: Option<String>,
         output: Output,
     ) -> Result<(), Failure> {
-        if let Some(password) = password.filter(|_| self.generate_password) {
+        let password = password.filter(|_| self.generate_password);
+        if let Some(password) = &password {
             text += &format!("\npassword: {password}");
-            document["password"] = password.into();
         }
-        output.result(text, &document)
+        output.result(text, &WithPassword { request, password })
     }
+}
+
+/// A request never serializes its password. This adds the password that the command has generated.
+#[derive(Serialize)]
+struct WithPassword<R> {
+    #[serde(flatten)]
+    request: R,
+    password: Option<String>,
 }
 
 #[derive(Args, Debug)]
@@ -164,19 +172,16 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
             let client = args.lazy_client()?;
             let password = source.read(&name, &client)?;
             let text = format!("user {name} is ready");
-            let document = json!({ "user": name, "roles": roles, "tags": tags });
 
-            let password_is_random = source.generate_password;
-            client
-                .create_user_from(v1::CreateUserRequest {
-                    user: name,
-                    roles,
-                    password: password.clone(),
-                    tags,
-                    password_is_random,
-                })
-                .await?;
-            source.report(text, document, password, output)
+            let request = v1::CreateUserRequest {
+                user: name,
+                roles,
+                password: password.clone(),
+                tags,
+                password_is_random: source.generate_password,
+            };
+            client.create_user_from(request.clone()).await?;
+            source.report(text, request, password, output)
         }
         UserCommand::Password { name, password: source } => {
             let client = args.lazy_client()?;
@@ -189,38 +194,31 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
                 password_is_random: source.generate_password,
                 ..Default::default()
             };
-            client.update_user(request).await?;
-            source.report(
-                format!("changed the password of user {name}"),
-                json!({ "user": name }),
-                password,
-                output,
-            )
+            client.update_user(request.clone()).await?;
+            source.report(format!("changed the password of user {name}"), request, password, output)
         }
         UserCommand::Roles { name, roles, consent } => {
-            let new = Some(v1::Roles { names: roles.clone() });
-            args.connect()
-                .await?
-                .update_user(v1::UpdateUserRequest { roles: new, ..consent.update_of(&name) })
-                .await?;
-            let text = join_or_none(&roles);
-            output.result(format!("roles of user {name}: {text}"), &json!({ "user": name, "roles": roles }))
+            let text = format!("roles of user {name}: {}", join_or_none(&roles));
+            let request =
+                v1::UpdateUserRequest { roles: Some(v1::Roles { names: roles }), ..consent.update_of(&name) };
+
+            args.connect().await?.update_user(request.clone()).await?;
+            output.result(text, &request)
         }
         UserCommand::Tags { name, tags, consent } => {
-            let new = Some(v1::Tags { names: tags.clone() });
-            args.connect()
-                .await?
-                .update_user(v1::UpdateUserRequest { tags: new, ..consent.update_of(&name) })
-                .await?;
-            let text = join_or_none(&tags);
-            output.result(format!("tags of user {name}: {text}"), &json!({ "user": name, "tags": tags }))
+            let text = format!("tags of user {name}: {}", join_or_none(&tags));
+            let request =
+                v1::UpdateUserRequest { tags: Some(v1::Tags { names: tags }), ..consent.update_of(&name) };
+
+            args.connect().await?.update_user(request.clone()).await?;
+            output.result(text, &request)
         }
         UserCommand::Revoke { name, vhosts } => revoke(&args.connect().await?, &name, &vhosts, output).await,
-        UserCommand::List => output.list(&args.connect().await?.users().await?, COLUMNS, document),
+        UserCommand::List => output.list(&args.connect().await?.users().await?, COLUMNS),
         UserCommand::Delete { name, consent } => {
             let request = v1::DeleteUserRequest { user: name.clone(), allow_no_administrator: consent.yes };
-            args.connect().await?.delete_user_from(request).await?;
-            output.result(format!("deleted user {name}"), &json!({ "user": name }))
+            args.connect().await?.delete_user_from(request.clone()).await?;
+            output.result(format!("deleted user {name}"), &request)
         }
         UserCommand::Whoami => show_caller(&args.connect().await?, output).await,
     }
@@ -245,7 +243,7 @@ pub(super) async fn revoke(
     let grants: Vec<String> = user.grants.iter().map(format_grant).collect();
     let text = format!("remaining grants of user {name}, without its roles: {}", join_or_none(&grants));
 
-    output.result(text, &document(&user))
+    output.result(text, &user)
 }
 
 fn check_has_grants(user: &v1::User, vhosts: &[String]) -> Result<(), Refusal> {
@@ -267,15 +265,16 @@ fn join_or_none(words: &[String]) -> String {
 }
 
 async fn show_caller(client: &Client, output: Output) -> Result<(), Failure> {
-    let v1::WhoAmIResponse { user, roles, grants } = client.who_am_i().await?;
+    let caller = client.who_am_i().await?;
+    let v1::WhoAmIResponse { user, roles, grants } = &caller;
+
     let text = if user.is_empty() {
         "this cluster does not require a login; everything is permitted".to_owned()
     } else {
         let lines: String = grants.iter().map(|grant| format!("\n  {}", format_grant(grant))).collect();
         format!("{user}, with the roles: {}{lines}", roles.join(", "))
     };
-    let grants: Vec<Value> = grants.iter().map(grant_document).collect();
-    output.result(text, &json!({ "user": user, "roles": roles, "grants": grants }))
+    output.result(text, &caller)
 }
 
 const COLUMNS: &[Column<v1::User>] = &[
@@ -285,14 +284,3 @@ const COLUMNS: &[Column<v1::User>] = &[
     ("TAGS", |user| user.tags.join(", ")),
     ("OWN GRANTS", |user| user.grants.iter().map(format_grant).collect::<Vec<_>>().join(" ")),
 ];
-
-fn document(user: &v1::User) -> Value {
-    json!({
-        "user": user.name,
-        "roles": user.roles,
-        "has_password": user.has_password,
-        "tags": user.tags,
-        "grants": user.grants.iter().map(grant_document).collect::<Value>(),
-        "topic_permissions": user.topic_permissions,
-    })
-}

@@ -8,7 +8,7 @@ use crate::output::failure::Failure;
 use clap::{Args, Command, FromArgMatches};
 use quorate_client::{Client, ClientOptions, is_certificate_error, v1};
 use quorate_node::{WAITING_TO_DRAIN, connect_as_node};
-use serde_json::json;
+use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -57,6 +57,14 @@ pub(crate) struct DrainArgs {
     client: ClientArgs,
 }
 
+#[derive(Serialize)]
+struct Outcome {
+    #[serde(flatten)]
+    response: v1::DrainResponse,
+    /// False if the whole cluster is stopping.
+    drained: bool,
+}
+
 pub(super) async fn drain(args: DrainArgs, output: Output) -> Result<(), Failure> {
     let deadline = Instant::now() + args.client.timeout;
     let (cluster, node) = connect_to(&args.target, args.client).await?;
@@ -64,13 +72,13 @@ pub(super) async fn drain(args: DrainArgs, output: Output) -> Result<(), Failure
     tokio::select! {
         biased;
         drained = cluster.drain(node, time_limit, args.expires_after) => {
-            let drained = drained?;
-            let document = json!({ "node": drained.node, "drained": true, "handed_over": drained.handed_over });
-            output.result(format!("drained node {}; you can stop it now", drained.node), &document)
+            let response = drained?;
+            let text = format!("drained node {}; you can stop it now", response.node);
+            output.result(text, &Outcome { response, drained: true })
         }
         () = wait_until_all_stop(&cluster, node), if args.unless_all_stop => {
             let text = format!("all other nodes are down or stopping; you can stop node {node} without draining it");
-            output.result(text, &json!({ "node": node, "drained": false, "handed_over": 0 }))
+            output.result(text, &Outcome { response: v1::DrainResponse { node, handed_over: 0 }, drained: false })
         }
     }
 }
@@ -78,7 +86,7 @@ pub(super) async fn drain(args: DrainArgs, output: Output) -> Result<(), Failure
 pub(super) async fn undrain(target: &Target, client: ClientArgs, output: Output) -> Result<(), Failure> {
     let (cluster, node) = connect_to(target, client).await?;
     cluster.undrain(node).await?;
-    output.result(format!("node {node} is no longer drained"), &json!({ "node": node }))
+    output.result(format!("node {node} is no longer drained"), &v1::UndrainRequest { node })
 }
 
 /// Returns a client and the id of the target node. With `--local`, the client calls only that node, because the other

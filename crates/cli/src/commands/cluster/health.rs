@@ -5,7 +5,7 @@ use crate::output::failure::Failure;
 use clap::Args;
 use quorate_client::syntax;
 use quorate_processes::http_get;
-use serde_json::json;
+use serde::Serialize;
 use std::time::Duration;
 use tokio::net::TcpStream;
 
@@ -32,6 +32,12 @@ pub(crate) struct HealthArgs {
     timeout: Duration,
 }
 
+#[derive(Serialize)]
+struct Healthy<'a> {
+    url: &'a str,
+    answer: &'a str,
+}
+
 pub(crate) async fn run(args: HealthArgs, output: Output) -> Result<(), Failure> {
     for port in args.listener {
         connect(port)
@@ -52,7 +58,7 @@ pub(crate) async fn run(args: HealthArgs, output: Output) -> Result<(), Failure>
     let response = response
         .map_err(|_| unhealthy(format!("no response within {}", syntax::format_duration(args.timeout))))?;
     match response.map_err(|error| unhealthy(error.to_string()))? {
-        Some((200, body)) => output.result(&body, &json!({ "url": url, "answer": body })),
+        Some((200, body)) => output.result(&body, &Healthy { url: &url, answer: &body }),
         Some((_, body)) => Err(unhealthy(body)),
         None => Err(unhealthy("the response is not valid HTTP".to_owned())),
     }

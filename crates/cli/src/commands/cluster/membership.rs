@@ -6,7 +6,6 @@ use crate::output::failure::Failure;
 use quorate_client::{Client, v1};
 use quorate_types::GroupId;
 use serde::Serialize;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -33,8 +32,12 @@ pub(super) async fn poll_until<T>(
 }
 
 /// Waits until the node is a member of the cluster and is ready. A standby must also have everything that was confirmed before
-/// the wait began.
-pub(super) async fn wait_until_joined(client: &Client, id: u64, time_limit: Duration) -> Result<(), Failure> {
+/// the wait began. Returns the node.
+pub(super) async fn wait_until_joined(
+    client: &Client,
+    id: u64,
+    time_limit: Duration,
+) -> Result<v1::Node, Failure> {
     let started_at = Instant::now();
 
     poll_until(time_limit, async || {
@@ -51,7 +54,7 @@ pub(super) async fn wait_until_joined(client: &Client, id: u64, time_limit: Dura
             {
                 Err(format!("standby {id} is still copying the groups"))
             }
-            Some(node) if node.not_ready_reason.is_empty() => Ok(()),
+            Some(node) if node.not_ready_reason.is_empty() => Ok(node.clone()),
             Some(node) => Err(format!("node {id}: {}", node.not_ready_reason)),
         })
     })
@@ -104,7 +107,7 @@ pub(super) async fn rebalance(
     })
     .await?;
     add_later_moves(&mut all_moves.moves, &before, &after);
-    Ok(all_moves)
+    Ok(v1::RebalanceResponse { next: None, ..all_moves })
 }
 
 /// Adds the moves that turned `before` into `after`. Polling would miss a move that starts and ends between two polls.
@@ -116,6 +119,14 @@ fn add_later_moves(moves: &mut Vec<v1::ReplicaMove>, before: &[v1::Group], after
             moves.push(v1::ReplicaMove { group: old.id, from, to });
         }
     }
+}
+
+/// The result of `cluster rebalance`.
+#[derive(Serialize)]
+pub(super) struct Rebalanced {
+    #[serde(flatten)]
+    pub(super) moves: v1::RebalanceResponse,
+    pub(super) empty_nodes: Vec<EmptyNode>,
 }
 
 /// A node that has no replica of any virtual host.
@@ -168,17 +179,6 @@ pub(super) fn format_moves(response: &v1::RebalanceResponse, empty: &[EmptyNode]
         lines.push(format!("node {node} holds no virtual host: {reason}"));
     }
     if lines.is_empty() { "the cluster is already balanced".to_owned() } else { lines.join("\n") }
-}
-
-/// Formats the moves of a rebalance as JSON.
-pub(super) fn moves_document(response: &v1::RebalanceResponse, empty: &[EmptyNode]) -> Value {
-    let leader = |m: &v1::LeaderMove| json!({ "group": m.group, "from": m.from, "to": m.to });
-    let group = |m: &v1::ReplicaMove| json!({ "group": m.group, "from": m.from, "to": m.to });
-    json!({
-        "leaders": response.leaders.iter().map(leader).collect::<Vec<_>>(),
-        "moves": response.moves.iter().map(group).collect::<Vec<_>>(),
-        "empty_nodes": empty,
-    })
 }
 
 #[cfg(test)]

@@ -15,13 +15,15 @@ mod replicas;
 pub(crate) mod serve;
 mod setup;
 mod status;
+mod status_document;
 pub(crate) mod top;
 
 use crate::connect::clients::ClientArgs;
 use crate::output::Output;
 use crate::output::failure::Failure;
 use clap::{Args, Subcommand};
-use serde_json::json;
+use quorate_client::v1;
+use status_document::StatusDocument;
 use std::time::Duration;
 
 const EXAMPLES: &str = "\
@@ -139,26 +141,25 @@ pub(crate) async fn run(
     match command {
         ClusterCommand::Status(client) => {
             let status = client.connect().await?.status().await?;
-            output.result(status::text(&status), &status::document(&status))?;
+            output.result(status::text(&status), &StatusDocument(&status))?;
             status::check_problems(&status)
         }
         ClusterCommand::Join { node, args: WaitArgs { wait, mut client } } => {
             // The cluster itself may still be starting.
             client.timeout = client.timeout.max(wait);
-            membership::wait_until_joined(&client.connect().await?, node, wait).await?;
-            let text = format!("node {node} has joined the cluster and is ready");
-            output.result(text, &json!({ "node": node }))
+            let joined = membership::wait_until_joined(&client.connect().await?, node, wait).await?;
+            output.result(format!("node {node} has joined the cluster and is ready"), &joined)
         }
         ClusterCommand::Remove { node, args: WaitArgs { wait, client } } => {
             membership::remove(&client.connect().await?, node, wait).await?;
-            output.result(format!("removed node {node}; you can stop it now"), &json!({ "node": node }))
+            output
+                .result(format!("removed node {node}; you can stop it now"), &v1::RemoveNodeRequest { node })
         }
         ClusterCommand::Replace { lost, new, args: WaitArgs { wait, client } } => {
             let cluster = client.connect().await?;
-            membership::wait_until_joined(&cluster, new, wait).await?;
+            let joined = membership::wait_until_joined(&cluster, new, wait).await?;
             membership::remove(&cluster, lost, wait).await?;
-            let document = json!({ "removed": lost, "node": new });
-            output.result(format!("replaced node {lost} with node {new}"), &document)
+            output.result(format!("replaced node {lost} with node {new}"), &joined)
         }
         ClusterCommand::Replicas(args) => replicas::run(args, typed_vhost, output).await,
         ClusterCommand::Init(args) => setup::init(&args, output),
@@ -168,16 +169,15 @@ pub(crate) async fn run(
         ClusterCommand::Recover(args) => recover::run(args, output).await,
         ClusterCommand::TransferLeader { group, to, client } => {
             let node = client.connect().await?.transfer_leader(group, to).await?;
-            output
-                .result(format!("node {node} leads group {group}"), &json!({ "group": group, "node": node }))
+            output.result(format!("node {node} leads group {group}"), &v1::TransferLeaderResponse { node })
         }
         ClusterCommand::Rebalance(WaitArgs { wait, client }) => {
             let client = client.connect().await?;
             let moves = membership::rebalance(&client, wait).await?;
-            let empty = membership::empty_nodes(&client.status().await?);
+            let empty_nodes = membership::empty_nodes(&client.status().await?);
 
-            output
-                .result(membership::format_moves(&moves, &empty), &membership::moves_document(&moves, &empty))
+            let text = membership::format_moves(&moves, &empty_nodes);
+            output.result(text, &membership::Rebalanced { moves, empty_nodes })
         }
         ClusterCommand::Drain(args) => drain::drain(args, output).await,
         ClusterCommand::Undrain { target, client } => drain::undrain(&target, client, output).await,

@@ -4,7 +4,8 @@ use crate::output::Output;
 use crate::output::failure::Failure;
 use clap::Args;
 use quorate_node::{Config, Environment, cancel_rebuild, request_rebuild};
-use serde_json::json;
+use quorate_types::NodeId;
+use serde::Serialize;
 use std::path::PathBuf;
 
 const DETAILS: &str = "\
@@ -25,6 +26,15 @@ pub(crate) struct RebuildArgs {
     cancel: bool,
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Outcome {
+    /// Whether there was a request to withdraw.
+    Cancelled(bool),
+    /// The node that is rebuilt at its next start.
+    Node(NodeId),
+}
+
 pub(super) async fn run(args: RebuildArgs, output: Output) -> Result<(), Failure> {
     if !args.data_dir.is_dir() {
         return Err(Failure::Usage(format!("{} is not a directory", args.data_dir.display())));
@@ -35,7 +45,7 @@ pub(super) async fn run(args: RebuildArgs, output: Output) -> Result<(), Failure
             cancel_rebuild(&environment).await.map_err(|error| Failure::Usage(error.to_string()))?;
         let text =
             if is_cancelled { "the node keeps its data: start it now" } else { "no rebuild was requested" };
-        return output.result(text, &json!({ "cancelled": is_cancelled }));
+        return output.result(text, &Outcome::Cancelled(is_cancelled));
     }
 
     let node = request_rebuild(&environment).await.map_err(|error| Failure::Usage(error.to_string()))?;
@@ -43,5 +53,5 @@ pub(super) async fn run(args: RebuildArgs, output: Output) -> Result<(), Failure
     let text = format!(
         "start node {node} now. It moves its data to a subdirectory, and copies all data from the other nodes."
     );
-    output.result(text, &json!({ "node": node.get() }))
+    output.result(text, &Outcome::Node(node))
 }

@@ -14,7 +14,8 @@ use quorate_node::{
     Config, Environment, EnvironmentError, Mirror, NodeProbe, RecoverableGroup, Recovery, RecoveryOptions,
     local_vhosts,
 };
-use serde_json::{Value, json};
+use quorate_types::{GroupId, NodeId};
+use serde::Serialize;
 use std::path::{Path, PathBuf};
 
 const DETAILS: &str = "\
@@ -94,19 +95,18 @@ fn node_config(args: &RecoverArgs) -> Result<Config, Failure> {
 
 async fn recover_group(group: u64, args: RecoverArgs, output: Output) -> Result<(), Failure> {
     let plan = args.client.connect().await?.recover_group(group, !args.yes).await?;
-    let v1::RecoverGroupResponse { vhost, node, last_index, new_group } = plan;
-    let document = json!({ "group": group, "vhost": vhost, "node": node, "last_index": last_index, "new_group": new_group });
+    let v1::RecoverGroupResponse { vhost, node, last_index, new_group } = plan.clone();
 
     if args.yes {
         let text = format!(
             "group {group} of virtual host {vhost} continues as group {new_group}, with the data of node {node}.\n\
              Watch `quorate cluster status` until it has all its replicas."
         );
-        return output.result(text, &document);
+        return output.result(text, &plan);
     }
     if new_group > 0 {
         let text = format!("group {group} of virtual host {vhost} is already recovered as group {new_group}");
-        return output.result(text, &document);
+        return output.result(text, &plan);
     }
 
     let text = format!(
@@ -116,7 +116,7 @@ async fn recover_group(group: u64, args: RecoverArgs, output: Output) -> Result<
          - Messages whose ack did not reach node {node} are delivered again.\n\
          - All other nodes delete their replicas of group {group}."
     );
-    output.result(text, &document)?;
+    output.result(text, &plan)?;
     Err(Failure::Usage("nothing was changed: add --yes to recover the group".to_owned()))
 }
 
@@ -135,7 +135,7 @@ async fn show_plan(
     let probes = recovery.probe_other_nodes().await;
     let text = format_plan(&recovery, options) + &format_probes(&probes);
 
-    let printed = output.result(text, &document(&recovery, &probes));
+    let printed = output.result(text, &Plan::new(&recovery, &probes));
     let checked = recovery.check(options).await;
     recovery.close().await;
 
@@ -169,7 +169,7 @@ async fn recover_cluster(
              Start node {node}. Then start the other nodes with --join and empty data directories, and watch `quorate cluster status`."
         )
     };
-    output.result(text, &json!({ "node": node.get(), "groups": groups, "cluster_id": cluster.to_string() }))
+    output.result(text, &Recovered { node, groups, cluster_id: cluster.to_string() })
 }
 
 fn format_plan(recovery: &Recovery, options: RecoveryOptions) -> String {
@@ -252,26 +252,51 @@ fn describe_outcome(probe: &NodeProbe) -> String {
     probe.outcome.as_ref().map_or_else(ToString::to_string, |()| "accepted".to_owned())
 }
 
-fn document(recovery: &Recovery, probes: &[NodeProbe]) -> Value {
-    let other_nodes = probes.iter().map(|probe| json!({ "node": probe.node.get(), "address": probe.address, "connection": describe_outcome(probe) }));
-    let group = |group: &RecoverableGroup| {
-        json!({
-            "id": group.id.get(),
-            "vhost": group.vhost,
-            "last_index": group.last_index,
-            "written_ms": group.written.map(quorate_types::Millis::get),
-            "damaged_entries": group.damaged_entries,
-            "cut_entries": group.cut_entries,
-        })
-    };
-    json!({
-        "node": recovery.node().get(),
-        "standby": recovery.is_promotion(),
-        "has_lost_writes": recovery.has_lost_writes(),
-        "links_between_vhosts": recovery.links_between_vhosts(local_vhosts),
-        "cluster_id": recovery.cluster().map(|id| id.to_string()),
-        "groups": recovery.groups().iter().map(group).collect::<Vec<_>>(),
-        "missing_groups": recovery.missing().iter().map(|(id, _)| id.get()).collect::<Vec<_>>(),
-        "other_nodes": other_nodes.collect::<Value>(),
-    })
+/// The result of a recovery.
+#[derive(Serialize)]
+struct Recovered {
+    node: NodeId,
+    groups: usize,
+    cluster_id: String,
+}
+
+/// The result without `--yes`.
+#[derive(Serialize)]
+struct Plan<'a> {
+    node: NodeId,
+    standby: bool,
+    has_lost_writes: bool,
+    links_between_vhosts: Vec<String>,
+    cluster_id: Option<String>,
+    groups: &'a [RecoverableGroup],
+    missing_groups: Vec<GroupId>,
+    other_nodes: Vec<OtherNode<'a>>,
+}
+
+#[derive(Serialize)]
+struct OtherNode<'a> {
+    node: NodeId,
+    peer_address: &'a str,
+    connection: String,
+}
+
+impl<'a> Plan<'a> {
+    fn new(recovery: &'a Recovery, probes: &'a [NodeProbe]) -> Self {
+        let other_nodes = probes.iter().map(|probe| OtherNode {
+            node: probe.node,
+            peer_address: &probe.address,
+            connection: describe_outcome(probe),
+        });
+
+        Self {
+            node: recovery.node(),
+            standby: recovery.is_promotion(),
+            has_lost_writes: recovery.has_lost_writes(),
+            links_between_vhosts: recovery.links_between_vhosts(local_vhosts),
+            cluster_id: recovery.cluster().map(|id| id.to_string()),
+            groups: recovery.groups(),
+            missing_groups: recovery.missing().into_iter().map(|(id, _)| id).collect(),
+            other_nodes: other_nodes.collect(),
+        }
+    }
 }

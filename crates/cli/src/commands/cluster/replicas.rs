@@ -3,10 +3,10 @@
 use super::WaitArgs;
 use super::membership::poll_until;
 use crate::output::failure::Failure;
-use crate::output::{Output, counted, table};
+use crate::output::{Column, Output, counted, table_of};
 use clap::{Args, ValueEnum};
 use quorate_client::{Client, Reason, Refusal, v1};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 /// The replica count of a cluster for which none was chosen.
 const REPLICAS_DEFAULT: u32 = 3;
@@ -65,8 +65,30 @@ pub(super) async fn run(args: ReplicasArgs, vhost: Option<&str>, output: Output)
     };
 
     let text = format!("the replica count of {owner} is {replicas}{shortage}");
-    output.result(text, &json!({ "vhost": vhost, "replicas": replicas }))
+    output.result(text, &v1::SetReplicasRequest { vhost: vhost.map(str::to_owned), replicas })
 }
+
+#[derive(Serialize)]
+struct Counts {
+    replicas: u32,
+    vhosts: Vec<Row>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    vhost: String,
+    replicas: u32,
+    /// `cluster` if the virtual host inherits the count, and otherwise `vhost`.
+    source: &'static str,
+    voters: usize,
+}
+
+const COLUMNS: &[Column<Row>] = &[
+    ("VHOST", |row| row.vhost.clone()),
+    ("REPLICAS", |row| row.replicas.to_string()),
+    ("SOURCE", |row| row.source.to_owned()),
+    ("VOTERS", |row| row.voters.to_string()),
+];
 
 async fn show(client: &Client, only: Option<&str>, output: Output) -> Result<(), Failure> {
     let mut vhosts = client.vhosts().await?;
@@ -80,7 +102,6 @@ async fn show(client: &Client, only: Option<&str>, output: Output) -> Result<(),
     let status = client.status().await?;
 
     let mut rows = Vec::new();
-    let mut documents: Vec<Value> = Vec::new();
     for vhost in vhosts {
         let is_inherited = vhost.replicas == 0;
         let replicas = if is_inherited { status.replicas } else { vhost.replicas };
@@ -88,14 +109,12 @@ async fn show(client: &Client, only: Option<&str>, output: Output) -> Result<(),
         let group = status.groups.iter().find(|group| group.id == vhost.group);
         let voters = group.map_or(0, |group| group.current_voters().len());
 
-        documents
-            .push(json!({ "vhost": vhost.name, "replicas": replicas, "source": source, "voters": voters }));
-        rows.push(vec![vhost.name, replicas.to_string(), source.to_owned(), voters.to_string()]);
+        rows.push(Row { vhost: vhost.name, replicas, source, voters });
     }
 
-    let rows = table(&["VHOST", "REPLICAS", "SOURCE", "VOTERS"], rows);
-    let text = format!("the replica count of the cluster is {}\n\n{rows}", status.replicas);
-    output.result(text, &json!({ "replicas": status.replicas, "vhosts": documents }))
+    let text =
+        format!("the replica count of the cluster is {}\n\n{}", status.replicas, table_of(COLUMNS, &rows));
+    output.result(text, &Counts { replicas: status.replicas, vhosts: rows })
 }
 
 /// A replica count that the cluster has stored.

@@ -6,7 +6,6 @@ use crate::output::failure::Failure;
 use crate::output::{counted, table};
 use quorate_client::syntax::{format_rounded_ms, format_rounded_size};
 use quorate_client::v1;
-use serde_json::{Value, json};
 
 /// A shorter lag is shown in milliseconds. Rounded to seconds, the usual lag of a standby would appear as none.
 const PRECISE_LAG_MS_MAX: u64 = 10_000;
@@ -144,85 +143,15 @@ fn role_name(role: v1::Role) -> &'static str {
     }
 }
 
-pub(super) fn document(status: &v1::StatusResponse) -> Value {
-    let problem = |p: &v1::Problem| json!({ "severity": severity_name(p.severity()), "code": p.code, "text": p.text, "advice": p.advice });
-    json!({
-        "cluster_id": status.cluster_id,
-        "node": status.node,
-        "vhosts": status.vhosts,
-        "replicas": status.replicas,
-        "failures_tolerated": status.failures_tolerated,
-        "nodes": status.nodes.iter().map(node_document).collect::<Value>(),
-        "groups": status.groups.iter().map(group_document).collect::<Value>(),
-        "problems": status.problems.iter().map(problem).collect::<Value>(),
-    })
-}
-
-fn node_document(node: &v1::Node) -> Value {
-    json!({
-        "id": node.id,
-        "incarnation": node.incarnation,
-        "reachable": node.reachable,
-        "client_address": node.client_address,
-        "peer_address": node.peer_address,
-        "version": node.version,
-        "uptime_ms": node.uptime_ms,
-        "free_bytes": node.free_bytes,
-        "free_bytes_min": node.free_bytes_min,
-        "disk_low": node.disk_low,
-        "memory_used_bytes": node.memory_used_bytes,
-        "memory_limit_bytes": node.memory_limit_bytes,
-        "memory_high": node.memory_high,
-        "machine_version": node.machine_version,
-        "zone": node.zone,
-        "standby": node.standby,
-        "standby_lag_ms": node.standby_lag_ms,
-        "leaving": node.leaving,
-        "draining": node.draining,
-        "unready": node.not_ready_reason,
-        "silent_ms": node.since_last_contact_ms,
-        "data_lost": node.data_lost,
-        "fault": Some(&node.fault).filter(|fault| !fault.is_empty()),
-        "certificate_expires_at_ms": node.certificate_expires_at_ms,
-        "dashboard_url": Some(&node.dashboard_url).filter(|url| !url.is_empty()),
-    })
-}
-
-fn group_document(group: &v1::Group) -> Value {
-    json!({
-        "id": group.id,
-        "largest_backlog": group.largest_backlog.as_ref().map(|backlog| {
-            json!({ "queue": backlog.queue, "messages": backlog.messages, "bytes": backlog.bytes })
-        }),
-        "vhost": group.vhost,
-        "leader": group.leader,
-        "term": group.term,
-        "commit_index": group.commit_index,
-        "machine_version": group.machine_version,
-        "required_replicas": Some(group.required_replicas).filter(|count| *count > 0),
-        "voters": group.voters,
-        "target_voters": group.target_voters,
-        "moving": group.moving,
-        "time_ahead_ms": group.time_ahead_ms,
-        "replicas": group.replicas.iter().map(replica_document).collect::<Value>(),
-    })
-}
-
-fn replica_document(replica: &v1::Replica) -> Value {
-    json!({
-        "node": replica.node,
-        "role": role_name(replica.role()),
-        "last_index": replica.last_index,
-        "applied_index": replica.applied_index,
-        "lag": replica.lag,
-        "state_hash": format!("{:016x}", replica.state_hash),
-        "snapshot_index": replica.snapshot_index,
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::cluster::status_document::StatusDocument;
+    use serde_json::{Value, json};
+
+    fn document(status: &v1::StatusResponse) -> Value {
+        json!(StatusDocument(status))
+    }
 
     #[test]
     fn status_names_nodes_that_do_not_answer() {

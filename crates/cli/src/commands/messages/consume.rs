@@ -4,13 +4,14 @@ use crate::connect::clients::ClientArgs;
 use crate::connect::peeker::Peeker;
 use crate::output::Output;
 use crate::output::failure::Failure;
-use crate::output::message_text::{message_document, message_line, raw_line};
+use crate::output::message_text::{MessageDocument, message_line, raw_line};
 use crate::process::runtime::Work;
 use crate::process::signals::Signals;
 use clap::Args;
 use quorate_client::{
     Consumer, ConsumerOptions, Delivery, Message, PeekOptions, PublishError, SettleFuture, StoredMessage, v1,
 };
+use serde::Serialize;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -200,6 +201,14 @@ async fn reply(delivery: &Delivery, content: &str, output: Output) -> Result<(),
     }
 }
 
+#[derive(Serialize)]
+struct DeliveryDocument<'a> {
+    #[serde(flatten)]
+    message: MessageDocument<'a>,
+    position: u64,
+    attempt: u32,
+}
+
 /// Prints a delivered or peeked message.
 fn print(
     args: &ConsumeArgs,
@@ -210,10 +219,11 @@ fn print(
     output: Output,
 ) -> Result<(), Failure> {
     if output.is_json() {
-        let mut document = message_document(topic, stored);
-        document["position"] = position.into();
-        document["attempt"] = attempt.into();
-        return output.document(&document);
+        return output.document(&DeliveryDocument {
+            message: MessageDocument::new(topic, stored),
+            position,
+            attempt,
+        });
     }
     if args.raw {
         return output.bytes(&raw_line(&stored.message));

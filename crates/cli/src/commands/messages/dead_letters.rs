@@ -13,7 +13,7 @@ use crate::output::{Output, counted};
 use clap::Args;
 use quorate_client::{Client, PeekOptions, PeekedMessage, PeekedState, RedriveResult, v1};
 use quorate_types::{Filter, Millis, Reason};
-use serde_json::json;
+use serde::Serialize;
 
 /// Maximum number of ranges that [`Client::redrive`] and the related methods accept in one call.
 const RANGES_MAX: usize = 10_000;
@@ -192,19 +192,26 @@ fn merge_ranges(mut ranges: Vec<(u64, u64)>) -> Vec<v1::DeadLetterRange> {
     merged
 }
 
+/// A dead letter that a dry run has selected.
+#[derive(Serialize)]
+struct Selected<'a> {
+    number: u64,
+    topic: &'a str,
+    offset: u64,
+    reason: String,
+    dead_lettered_at_ms: Millis,
+    attempts: u32,
+}
+
 fn print_dead_letter(dead_letter: &PeekedMessage, output: Output) -> Result<(), Failure> {
     let Some((reason, dead_lettered_at)) = dead_letter_cause(dead_letter) else { return Ok(()) };
     let (number, topic, offset) = (dead_letter.position, &dead_letter.topic, dead_letter.stored.offset);
     let time = time::format_millis(dead_lettered_at.get());
     let text = format!("{number}  {topic}@{offset}  {reason} at {time}");
-    let document = json!({
-        "number": number,
-        "topic": topic,
-        "offset": offset,
-        "reason": reason,
-        "died_ms": dead_lettered_at.get(),
-        "attempts": dead_letter.attempts,
-    });
+    let attempts = dead_letter.attempts;
+    let document =
+        Selected { number, topic, offset, reason, dead_lettered_at_ms: dead_lettered_at, attempts };
+
     // `Output::line` escapes the text on a terminal. The reason can come from a header, which any publisher can set.
     if output.is_json() { output.document(&document) } else { output.line(text) }
 }
@@ -298,7 +305,7 @@ pub(crate) async fn redrive(args: RedriveArgs, output: Output) -> Result<(), Fai
     } else if messages == 0 {
         text += "; if this queue is bound to a dead-letter topic, use --to-origin to redrive its messages";
     }
-    output.result(text, &json!({ "queue": name, "redriven": messages, "backlog_full": is_full }))
+    output.result(text, &RedriveResult { messages, is_full })
 }
 
 pub(crate) async fn discard(args: DiscardArgs, output: Output) -> Result<(), Failure> {
@@ -319,7 +326,7 @@ pub(crate) async fn discard(args: DiscardArgs, output: Output) -> Result<(), Fai
     if messages == 0 && !queued {
         text += "; if this queue is bound to a dead-letter topic, use --queued to delete its messages";
     }
-    output.result(text, &json!({ "queue": name, "discarded": messages }))
+    output.result(text, &v1::DiscardDeadLettersResponse { messages, remaining: None })
 }
 
 /// Applies `action` to the selected dead letters. Returns `None` for a dry run.

@@ -6,13 +6,14 @@ use crate::commands::time;
 use crate::connect::peeker::Peeker;
 use crate::output::Output;
 use crate::output::failure::Failure;
-use crate::output::message_text::{message_document, message_line};
+use crate::output::message_text::{MessageDocument, message_line};
 use clap::Args;
 use quorate_client::{
     Client, ClientNames, Message, PeekOptions, PeekedMessage, PeekedState, ReadFrom, ReadOptions, v1,
 };
 use quorate_types::message::is_death_header;
-use serde_json::{Value, json};
+use quorate_types::{Millis, NodeId};
+use serde::Serialize;
 
 #[derive(Args, Debug)]
 pub(crate) struct PeekArgs {
@@ -110,7 +111,7 @@ async fn show_matching(
 
         shown += 1;
         if output.is_json() {
-            output.document(&peeked_document(&peeked))?;
+            output.document(&PeekedDocument::new(&peeked))?;
             continue;
         }
         if matches!(peeked.state, PeekedState::Leased { .. }) {
@@ -148,7 +149,7 @@ pub(crate) async fn peek_stream(
 
         shown += 1;
         if output.is_json() {
-            output.document(&message_document(topic, &stored))?;
+            output.document(&MessageDocument::new(topic, &stored))?;
         } else {
             output.line(message_line(topic, stored.offset, &stored.message))?;
             print_amqp_lines(&stored.message, output)?;
@@ -213,37 +214,53 @@ async fn has_dead_letters(client: &Client, args: &PeekArgs) -> Result<bool, Fail
     Ok(Peeker::new(client.clone(), &args.queue, options, 1).next().await?.is_some())
 }
 
-fn peeked_document(peeked: &PeekedMessage) -> Value {
-    let mut document = message_document(&peeked.topic, &peeked.stored);
-    document["status"] = status_document(peeked.position, peeked.attempts, &peeked.state);
-    document
+#[derive(Serialize)]
+struct PeekedDocument<'a> {
+    #[serde(flatten)]
+    message: MessageDocument<'a>,
+    status: Status<'a>,
+}
+
+#[derive(Serialize)]
+struct Status<'a> {
+    position: u64,
+    attempts: u32,
+    #[serde(flatten)]
+    state: State<'a>,
+    until_ms: Option<Millis>,
+}
+
+#[derive(Serialize)]
+#[serde(tag = "state", rename_all = "snake_case")]
+enum State<'a> {
+    Ready,
+    Delayed,
+    Unacked { consumer: &'a str, node: Option<NodeId> },
+    Dead { reason: &'a str, failure: Option<&'a str>, died_ms: Millis },
+    Unknown,
+}
+
+impl<'a> PeekedDocument<'a> {
+    fn new(peeked: &'a PeekedMessage) -> Self {
+        let (state, until_ms) = match &peeked.state {
+            PeekedState::Ready => (State::Ready, None),
+            PeekedState::Delayed { until } => (State::Delayed, Some(*until)),
+            PeekedState::Leased { consumer, node, until } => {
+                (State::Unacked { consumer, node: *node }, *until)
+            }
+            PeekedState::Dead { reason, failure, dead_lettered_at, until } => {
+                (State::Dead { reason, failure: failure.as_deref(), died_ms: *dead_lettered_at }, *until)
+            }
+            PeekedState::Unknown => (State::Unknown, None),
+        };
+
+        let status = Status { position: peeked.position, attempts: peeked.attempts, state, until_ms };
+        Self { message: MessageDocument::new(&peeked.topic, &peeked.stored), status }
+    }
 }
 
 fn failure_suffix(failure: &str) -> String {
     if failure.is_empty() { String::new() } else { format!(": {failure:?}") }
-}
-
-fn status_document(position: u64, attempts: u32, state: &PeekedState) -> Value {
-    let mut document = json!({ "position": position, "attempts": attempts });
-    let (name, until) = match state {
-        PeekedState::Ready => ("ready", None),
-        PeekedState::Delayed { until } => ("delayed", Some(until.get())),
-        PeekedState::Leased { consumer, node, until } => {
-            document["consumer"] = consumer.as_str().into();
-            document["node"] = node.map(|node| node.get()).into();
-            ("unacked", until.map(|until| until.get()))
-        }
-        PeekedState::Dead { reason, failure, dead_lettered_at, until } => {
-            document["reason"] = reason.as_str().into();
-            document["failure"] = failure.as_deref().into();
-            document["died_ms"] = dead_lettered_at.get().into();
-            ("dead", until.map(|until| until.get()))
-        }
-        PeekedState::Unknown => ("unknown", None),
-    };
-    document["state"] = name.into();
-    document["until_ms"] = until.into();
-    document
 }
 
 fn state_text(attempts: u32, state: &PeekedState, names: &ClientNames) -> String {

@@ -6,7 +6,6 @@ use crate::output::failure::Failure;
 use crate::output::{Column, Output};
 use clap::Subcommand;
 use quorate_client::v1;
-use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
 A producer is a named publisher that numbers its messages. Each number is stored once, even if the program
@@ -39,16 +38,20 @@ pub(crate) enum ProducerCommand {
 pub(crate) async fn run(command: ProducerCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
     let client = args.connect().await?;
     match command {
-        ProducerCommand::List => output.list(&client.producers().await?, COLUMNS, document),
+        ProducerCommand::List => output.list(&client.producers().await?, COLUMNS),
         ProducerCommand::Show { producer } => {
             let producer = client.describe_producer(&producer).await?;
             let lines =
                 COLUMNS.iter().map(|(name, cell)| format!("{:<18}{}", name.to_lowercase(), cell(&producer)));
-            output.result(lines.collect::<Vec<_>>().join("\n"), &document(&producer))
+            output.result(lines.collect::<Vec<_>>().join("\n"), &producer)
         }
         ProducerCommand::Delete { producer } => {
             client.delete_producer(&producer).await?;
-            output.result(format!("deleted producer {producer}"), &json!({ "producer": producer }))
+            let text = format!("deleted producer {producer}");
+            output.result(
+                text,
+                &v1::DeleteProducerRequest { vhost: client.vhost_name(), producer, request_id: None },
+            )
         }
     }
 }
@@ -62,14 +65,3 @@ const COLUMNS: &[Column<v1::Producer>] = &[
     ("EXPIRES", |producer| time::format_seconds(producer.last_seen_ms.saturating_add(producer.timeout_ms))),
     ("GROUP", |producer| producer.group.to_string()),
 ];
-
-fn document(producer: &v1::Producer) -> Value {
-    json!({
-        "producer": producer.name,
-        "last_sequence": producer.last_sequence,
-        "epoch": producer.epoch,
-        "seen_ms": producer.last_seen_ms,
-        "timeout_ms": producer.timeout_ms,
-        "group": producer.group,
-    })
-}

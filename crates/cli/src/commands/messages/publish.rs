@@ -17,7 +17,6 @@ use quorate_client::{
 use quorate_topology::Routing;
 use quorate_types::{Entropy, Millis};
 use serde::Serialize;
-use serde_json::json;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -233,6 +232,16 @@ impl Sender {
     }
 }
 
+/// The result of publishing one message.
+#[derive(Serialize)]
+struct Published<'a> {
+    topic: &'a str,
+    sequence: Option<u64>,
+    /// `stored`, `duplicate` or `discarded`.
+    outcome: &'static str,
+    receipt: Option<Receipt>,
+}
+
 async fn publish_one(
     args: &PublishArgs,
     client: &Client,
@@ -245,7 +254,7 @@ async fn publish_one(
     let (sequence, receipt) = sent.await?;
     let Some(receipt) = receipt else {
         let text = "duplicate: this sequence number was already published; the message was not stored again";
-        return output.result(text, &json!({ "topic": topic, "sequence": sequence, "duplicate": true }));
+        return output.result(text, &Published { topic, sequence, outcome: "duplicate", receipt: None });
     };
     let (offset, location) = (receipt.offset, format!("{topic}@{}", receipt.offset));
     let (outcome, text) = if receipt.duplicate {
@@ -258,18 +267,7 @@ async fn publish_one(
     } else {
         ("stored", format!("stored at {location}, routed to {}", counted(receipt.routed, "queue")))
     };
-    let document = json!({
-        "sequence": sequence,
-        "topic": topic,
-        "offset": receipt.offset,
-        "routed": receipt.routed,
-        "group": receipt.group,
-        "term": receipt.log_id.term,
-        "index": receipt.log_id.index,
-        "duplicate": receipt.duplicate,
-        "outcome": outcome,
-    });
-    output.result(text, &document)?;
+    output.result(text, &Published { topic, sequence, outcome, receipt: Some(receipt) })?;
     if receipt.discarded > 0 {
         suggest_similar_topic(client, topic, output).await;
         return Err(not_stored("the message was", topic));
@@ -332,7 +330,7 @@ async fn publish_lines(
     let spinner = output.spinner("publishing");
     let mut lines = lines.split(b'\n');
     let mut unconfirmed = VecDeque::new();
-    let mut totals = Totals::default();
+    let mut totals = Totals { topic: destination.topic(), ..Totals::default() };
 
     while totals.error.is_none()
         && let Some(line) = lines.next_segment().await.map_err(Failure::cannot_read(source))?
@@ -362,12 +360,13 @@ async fn publish_lines(
         totals.add(confirmation.await);
     }
     spinner.finish_and_clear();
-    totals.finish(destination.topic(), output)
+    totals.finish(output)
 }
 
 /// The outcomes of the lines that have been confirmed. Also serialized as the JSON output.
 #[derive(Default, Serialize)]
-struct Totals {
+struct Totals<'a> {
+    topic: &'a str,
     #[serde(rename = "messages")]
     stored: u64,
     duplicates: u64,
@@ -385,7 +384,7 @@ struct Totals {
     error: Option<Failure>,
 }
 
-impl Totals {
+impl Totals<'_> {
     fn add(&mut self, result: Result<Confirmed, PublishError>) {
         self.lines += 1;
         let (sequence, receipt) = match result {
@@ -413,21 +412,21 @@ impl Totals {
     }
 
     /// Prints the totals, and fails unless every line is stored.
-    fn finish(mut self, topic: &str, output: Output) -> Result<(), Failure> {
+    fn finish(mut self, output: Output) -> Result<(), Failure> {
         let error = self.error.take();
         if error.is_none() {
-            self.print(topic, output)?;
+            self.print(output)?;
         }
 
         let discarded = (self.discarded > 0)
-            .then(|| not_stored(&format!("{} were", counted(self.discarded, "line")), topic));
+            .then(|| not_stored(&format!("{} were", counted(self.discarded, "line")), self.topic));
         let Some(error) = error.or(discarded) else { return Ok(()) };
         output.note(format!("stored lines: {}", self.stored_lines));
         Err(error)
     }
 
-    fn print(&self, topic: &str, output: Output) -> Result<(), Failure> {
-        let Self { stored, duplicates, discarded, first_offset, last_offset, .. } = *self;
+    fn print(&self, output: Output) -> Result<(), Failure> {
+        let Self { topic, stored, duplicates, discarded, first_offset, last_offset, .. } = *self;
         let mut text = match (first_offset, last_offset) {
             (Some(first_offset), Some(last_offset)) if stored > 0 => {
                 format!("{stored} messages stored, {topic}@{first_offset} to {topic}@{last_offset}")
@@ -442,8 +441,6 @@ impl Totals {
         if discarded > 0 {
             text += &format!("; {discarded} discarded: no queue matched, and the topic has no retention");
         }
-        let mut document = json!(self);
-        document["topic"] = topic.into();
-        output.result(text, &document)
+        output.result(text, self)
     }
 }

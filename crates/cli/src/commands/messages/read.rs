@@ -3,7 +3,7 @@
 use crate::connect::clients::ClientArgs;
 use crate::output::Output;
 use crate::output::failure::Failure;
-use crate::output::message_text::{message_document, message_line, raw_line};
+use crate::output::message_text::{MessageDocument, message_line, raw_line};
 use crate::process::runtime::Work;
 use clap::Args;
 use quorate_client::{ReadFrom, ReadOptions, syntax};
@@ -78,7 +78,7 @@ async fn execute(args: ReadArgs, output: Output) -> Result<(), Failure> {
 
     while let Some(stored) = next.transpose()? {
         if output.is_json() {
-            output.document(&message_document(&topic, &stored))?;
+            output.document(&MessageDocument::new(&topic, &stored))?;
         } else if args.raw {
             output.bytes(&raw_line(&stored.message))?;
         } else {

@@ -3,7 +3,7 @@
 use crate::connect::clients::ClientArgs;
 use crate::output::Output;
 use crate::output::failure::Failure;
-use crate::output::message_text::{content_document, raw_line};
+use crate::output::message_text::{ContentDocument, raw_line};
 use clap::Args;
 use quorate_client::Message;
 
@@ -34,7 +34,7 @@ pub(crate) async fn run(args: RequestArgs, output: Output) -> Result<(), Failure
     let message = Message::new(args.message).routing_key(args.routing_key);
     let reply = client.request(&args.topic, message, args.client.timeout).await?;
     if output.is_json() {
-        output.document(&content_document(&reply))
+        output.document(&ContentDocument::new(&reply))
     } else {
         output.bytes(&raw_line(&reply))
     }

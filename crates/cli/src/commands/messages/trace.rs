@@ -5,7 +5,7 @@ use crate::commands::time::format_millis;
 use crate::connect::clients::ClientArgs;
 use crate::output::Output;
 use crate::output::failure::Failure;
-use crate::output::message_text::{message_document, message_line};
+use crate::output::message_text::{MessageDocument, message_line};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use quorate_client::syntax::{parse_duration, parse_time};
@@ -13,7 +13,7 @@ use quorate_client::trace::{NOT_FOUND_ADVICE, format_event, format_gaps, format_
 use quorate_client::{Client, Millis, v1};
 use quorate_node::SystemClock;
 use quorate_types::Clock;
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::sync::OnceLock;
 
 const EXAMPLES: &str = "\
@@ -45,6 +45,14 @@ pub(crate) struct OffsetArgs {
     offset: u64,
 }
 
+/// The result of `topic trace`. `message` is `None` if the topic no longer stores it.
+#[derive(Serialize)]
+struct WithMessage<'a> {
+    #[serde(flatten)]
+    found: v1::TraceResponse,
+    message: Option<MessageDocument<'a>>,
+}
+
 pub(crate) async fn by_id(args: TraceArgs, output: Output) -> Result<(), Failure> {
     let request = v1::TraceRequest {
         id: args.id.clone().into(),
@@ -55,7 +63,7 @@ pub(crate) async fn by_id(args: TraceArgs, output: Output) -> Result<(), Failure
     let found = search(&args.client.connect().await?, request, output).await?;
 
     if output.is_json() {
-        return output.document(&document(&found));
+        return output.document(&found);
     }
     if found.stories.is_empty() && !found.has_more {
         let period = if args.since.or(args.until).is_some() { " in that period" } else { "" };
@@ -80,9 +88,8 @@ pub(crate) async fn by_offset(
     let stored = client.message_at(&topic, offset).await?;
 
     if output.is_json() {
-        let mut document = document(&found);
-        document["message"] = stored.map(|stored| message_document(&topic, &stored)).into();
-        return output.document(&document);
+        let message = stored.as_ref().map(|stored| MessageDocument::new(&topic, stored));
+        return output.document(&WithMessage { found, message });
     }
     if let Some(stored) = stored {
         output.line(message_line(&topic, offset, &stored.message))?;
@@ -133,34 +140,6 @@ fn print(found: &v1::TraceResponse, output: Output) -> Result<(), Failure> {
         }
     }
     output.line(format_gaps(&found.gaps, format_millis))
-}
-
-fn document(found: &v1::TraceResponse) -> Value {
-    let stories = found.stories.iter().map(|story| {
-        let events = Vec::from_iter(story.events.iter().map(event_document));
-        json!({ "events": events, "omitted_events": story.omitted_events })
-    });
-    let gaps = found.gaps.iter().map(|gap| json!({ "from_ms": gap.from_ms, "until_ms": gap.until_ms }));
-
-    json!({ "stories": Vec::from_iter(stories), "has_more": found.has_more, "gaps": Vec::from_iter(gaps) })
-}
-
-fn event_document(event: &v1::TraceEvent) -> Value {
-    let [queue, cause, consumer, client] = [&event.queue, &event.cause, &event.consumer, &event.client]
-        .map(|text| Some(text).filter(|text| !text.is_empty()));
-
-    json!({
-        "kind": event.kind().as_str_name().trim_start_matches("TRACE_EVENT_KIND_").to_lowercase(),
-        "at_ms": Some(event.at_ms).filter(|at| *at > 0),
-        "topic": event.topic,
-        "offset": event.offset,
-        "queue": queue,
-        "cause": cause,
-        "attempts": event.attempts,
-        "consumer": consumer,
-        "client": client,
-        "text": format_event(event, format_millis),
-    })
 }
 
 fn parse_time_or_age(text: &str) -> Result<Millis, String> {

@@ -1,14 +1,12 @@
 //! `quorate binding list`: the bindings of all topics in a virtual host.
 
-use super::queue::binding::bindings_document;
-use super::topic::forwarding_document;
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Output, table};
 use clap::Subcommand;
-use quorate_client::Reason;
 use quorate_client::syntax::{format_binding, format_topic_binding};
-use serde_json::{Value, json};
+use quorate_client::{Reason, v1};
+use serde::Serialize;
 
 const EXAMPLES: &str = "\
 To add or remove a binding, use `quorate queue bind` and `unbind`, or `quorate topic bind` and `unbind`.
@@ -21,6 +19,12 @@ Examples:
 pub(crate) enum BindingCommand {
     /// List the bindings of all topics.
     List,
+}
+
+#[derive(Serialize)]
+struct AllBindings {
+    bindings: Vec<v1::Binding>,
+    topic_bindings: Vec<v1::TopicBinding>,
 }
 
 pub(crate) async fn list(args: ClientArgs, output: Output) -> Result<(), Failure> {
@@ -58,9 +62,6 @@ pub(crate) async fn list(args: ClientArgs, output: Output) -> Result<(), Failure
     }
     rows.sort();
 
-    let document = json!({
-        "bindings": bindings_document(&to_queues),
-        "topic_bindings": to_topics.iter().map(forwarding_document).collect::<Value>(),
-    });
+    let document = AllBindings { bindings: to_queues, topic_bindings: to_topics };
     output.result(table(&["SOURCE", "FILTER", "KIND", "DESTINATION"], rows), &document)
 }

@@ -3,12 +3,11 @@
 use crate::commands::time::format_seconds;
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
-use crate::output::{Column, Output, counted, insert_bytes_field, table_of};
+use crate::output::{Column, Output, counted, table_of};
 use clap::{Args, Subcommand};
 use quorate_client::trace::format_session_losses;
 use quorate_client::{Client, v1};
 use quorate_types::units::format_duration_ms;
-use serde_json::{Value, json};
 use std::cmp::Reverse;
 
 const EXAMPLES: &str = "\
@@ -76,20 +75,19 @@ pub(crate) async fn run(command: MqttCommand, args: ClientArgs, output: Output) 
 
     match command {
         MqttCommand::Sessions(selection) => {
-            output.list(&list_sessions(&client, selection).await?, SESSION_COLUMNS, session_document)
+            output.list(&list_sessions(&client, selection).await?, SESSION_COLUMNS)
         }
         MqttCommand::Session { client_id } => {
             show_session(client.describe_mqtt_session(&client_id).await?, output)
         }
         MqttCommand::DeleteSession { client_id } => {
             client.delete_mqtt_session(&client_id).await?;
-            output.result(format!("deleted the session of {client_id}"), &json!({ "client_id": client_id }))
+            let text = format!("deleted the session of {client_id}");
+            output.result(text, &v1::DeleteMqttSessionRequest { vhost: client.vhost_name(), client_id })
         }
-        MqttCommand::Retained { filter } => output.list(
-            &list_retained(&client, filter.unwrap_or_default()).await?,
-            RETAINED_COLUMNS,
-            retained_document,
-        ),
+        MqttCommand::Retained { filter } => {
+            output.list(&list_retained(&client, filter.unwrap_or_default()).await?, RETAINED_COLUMNS)
+        }
         MqttCommand::DeleteRetained { filter, yes } => {
             if filter.contains(['+', '#']) && !yes {
                 let text = "nothing was deleted, because the filter has wildcards: check it with `quorate mqtt retained`, and add --yes";
@@ -99,7 +97,7 @@ pub(crate) async fn run(command: MqttCommand, args: ClientArgs, output: Output) 
             let messages = client.delete_retained_messages(&filter).await?;
             output.result(
                 format!("deleted {}", counted(messages, "retained message")),
-                &json!({ "filter": filter, "messages": messages }),
+                &v1::DeleteRetainedMessagesResponse { messages },
             )
         }
     }
@@ -142,7 +140,7 @@ async fn list_retained(client: &Client, filter: String) -> Result<Vec<v1::Retain
 }
 
 fn show_session(details: v1::DescribeMqttSessionResponse, output: Output) -> Result<(), Failure> {
-    let session = details.session.unwrap_or_default();
+    let session = details.session.clone().unwrap_or_default();
     let columns: &[Column<v1::MqttSubscription>] =
         &[("FILTER", |one| one.filter.clone()), ("QOS", |one| one.qos.to_string())];
 
@@ -154,11 +152,7 @@ fn show_session(details: v1::DescribeMqttSessionResponse, output: Output) -> Res
         session.queue,
         table_of(columns, &details.subscriptions)
     );
-    let mut document = session_document(&session);
-    document["filters"] =
-        details.subscriptions.iter().map(|one| json!({ "filter": one.filter, "qos": one.qos })).collect();
-
-    output.result(text, &document)
+    output.result(text, &details)
 }
 
 const SESSION_COLUMNS: &[Column<v1::MqttSession>] = &[
@@ -171,23 +165,6 @@ const SESSION_COLUMNS: &[Column<v1::MqttSession>] = &[
     ("WAITING", |session| session.waiting.to_string()),
     ("UNACKED", |session| session.unacked.to_string()),
 ];
-
-fn session_document(session: &v1::MqttSession) -> Value {
-    json!({
-        "client_id": session.client_id,
-        "queue": session.queue,
-        "user": session.user,
-        "node": session.node,
-        "since_ms": session.since_ms,
-        "expiry_ms": session.expiry_ms,
-        "subscriptions": session.subscriptions,
-        "waiting": session.waiting,
-        "unacked": session.unacked,
-        "missed": session.missed,
-        "losses": session.losses,
-        "will_topic": session.will_topic,
-    })
-}
 
 const RETAINED_COLUMNS: &[Column<v1::RetainedMessage>] = &[
     ("TOPIC NAME", |message| message.topic_name.clone()),
@@ -202,15 +179,3 @@ const RETAINED_COLUMNS: &[Column<v1::RetainedMessage>] = &[
             .collect()
     }),
 ];
-
-fn retained_document(message: &v1::RetainedMessage) -> Value {
-    let mut document = json!({
-        "topic_name": message.topic_name,
-        "stored_ms": message.stored_ms,
-        "expires_ms": message.expires_ms,
-        "payload_bytes": message.payload_bytes,
-    });
-
-    insert_bytes_field(&mut document, "payload", &message.payload);
-    document
-}

@@ -7,7 +7,6 @@ use crate::output::{Column, Output, counted};
 use clap::{Args, Subcommand};
 use quorate_client::syntax::{format_arguments, parse_arguments};
 use quorate_client::{ConfigureMode, v1};
-use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
 A policy gives arguments to all queues or exchanges whose names match a pattern, as in RabbitMQ. Of the policies that
@@ -73,10 +72,7 @@ impl PolicyTarget {
         } else {
             format!("{verb} policy {}", self.policy)
         };
-        output.result(
-            text,
-            &json!({ "policy": self.policy, "removed_messages": removed, "dry_run": is_dry_run }),
-        )
+        output.result(text, &v1::ChangePolicyResponse { removed_messages: removed })
     }
 }
 
@@ -92,7 +88,7 @@ pub(crate) async fn run(command: PolicyCommand, args: ClientArgs, output: Output
             let removed = client.put_policy(policy, target.confirmation.mode()).await;
             target.report("saved", removed.map_err(suggest_yes)?, output)
         }
-        PolicyCommand::List => output.list(&client.get_vhost_settings().await?.policies, COLUMNS, document),
+        PolicyCommand::List => output.list(&client.get_vhost_settings().await?.policies, COLUMNS),
         PolicyCommand::Delete(target) => {
             let removed = client.delete_policy(target.to_proto(), target.confirmation.mode()).await;
             target.report("deleted", removed.map_err(suggest_yes)?, output)
@@ -108,14 +104,3 @@ const COLUMNS: &[Column<v1::Policy>] = &[
     ("PRIORITY", |policy| policy.priority.to_string()),
     ("DEFINITION", |policy| format_arguments(&policy.definition).join(" ")),
 ];
-
-fn document(policy: &v1::Policy) -> Value {
-    json!({
-        "policy": policy.name,
-        "operator": policy.is_operator,
-        "pattern": policy.pattern,
-        "apply_to": policy.apply_to,
-        "priority": policy.priority,
-        "definition": serde_json::from_str::<Value>(&policy.definition).unwrap_or_default(),
-    })
-}

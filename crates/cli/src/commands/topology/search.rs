@@ -6,7 +6,6 @@ use crate::output::{Column, Output};
 use clap::Args;
 use quorate_client::syntax::format_object_kind;
 use quorate_client::v1;
-use serde_json::{Value, json};
 
 /// The most results that a node returns.
 const RESULTS_MAX: u32 = 1_000;
@@ -26,7 +25,7 @@ pub(crate) struct SearchArgs {
 
 pub(crate) async fn run(args: SearchArgs, output: Output) -> Result<(), Failure> {
     let found = args.client.connect().await?.search(&args.text, RESULTS_MAX).await?;
-    output.list(&found.results, COLUMNS, document)?;
+    output.list(&found.results, COLUMNS)?;
 
     if found.has_more {
         output.note(format!("these are the first {RESULTS_MAX} names: search for a longer text"));
@@ -43,12 +42,3 @@ const COLUMNS: &[Column<v1::SearchResult>] = &[
     ("NAME", |result| result.name.clone()),
     ("MESSAGES", |result| result.messages.map_or_else(|| "-".to_owned(), |messages| messages.to_string())),
 ];
-
-fn document(result: &v1::SearchResult) -> Value {
-    json!({
-        "vhost": &result.vhost,
-        "kind": format_object_kind(result.kind()),
-        "name": result.name,
-        "messages": result.messages,
-    })
-}

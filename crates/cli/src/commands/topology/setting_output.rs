@@ -3,7 +3,9 @@
 use crate::output::Output;
 use crate::output::terminal::escape_line;
 use quorate_topology::{Declaration, Family, SettingValue, Settings, Source};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// Lists the policies and annotations, and the settings with the names and values that `configure` accepts.
 pub(super) fn settings_text(declaration: &Declaration, family: Family, policies: &[String]) -> String {
@@ -23,15 +25,31 @@ pub(super) fn settings_text(declaration: &Declaration, family: Family, policies:
     Vec::from_iter(lines.iter().map(|line| escape_line(line))).join("\n")
 }
 
-/// Adds the type, the settings that apply, and the keys of those without an effect.
-pub(super) fn with_settings(mut document: Value, declaration: &Declaration, family: Family) -> Value {
-    let shown = declaration.shown(family);
+/// A message about a topic or queue, with the settings that follow from its type, declaration and policies.
+#[derive(Serialize)]
+pub(super) struct WithSettings<M> {
+    #[serde(flatten)]
+    message: M,
+    r#type: String,
+    settings: BTreeMap<&'static str, Value>,
+    /// The keys of the settings without an effect.
+    no_effect: Vec<&'static str>,
+    annotations: BTreeMap<String, String>,
+}
 
-    document["type"] = declaration.type_name(family).into();
-    document["settings"] = shown.iter().map(|one| (one.setting.key, one.value.to_json())).collect();
-    document["no_effect"] =
-        json!(Vec::from_iter(shown.iter().filter(|one| one.has_no_effect).map(|one| one.setting.key)));
-    document
+impl<M> WithSettings<M> {
+    pub(super) fn new(message: M, declaration: &Declaration, family: Family) -> Self {
+        let shown = declaration.shown(family);
+        let annotations = declaration.current.annotations();
+
+        Self {
+            message,
+            r#type: declaration.type_name(family).to_owned(),
+            settings: shown.iter().map(|one| (one.setting.key, one.value.to_json())).collect(),
+            no_effect: shown.iter().filter(|one| one.has_no_effect).map(|one| one.setting.key).collect(),
+            annotations: annotations.map(|(name, text)| (name.to_owned(), text.to_owned())).collect(),
+        }
+    }
 }
 
 /// Points out the settings that were just given, but that have no effect or are overridden.

@@ -1,18 +1,17 @@
 //! `quorate topic`: creates, describes, configures, binds and deletes topics, and cancels scheduled messages.
 
-use super::queue::binding::{ConditionArgs, bindings_document, filter_kind_word, with_headers};
+use super::queue::binding::ConditionArgs;
 use super::setting_args::{NewTopicArgs, SettingArgs, TopicChangeArgs};
-use super::setting_output::{note_ineffective, policies_cell, settings_text, with_settings};
+use super::setting_output::{WithSettings, note_ineffective, policies_cell, settings_text};
 use crate::commands::configure::{Confirmation, nothing_to_change, suggest_yes};
 use crate::commands::messages::trace::{self, OffsetArgs};
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
-use crate::output::{Column, Output, counted};
+use crate::output::{Column, Output, counted, table_of};
 use clap::{Args, Subcommand};
 use quorate_client::syntax::{self, format_rounded_size};
 use quorate_client::{Client, TopicContents, v1};
 use quorate_topology::{Family, Routing, Settings, TopicConfig};
-use serde_json::{Value, json};
 use std::time::Duration;
 
 const EXAMPLES: &str = "\
@@ -134,16 +133,6 @@ pub(super) async fn remove_forwarding(
     report_forwarding("removed", &binding, output)
 }
 
-pub(super) fn forwarding_document(binding: &v1::TopicBinding) -> Value {
-    let document = json!({
-        "from": binding.from,
-        "to": binding.to,
-        "filter": binding.filter,
-        "filter_kind": filter_kind_word(binding.filter_kind()),
-    });
-    with_headers(document, binding.headers.as_ref())
-}
-
 /// Formats the filter and the destination of a binding between topics.
 fn format_forwarding(binding: &v1::TopicBinding) -> String {
     format!("{} -> topic {}", syntax::format_topic_binding(binding), binding.to)
@@ -152,7 +141,7 @@ fn format_forwarding(binding: &v1::TopicBinding) -> String {
 /// Prints a binding between topics. `verb` says what happened to it.
 fn report_forwarding(verb: &str, binding: &v1::TopicBinding, output: Output) -> Result<(), Failure> {
     let text = format!("{verb} binding {} {}", binding.from, format_forwarding(binding));
-    output.result(text, &forwarding_document(binding))
+    output.result(text, binding)
 }
 
 pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
@@ -161,15 +150,20 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
         return Err(nothing_to_change("topic"));
     }
     let client = args.connect().await?;
+    let vhost = client.vhost_name();
+
     match command {
         TopicCommand::Create { topic, settings: SettingArgs(settings) } => {
             client.create_topic(&topic, settings.clone()).await?;
             note_effect(&client, &topic, &settings, output).await;
-            output.result(format!("topic {topic} is ready"), &json!({ "topic": topic }))
+
+            let text = format!("topic {topic} is ready");
+            output.result(
+                text,
+                &v1::CreateTopicRequest { vhost, topic, settings: settings.to_texts(), request_id: None },
+            )
         }
-        TopicCommand::List { contains } => {
-            output.list(&client.topics_containing(&contains.unwrap_or_default()).await?, COLUMNS, document)
-        }
+        TopicCommand::List { contains } => list(&client, &contains.unwrap_or_default(), output).await,
         TopicCommand::Describe { topic } => describe(&client, &topic, output).await,
         TopicCommand::Configure { topic, settings, confirmation } => {
             let deleted = client.configure_topic(&topic, &settings.0, confirmation.mode()).await;
@@ -193,14 +187,23 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
             } else {
                 client.delete_topic(&topic).await?;
             }
-            output.result(format!("deleted topic {topic}"), &json!({ "topic": topic }))
+
+            let text = format!("deleted topic {topic}");
+            output.result(text, &v1::DeleteTopicRequest { vhost, topic, if_unused, request_id: None })
         }
         TopicCommand::Cancel { topic, offset } => {
             let queues = client.cancel_scheduled(&topic, offset).await?;
             let text = format!("cancelled message {topic}@{offset} in {}", counted(queues, "queue"));
-            output.result(text, &json!({ "topic": topic, "offset": offset, "queues": queues }))
+            output.result(text, &v1::CancelScheduledResponse { queues })
         }
     }
+}
+
+async fn list(client: &Client, name_contains: &str, output: Output) -> Result<(), Failure> {
+    let topics = client.topics_containing(name_contains).await?;
+    let documents = topics.iter().map(|topic| WithSettings::new(topic, &topic.settings(), Family::Topic));
+
+    output.result(table_of(COLUMNS, &topics), &Vec::from_iter(documents))
 }
 
 async fn note_effect(client: &Client, name: &str, given: &Settings, output: Output) {
@@ -236,8 +239,7 @@ async fn paused_queues(client: &Client) -> Vec<String> {
 
 pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
     let description = client.describe_topic(name).await?;
-    let topic = description.topic.unwrap_or_default();
-    let bindings = &description.bindings;
+    let topic = description.topic.clone().unwrap_or_default();
     let config = topic.config();
     let v1::Topic { messages, bytes, first_offset, .. } = topic;
     let mut text = format!("topic        {}", topic.name);
@@ -258,7 +260,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     text += &format!("\nretention    {}", format_retention(&topic));
     text += &format!("\ngroup        {}", topic.group);
     let paused = paused_queues(client).await;
-    for binding in bindings {
+    for binding in &description.bindings {
         text += &format!("\nbinding      {} -> {}", syntax::format_binding(binding), binding.queue);
         if paused.contains(&binding.queue) {
             text += " (paused)";
@@ -280,11 +282,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     }
     text += &format!("\n\n{}", settings_text(&topic.settings(), Family::Topic, &topic.policies));
 
-    let mut document = document(&topic);
-    document["annotations"] = topic.settings().current.annotations().collect();
-    document["bindings"] = bindings_document(bindings);
-    document["topic_bindings"] = description.topic_bindings.iter().map(forwarding_document).collect();
-    output.result(text, &document)
+    output.result(text, &WithSettings::new(&description, &topic.settings(), Family::Topic))
 }
 
 /// The lines about routing that differ from the defaults. Each begins with a line break.
@@ -311,27 +309,6 @@ const COLUMNS: &[Column<v1::Topic>] = &[
     ("RETENTION", format_retention),
     ("GROUP", |topic| topic.group.to_string()),
 ];
-
-/// Formats a topic for `--output json`.
-fn document(topic: &v1::Topic) -> Value {
-    let document = json!({
-        "topic": topic.name,
-        "policies": topic.policies,
-        "first_offset": topic.first_offset,
-        "next_offset": topic.next_offset,
-        "published": topic.published,
-        "messages": topic.messages,
-        "bytes": topic.bytes,
-        "unrouted": topic.unrouted,
-        "message_ids": topic.message_ids,
-        "keys": topic.keys,
-        "live_bytes": topic.live_bytes,
-        "bound_queues": topic.bound_queues,
-        "bound_topics": topic.bound_topics,
-        "group": topic.group,
-    });
-    with_settings(document, &topic.settings(), Family::Topic)
-}
 
 fn format_retention(topic: &v1::Topic) -> String {
     let config = topic.config();

@@ -5,7 +5,7 @@ use crate::output::failure::Failure;
 use crate::output::{Column, Output, counted};
 use clap::Subcommand;
 use quorate_client::{Client, v1};
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::collections::BTreeMap;
 
 const EXAMPLES: &str = "\
@@ -59,7 +59,8 @@ pub(crate) async fn run(command: VhostCommand, args: ClientArgs, output: Output)
         VhostCommand::Add { name, description, default_queue_type } => {
             client.vhost(&name).put_vhost(description.as_deref(), default_queue_type.as_deref()).await?;
 
-            output.result(format!("virtual host {name} is ready"), &json!({ "vhost": name }))
+            let text = format!("virtual host {name} is ready");
+            output.result(text, &v1::CreateVhostRequest { vhost: name, description, default_queue_type })
         }
         VhostCommand::List => list(&client, output).await,
         VhostCommand::Describe { name } => describe(&client.vhost(&name), &name, output).await,
@@ -68,27 +69,21 @@ pub(crate) async fn run(command: VhostCommand, args: ClientArgs, output: Output)
 }
 
 async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
-    let v1::GetVhostSettingsResponse { description, default_queue_type, policies, .. } =
-        client.get_vhost_settings().await?;
-    let policies: Vec<String> = policies.into_iter().map(|policy| policy.name).collect();
+    let settings = client.get_vhost_settings().await?;
+    let policies: Vec<&str> = settings.policies.iter().map(|policy| policy.name.as_str()).collect();
 
     let lines = [
         format!("vhost               {name}"),
-        format!("description         {description}"),
-        format!("default queue type  {default_queue_type}"),
+        format!("description         {}", settings.description),
+        format!("default queue type  {}", settings.default_queue_type),
         format!("policies            {}", policies.join(", ")),
     ];
-    let document = json!({
-        "vhost": name,
-        "description": description,
-        "default_queue_type": default_queue_type,
-        "policies": policies,
-    });
-    output.result(lines.join("\n"), &document)
+    output.result(lines.join("\n"), &settings)
 }
 
 async fn delete(client: &Client, name: &str, is_confirmed: bool, output: Output) -> Result<(), Failure> {
-    let v1::DeleteVhostResponse { queues, exchanges, messages } = client.preview_vhost_deletion().await?;
+    let deleted = client.preview_vhost_deletion().await?;
+    let v1::DeleteVhostResponse { queues, exchanges, messages } = deleted;
     let contents = format!(
         "{}, {} and {}",
         counted(messages, "message"),
@@ -103,19 +98,22 @@ async fn delete(client: &Client, name: &str, is_confirmed: bool, output: Output)
     }
     client.delete_vhost_with_contents().await?;
 
-    let document = json!({ "vhost": name, "queues": queues, "exchanges": exchanges, "messages": messages });
-    output.result(format!("deleted virtual host {name} with {contents}"), &document)
+    output.result(format!("deleted virtual host {name} with {contents}"), &deleted)
 }
 
+/// The counts are `None` if the virtual host is unavailable or is being restored.
+#[derive(Serialize)]
 struct Row {
+    #[serde(flatten)]
     host: v1::Vhost,
-    contents: v1::VirtualHostSummary,
+    queues: Option<u64>,
+    messages: Option<u64>,
 }
 
 const COLUMNS: &[Column<Row>] = &[
     ("VHOST", |row| row.host.name.clone()),
-    ("QUEUES", |row| row.format_count(row.contents.queues)),
-    ("MESSAGES", |row| row.format_count(row.contents.messages)),
+    ("QUEUES", |row| row.format_count(row.queues)),
+    ("MESSAGES", |row| row.format_count(row.messages)),
 ];
 
 async fn list(client: &Client, output: Output) -> Result<(), Failure> {
@@ -125,32 +123,19 @@ async fn list(client: &Client, output: Output) -> Result<(), Failure> {
 
     let rows = Vec::from_iter(client.vhosts().await?.into_iter().filter_map(|host| {
         let contents = if host.restoring { Default::default() } else { summaries.remove(&host.name)? };
-        Some(Row { host, contents })
+        let if_available = |count| contents.is_available.then_some(count);
+        Some(Row { host, queues: if_available(contents.queues), messages: if_available(contents.messages) })
     }));
 
-    output.list(&rows, COLUMNS, Row::document)
+    output.list(&rows, COLUMNS)
 }
 
 impl Row {
-    fn format_count(&self, count: u64) -> String {
-        match (self.host.restoring, self.contents.is_available) {
-            (true, _) => "restoring".to_owned(),
-            (false, true) => count.to_string(),
-            (false, false) => "unavailable".to_owned(),
+    fn format_count(&self, count: Option<u64>) -> String {
+        match count {
+            Some(count) => count.to_string(),
+            None if self.host.restoring => "restoring".to_owned(),
+            None => "unavailable".to_owned(),
         }
-    }
-
-    fn document(&self) -> Value {
-        let Self { host, contents } = self;
-
-        json!({
-            "vhost": host.name,
-            "queues": contents.is_available.then_some(contents.queues),
-            "messages": contents.is_available.then_some(contents.messages),
-            "id": host.id,
-            "group": host.group,
-            "replicas": Some(host.replicas).filter(|count| *count > 0),
-            "state": if host.restoring { "restoring" } else { "open" },
-        })
     }
 }

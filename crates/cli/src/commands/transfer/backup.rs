@@ -12,7 +12,6 @@ use quorate_client::syntax::format_rounded_size;
 use quorate_client::{BackupError, BackupSource, BackupWriter, Client, VhostSummary, v1};
 use quorate_node::SystemClock;
 use quorate_types::Clock;
-use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::os::fd::AsFd;
@@ -73,8 +72,7 @@ pub(crate) async fn run(args: BackupArgs, output: Output) -> Result<(), Failure>
         OutputFile::Regular(file) => write_file(&args, file, output).await?,
     };
 
-    let name = args.file.display().to_string();
-    output.result(summary(&vhosts, &name), &json!({ "file": name, "vhosts": vhosts }))
+    output.result(summary(&vhosts, &args.file.display().to_string()), &vhosts)
 }
 
 async fn write_file(

@@ -9,7 +9,8 @@ use crate::process::output_file::OutputFile;
 use clap::Subcommand;
 use quorate_client::{Client, v1};
 use quorate_types::Refusal;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
@@ -94,8 +95,7 @@ pub(crate) async fn run(
             };
             let report = import(&args.connect().await?, request, output).await?;
 
-            let document = json!({ "dry_run": dry_run, "removed_messages": report.removed_messages, "objects": report.objects });
-            output.result(format_report(&report, dry_run), &document)?;
+            output.result(format_report(&report, dry_run), &report)?;
 
             check_complete(&report, allow_skipped)
         }
@@ -138,6 +138,11 @@ async fn import(
     }
 }
 
+#[derive(Serialize)]
+struct Exported {
+    file: String,
+}
+
 async fn write_export(
     definitions: &[u8],
     path: &Path,
@@ -171,10 +176,8 @@ async fn write_export(
         }
     }
 
-    output.result(
-        format!("exported the definitions to {}", path.display()),
-        &json!({ "file": path.display().to_string() }),
-    )
+    let file = path.display().to_string();
+    output.result(format!("exported the definitions to {file}"), &Exported { file })
 }
 
 pub(super) const COLUMNS: &[Column<v1::ImportedObject>] = &[

@@ -10,7 +10,7 @@ use clap::Args;
 use quorate_client::{Client, PeekOptions, ReadFrom, ReadOptions, StoredMessage, TopicTtls, syntax};
 use quorate_node::SystemClock;
 use quorate_types::{Clock, Millis};
-use serde_json::json;
+use serde::Serialize;
 use std::io::IsTerminal;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
@@ -53,6 +53,12 @@ pub(crate) struct ExportArgs {
     client: ClientArgs,
 }
 
+#[derive(Serialize)]
+struct Exported {
+    messages: u64,
+    next_offset: Option<u64>,
+}
+
 /// Runs the command.
 pub(crate) fn run(args: ExportArgs, output: Output) -> Work<'static> {
     Box::pin(execute(args, output))
@@ -80,7 +86,7 @@ async fn execute(args: ExportArgs, output: Output) -> Result<(), Failure> {
         output.note(summary);
         return Ok(());
     }
-    output.result(summary, &json!({ "messages": out.messages, "next_offset": next_offset }))
+    output.result(summary, &Exported { messages: out.messages, next_offset })
 }
 
 /// A mistyped name must not leave an empty file behind.

@@ -14,7 +14,7 @@ use crate::process::input;
 use crate::process::runtime::Work;
 use clap::Args;
 use quorate_client::{Client, Confirmation, Message, Producer, ProducerOptions, PublishError, Sequenced};
-use serde_json::json;
+use serde::Serialize;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -62,6 +62,13 @@ pub(crate) struct ImportArgs {
     client: ClientArgs,
 }
 
+#[derive(Serialize)]
+struct Imported {
+    lines: u64,
+    messages: u64,
+    duplicates: u64,
+}
+
 /// Runs the command.
 pub(crate) fn run(args: ImportArgs, output: Output) -> Work<'static> {
     Box::pin(execute(args, output))
@@ -79,8 +86,7 @@ async fn execute(args: ImportArgs, output: Output) -> Result<(), Failure> {
 
     let Importer { stored, duplicates, .. } = importer;
     let suffix = if duplicates > 0 { format!("; {duplicates} were already stored") } else { String::new() };
-    let document =
-        json!({ "topic": args.topic, "lines": lines, "messages": stored, "duplicates": duplicates });
+    let document = Imported { lines, messages: stored, duplicates };
     output.result(format!("imported {stored} messages from {lines} lines{suffix}"), &document)
 }
 

@@ -9,7 +9,6 @@ use clap::Args;
 use indicatif::ProgressBar;
 use quorate_client::syntax::Command;
 use quorate_client::{Destination, Move, MoveOptions, MoveOutcome};
-use serde_json::json;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -87,24 +86,25 @@ async fn execute(args: MoveArgs, output: Output) -> Result<(), Failure> {
 
     let describe = Command::new("link describe").argument(&moving.key().name).vhost(args.client.vhost());
     let planned = moving.count();
-    let MoveOutcome { moved, unknown, refusal } = moving
+    let outcome = moving
         .finish()
         .await
         .inspect_err(|_| output.note(format!("the move may continue: run `{describe}`")))?;
+    let MoveOutcome { moved, unknown, .. } = outcome;
 
     let mut text = format!("moved {}", args.describe(moved));
     if unknown > 0 {
         text += &format!("; {unknown} more may be moved, and each of them is in exactly one of the two");
     }
-    output.result(text, &json!({ "moved": moved, "unknown": unknown }))?;
-    if refusal.is_none() && moved + unknown < planned {
+    output.result(text, &outcome)?;
+    if outcome.refusal.is_none() && moved + unknown < planned {
         output.note(format!(
             "the move has ended early, and has not taken {} of {planned}",
             planned - moved - unknown
         ));
     }
 
-    refusal.map_or(result, |refusal| Err(Failure::Refused(refusal)))
+    outcome.refusal.map_or(result, |refusal| Err(Failure::Refused(refusal)))
 }
 
 /// Shows the progress until the move ends.

@@ -2,7 +2,7 @@
 
 use super::backup::vhost_line;
 use super::definitions::format_report;
-use super::migrate::definitions::{Definitions, Selection, import, only_new};
+use super::migrate::definitions::{Definitions, Selection, import, only_lists, only_new};
 use crate::connect::clients::ClientArgs;
 use crate::output::Output;
 use crate::output::failure::Failure;
@@ -10,7 +10,7 @@ use crate::process::input;
 use clap::Args;
 use quorate_client::{BackupItem, BackupReader, Client, RestoreError, RestoredVhost, VhostSummary, v1};
 use quorate_node::BackupCheck;
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use tokio::io::AsyncRead;
@@ -56,6 +56,15 @@ fn parse_rename(text: &str) -> Result<(String, String), String> {
     Ok((name.to_owned(), new.to_owned()))
 }
 
+#[derive(Serialize)]
+struct Restored<'a> {
+    cluster_id: &'a str,
+    created_ms: u64,
+    vhosts: Vec<RestoredVhost>,
+    /// The users, roles, quotas and other definitions that were imported.
+    objects: Vec<v1::ImportedObject>,
+}
+
 pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
     let input = input::open(&args.file).await?;
     let names: BTreeMap<String, String> = args.vhosts.iter().cloned().collect();
@@ -63,10 +72,7 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
         let vhosts = select(verify(input).await?, &names)?;
 
         let lines: String = vhosts.iter().map(|summary| vhost_line(&summary.vhost, summary)).collect();
-        return output.result(
-            format!("the backup can be restored; nothing was changed{lines}"),
-            &json!({ "vhosts": vhosts }),
-        );
+        return output.result(format!("the backup can be restored; nothing was changed{lines}"), &vhosts);
     }
 
     let client = args.client.connect().await?;
@@ -115,13 +121,12 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
         lines += &format!("\n\n{}", format_report(&access, false));
     }
 
-    let vhosts: Vec<Value> = restored.iter().map(restored_document).collect();
-    let document = json!({
-        "cluster": backup.cluster(),
-        "created_ms": backup.created_ms(),
-        "vhosts": vhosts,
-        "access": access.objects,
-    });
+    let document = Restored {
+        cluster_id: backup.cluster(),
+        created_ms: backup.created_ms(),
+        vhosts: restored,
+        objects: access.objects,
+    };
     output.result(format!("restored{lines}"), &document)
 }
 
@@ -161,12 +166,11 @@ async fn declare_again(
     virtual_hosts: BTreeSet<&str>,
 ) -> Result<Vec<v1::ImportedObject>, Failure> {
     let all = declared.select(&Selection { virtual_hosts, has_all_users: false, own_user: "" });
-    let topology =
-        json!({ "exchanges": all["exchanges"], "queues": all["queues"], "bindings": all["bindings"] });
+    let topology = only_lists(&all, &["exchanges", "queues", "bindings"]);
 
     // A policy that would remove restored messages is refused, which must not hold the queues back.
     let mut objects = Vec::new();
-    for file in [topology, json!({ "policies": all["policies"], "parameters": all["parameters"] })] {
+    for file in [topology, only_lists(&all, &["policies", "parameters"])] {
         objects.extend(import(client, &only_new(client, file).await?, false).await?.objects);
     }
     Ok(objects)
@@ -203,12 +207,6 @@ async fn check_before_restoring(
         client.check_restore_target(names.get(vhost).unwrap_or(vhost)).await?;
     }
     Ok(())
-}
-
-fn restored_document(restored: &RestoredVhost) -> Value {
-    let VhostSummary { vhost, term, index, content_hash } = &restored.source;
-
-    json!({ "vhost": restored.vhost, "of": vhost, "term": term, "index": index, "content_hash": content_hash })
 }
 
 /// Reads a whole backup, and checks that each of its virtual hosts can be restored.

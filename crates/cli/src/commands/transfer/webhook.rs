@@ -9,7 +9,8 @@ use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
 use quorate_client::syntax::{parse_duration, shovel_definition};
 use quorate_client::{Client, Reason, v1};
-use serde_json::{Value as Json, json};
+use serde::Serialize;
+use serde_json::Value as Json;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -78,6 +79,13 @@ struct KeyArgs {
     key_file: Option<PathBuf>,
 }
 
+#[derive(Serialize)]
+struct Saved<'a> {
+    name: &'a str,
+    /// Only a key that the command has generated.
+    signing_key: Option<&'a str>,
+}
+
 pub(crate) async fn run(command: WebhookCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
     let client = args.connect().await?;
 
@@ -109,18 +117,15 @@ impl CreateArgs {
         }
 
         let key = self.key.read_or_generate()?;
-        let mut others = json!({
-            "src-prefetch-count": self.parallel,
-            "dest-timeout": self.request_timeout.map(|timeout| timeout.as_secs()),
-            "dest-cacertfile": self.server_ca,
-            KEYS: [key],
-        });
-        if let Json::Object(others) = &mut others {
-            others.retain(|_, value| !value.is_null());
-        }
+        let others = [
+            ("src-prefetch-count", Json::from(self.parallel)),
+            ("dest-timeout", self.request_timeout.map(|timeout| timeout.as_secs()).into()),
+            ("dest-cacertfile", self.server_ca.into()),
+            (KEYS, vec![key.as_str()].into()),
+        ];
+        let others = Json::from_iter(others.into_iter().filter(|(_, value)| !value.is_null())).to_string();
 
         let ends = [("src-queue", self.queue.as_str()), ("dest-uri", self.url.as_str())];
-        let others = others.to_string();
         let definition = shovel_definition(vhost, ends, [others.as_str()]).map_err(Failure::Usage)?;
         let is_new = client.put_link(&link, &definition, None).await?;
 
@@ -159,9 +164,10 @@ impl RotateArgs {
         client.put_link(&link, &definition.to_string(), None).await?;
 
         match new_key {
-            None => {
-                output.result(format!("webhook {name} signs only with its new key"), &json!({ "link": name }))
-            }
+            None => output.result(
+                format!("webhook {name} signs only with its new key"),
+                &Saved { name, signing_key: None },
+            ),
             Some(key) => self.key.report(
                 name,
                 &format!("webhook {name} signs with both keys until --finish"),
@@ -189,7 +195,7 @@ impl KeyArgs {
         let text =
             new_key.map_or(summary.to_owned(), |key| format!("{summary}; give its receiver the key {key}"));
 
-        output.result(text, &json!({ "link": name, "key": new_key }))
+        output.result(text, &Saved { name, signing_key: new_key })
     }
 }
 

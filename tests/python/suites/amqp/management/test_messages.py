@@ -167,9 +167,9 @@ def test_connection_that_floods_a_queue_is_found_and_told_why_it_is_closed(admin
     length(flooder, "flooded")
 
     [found] = connections(admin, "--contains=flooded")
-    assert (found["channels"], found["published"]) == (5, 50)
-    assert found["published_per_second"] > 0
-    assert connections(admin, "--sort=channels")[0]["connection"] == found["connection"]
+    assert (found["channels_total"], found["published"]["total"]) == (5, 50)
+    assert found["published"]["per_second"] > 0
+    assert connections(admin, "--sort=channels")[0]["id"] == found["id"]
     assert_command_fails(clerk.try_command("connection list --contains=flooded"), "PERMISSION_DENIED")
 
     [channel] = [one for one in admin.get("vhosts/messages/channels") if one["message_stats"]["publish"] == 50]

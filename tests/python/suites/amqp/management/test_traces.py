@@ -122,7 +122,7 @@ def test_user_sees_only_the_queues_that_it_may_read(cluster, admin, open_channel
     cluster.run(f"user add ann --role=reader --new-password-file={cluster.password_file}")
 
     seen = eventually(lambda: cluster.run("trace for-both", user="ann"))
-    assert {event["queue"] for event in events_of(seen)} - {None} == {"own", "(hidden)"}
+    assert {event["queue"] for event in events_of(seen)} - {""} == {"own", "(hidden)"}
     assert not events_of(cluster.run("trace for-another", user="ann"))
 
 

@@ -11,7 +11,7 @@ use auth::AuthFiles;
 use clap::Args;
 use ports::DEFAULT_BASE_PORT;
 use quorate_processes::{ClusterSpec, LocalCluster, ProcessError};
-use serde_json::json;
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -157,6 +157,19 @@ fn restart(
     Ok(())
 }
 
+/// The JSON output of `dev`. Each list has one item for each node.
+#[derive(Serialize)]
+struct Welcome {
+    ready: bool,
+    nodes: Vec<String>,
+    dashboards: Vec<String>,
+    amqp: Vec<String>,
+    mqtt: Vec<String>,
+    management: Vec<String>,
+    pids: Vec<Option<u32>>,
+    password_file: Option<String>,
+}
+
 fn print_welcome(
     processes: &LocalCluster,
     args: &DevArgs,
@@ -175,17 +188,16 @@ fn print_welcome(
         .collect();
     let password_file = auth.map(|auth| auth.password_file.display().to_string());
     if output.is_json() {
-        let pids: Vec<_> = processes.nodes().iter().map(|n| n.pid()).collect();
-        return output.document(&json!({
-            "ready": true,
-            "nodes": addresses,
-            "dashboards": dashboards,
-            "amqp": amqp_urls,
-            "mqtt": mqtt_urls,
-            "management": api_urls,
-            "pids": pids,
-            "password_file": password_file,
-        }));
+        return output.document(&Welcome {
+            ready: true,
+            nodes: addresses,
+            dashboards,
+            amqp: amqp_urls,
+            mqtt: mqtt_urls,
+            management: api_urls,
+            pids: processes.nodes().iter().map(|node| node.pid()).collect(),
+            password_file,
+        });
     }
     let web = dashboards.first().map_or("", |url| url.trim_end_matches('/'));
     let curl_login = if auth.is_some() { " -u admin" } else { "" };

@@ -1,5 +1,6 @@
 //! The name or address of a machine.
 
+use serde::Serialize;
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -9,7 +10,7 @@ const NAME_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
 
 /// A DNS name or an IP address. It needs no escaping in a TOML string or a shell command.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Host(String);
 
 impl Host {

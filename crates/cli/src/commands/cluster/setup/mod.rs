@@ -11,7 +11,6 @@ use clap::Args;
 use directory::ClusterDirectory;
 use host::Host;
 use node::{CLIENT_PORT, Node, Role};
-use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
 #[derive(Args, Debug)]
@@ -73,7 +72,7 @@ pub(super) fn init(args: &InitArgs, output: Output) -> Result<(), Failure> {
         addresses = addresses.join(","),
         dir = dir.display(),
     );
-    output.result(text, &document(dir, &nodes))
+    output.result(text, &nodes)
 }
 
 pub(super) fn init_node(args: &InitNodeArgs, output: Output) -> Result<(), Failure> {
@@ -86,7 +85,7 @@ pub(super) fn init_node(args: &InitNodeArgs, output: Output) -> Result<(), Failu
     let nodes = [node];
     let commands = install_commands(dir, &nodes, Install::Everything);
     let text = format!("created the files of node {}\n\nInstall the node:\n{commands}", args.node);
-    output.result(text, &document(dir, &nodes))
+    output.result(text, &nodes)
 }
 
 pub(super) fn renew_certificates(args: &DirectoryArgs, output: Output) -> Result<(), Failure> {
@@ -97,7 +96,7 @@ pub(super) fn renew_certificates(args: &DirectoryArgs, output: Output) -> Result
         counted(nodes.len() as u64, "certificate"),
         install_commands(&args.dir, &nodes, Install::Certificates),
     );
-    output.result(text, &document(&args.dir, &nodes))
+    output.result(text, &nodes)
 }
 
 /// The files that an operator has to install on a machine.
@@ -120,12 +119,4 @@ fn install_commands(dir: &Path, nodes: &[Node], install: Install) -> String {
         lines.push(format!("  ssh -t {} sudo {name}/install {argument}", node.host));
     }
     lines.join("\n")
-}
-
-fn document(dir: &Path, nodes: &[Node]) -> Value {
-    let nodes = nodes.iter().map(|node| {
-        let directory = dir.join(node.directory_name());
-        json!({ "node": node.id, "host": node.host.to_string(), "directory": directory.to_string_lossy() })
-    });
-    json!({ "directory": dir.to_string_lossy(), "nodes": nodes.collect::<Vec<_>>() })
 }

@@ -1,6 +1,7 @@
 //! A node that is to be installed, and its configuration file.
 
 use super::host::Host;
+use serde::Serialize;
 
 /// The default ports of `quorate serve`.
 pub(super) const CLIENT_PORT: u16 = 7411;
@@ -20,7 +21,7 @@ pub(super) enum Role {
     Standby,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize)]
 pub(super) struct Node {
     pub(super) id: u64,
     /// The host at which clients and other nodes reach the node.

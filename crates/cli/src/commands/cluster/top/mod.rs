@@ -49,7 +49,7 @@ async fn show_updates(args: &TopArgs, output: Output) -> Result<(), Failure> {
     loop {
         sleep(args.interval).await;
         let current = ClusterSample::take(&client, &previous.history).await?;
-        screen.show(&Frame::between(&previous, &current), args.rows)?;
+        screen.show(Frame::between(&previous, &current), args.rows)?;
         if args.once {
             return Ok(());
         }

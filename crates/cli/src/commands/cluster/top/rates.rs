@@ -1,15 +1,17 @@
 //! Computes the rows of `quorate top` from two samples of the cluster's statistics. All rates are per second.
 //!
-//! Every `f64` field of a row is a rate, except `fsync_ms`. The `stats` fields hold the newer sample.
+//! Every `f64` field of a row is a rate, except `fsync_ms`. The `stats` fields hold the newer sample. The rows are also
+//! the JSON output.
 
+use crate::commands::queue_state::format_state;
 use quorate_client::stats::{Backlog, ClusterSample, Counter, Key};
 use quorate_client::v1::{self, NodeStats};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The rows of one update of the display.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Frame {
     pub(super) nodes: Vec<NodeRow>,
     pub(super) groups: Vec<GroupRow>,
@@ -19,22 +21,29 @@ pub(super) struct Frame {
     pub(super) queues: Vec<QueueRow>,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct NodeRow {
+    #[serde(flatten)]
     pub(super) stats: NodeStats,
     /// Number of groups that the node leads.
     pub(super) groups_led: usize,
+    #[serde(rename = "published_per_second")]
     pub(super) published: f64,
+    #[serde(rename = "published_bytes_per_second")]
     pub(super) published_bytes: f64,
+    #[serde(rename = "refused_per_second")]
     pub(super) refused: f64,
+    #[serde(rename = "delivered_per_second")]
     pub(super) delivered: f64,
+    #[serde(rename = "settled_per_second")]
     pub(super) settled: f64,
+    #[serde(rename = "fsyncs_per_second")]
     pub(super) fsyncs: f64,
     /// Average duration of an fsync, in milliseconds.
     pub(super) fsync_ms: f64,
 }
 
-/// One Raft group. Also serialized as the JSON output.
+/// One Raft group.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct GroupRow {
     pub(super) group: u64,
@@ -50,20 +59,31 @@ pub(super) struct GroupRow {
     pub(super) consumers: u64,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct TopicRow {
     pub(super) vhost: String,
+    #[serde(flatten)]
     pub(super) stats: v1::TopicStats,
+    #[serde(rename = "published_per_second")]
     pub(super) published: f64,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize)]
 pub(super) struct QueueRow {
     pub(super) vhost: String,
+    #[serde(flatten, serialize_with = "serialize_stats")]
     pub(super) backlog: Backlog,
+    pub(super) state: String,
+    #[serde(rename = "routed_per_second")]
     pub(super) routed: f64,
+    #[serde(rename = "acked_per_second")]
     pub(super) acked: f64,
+    #[serde(rename = "redelivered_per_second")]
     pub(super) redelivered: f64,
+}
+
+fn serialize_stats<S: Serializer>(backlog: &Backlog, serializer: S) -> Result<S::Ok, S::Error> {
+    backlog.stats.serialize(serializer)
 }
 
 impl QueueRow {
@@ -106,9 +126,11 @@ impl Frame {
 
             for stats in &vhost.queues {
                 let key = Key::Queue(name, &stats.name);
+                let backlog = Backlog::new(stats.clone(), name, current);
                 frame.queues.push(QueueRow {
                     vhost: name.clone(),
-                    backlog: Backlog::new(stats.clone(), name, current),
+                    state: format_state(&backlog),
+                    backlog,
                     routed: latest_rate(current, key, Counter::Routed),
                     acked: latest_rate(current, key, Counter::Acked),
                     redelivered: latest_rate(current, key, Counter::Redelivered),
@@ -140,6 +162,14 @@ fn node_row(before: Option<&NodeStats>, current: &NodeStats, groups_led: usize) 
     let seconds = elapsed_seconds(before, current);
     let rate_of = |count: fn(&NodeStats) -> u64| rate(before.map(count), count(current), seconds);
     let (fsyncs, fsync_us) = (rate_of(|n| n.fsyncs), rate_of(|n| n.fsync_us));
+
+    // Topics and queues have their own rows.
+    let mut stats = current.clone();
+    for group in &mut stats.groups {
+        group.topics.clear();
+        group.queues.clear();
+    }
+
     NodeRow {
         groups_led,
         published: rate_of(|n| n.published_messages),
@@ -149,7 +179,7 @@ fn node_row(before: Option<&NodeStats>, current: &NodeStats, groups_led: usize) 
         settled: rate_of(|n| n.settled_messages),
         fsyncs,
         fsync_ms: if fsyncs > 0.0 { fsync_us / fsyncs / 1_000.0 } else { 0.0 },
-        stats: current.clone(),
+        stats,
     }
 }
 

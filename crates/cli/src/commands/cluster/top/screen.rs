@@ -1,11 +1,9 @@
 //! Prints the updates of `top`. On a terminal, each update replaces the previous one.
 
 use super::rates::{Frame, GroupRow, NodeRow, QueueRow, TopicRow};
-use crate::commands::queue_state::format_state;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output, table, table_of, terminal};
 use quorate_client::syntax::{format_rounded_ms, format_rounded_size};
-use serde_json::{Value, json};
 use std::io::IsTerminal;
 
 /// Switches to the terminal's alternate screen and hides the cursor.
@@ -30,11 +28,14 @@ impl Screen {
         Self { output, is_live, has_entered: false }
     }
 
-    pub(super) fn show(&mut self, frame: &Frame, rows: usize) -> Result<(), Failure> {
+    pub(super) fn show(&mut self, mut frame: Frame, rows: usize) -> Result<(), Failure> {
+        frame.topics.truncate(rows);
+        frame.queues.truncate(rows);
+
         if self.output.is_json() {
-            return self.output.document(&document(frame, rows));
+            return self.output.document(&frame);
         }
-        let text = text(frame, rows);
+        let text = text(&frame);
         if !self.is_live {
             return self.output.text(text);
         }
@@ -55,12 +56,12 @@ impl Drop for Screen {
     }
 }
 
-fn text(frame: &Frame, rows: usize) -> String {
+fn text(frame: &Frame) -> String {
     let header: Vec<&str> = NODE_COLUMNS.iter().map(|(heading, _)| *heading).collect();
     let nodes = table(&header, frame.nodes.iter().map(node_cells).collect());
     let groups = table_of(GROUP_COLUMNS, &frame.groups);
-    let topics = table_of(TOPIC_COLUMNS, frame.topics.iter().take(rows));
-    let queues = table_of(QUEUE_COLUMNS, frame.queues.iter().take(rows));
+    let topics = table_of(TOPIC_COLUMNS, &frame.topics);
+    let queues = table_of(QUEUE_COLUMNS, &frame.queues);
     format!("{nodes}\n\n{groups}\n\n{topics}\n\n{queues}")
 }
 
@@ -132,65 +133,5 @@ const QUEUE_COLUMNS: &[Column<QueueRow>] = &[
     ("ACKED/S", |row| format_rate(row.acked)),
     ("REDELIVERED/S", |row| format_rate(row.redelivered)),
     ("CONSUMERS", |row| row.backlog.stats.consumers.to_string()),
-    ("STATE", |row| format_state(&row.backlog)),
+    ("STATE", |row| row.state.clone()),
 ];
-
-fn document(frame: &Frame, rows: usize) -> Value {
-    let node = |row: &NodeRow| {
-        let stats = &row.stats;
-        json!({
-            "node": stats.node,
-            "reachable": stats.reachable,
-            "leads": row.groups_led,
-            "published_per_second": row.published,
-            "published_bytes_per_second": row.published_bytes,
-            "refused_per_second": row.refused,
-            "delivered_per_second": row.delivered,
-            "settled_per_second": row.settled,
-            "fsyncs_per_second": row.fsyncs,
-            "fsync_ms": row.fsync_ms,
-            "client_connections": stats.client_connections,
-            "consumers": stats.consumers,
-            "pending_bytes": stats.pending_bytes,
-            "memory_used_bytes": stats.memory_used_bytes,
-            "memory_high": stats.memory_high,
-            "disk_free_bytes": stats.disk_free_bytes,
-            "disk_low": stats.disk_low,
-            "log_bytes": stats.log_bytes,
-        })
-    };
-    let topic = |row: &TopicRow| {
-        json!({
-            "topic": row.stats.name,
-            "vhost": row.vhost,
-            "published_per_second": row.published,
-            "published": row.stats.published,
-            "messages": row.stats.messages,
-            "bytes": row.stats.bytes,
-        })
-    };
-    let queue = |row: &QueueRow| {
-        json!({
-            "queue": row.backlog.stats.name,
-            "vhost": row.vhost,
-            "consumers": row.backlog.stats.consumers,
-            "routed_per_second": row.routed,
-            "acked_per_second": row.acked,
-            "redelivered_per_second": row.redelivered,
-            "ready": row.backlog.stats.ready,
-            "unacked": row.backlog.stats.leased,
-            "delayed": row.backlog.stats.delayed,
-            "dead_letters": row.dead_letters(),
-            "oldest_age_seconds": row.backlog.age_ms.map(|ms| ms / 1_000),
-            "state": format_state(&row.backlog),
-            "behind": row.backlog.is_behind(),
-            "paused": row.backlog.stats.pause.is_some(),
-        })
-    };
-    json!({
-        "nodes": frame.nodes.iter().map(node).collect::<Vec<_>>(),
-        "groups": frame.groups,
-        "topics": frame.topics.iter().take(rows).map(topic).collect::<Vec<_>>(),
-        "queues": frame.queues.iter().take(rows).map(queue).collect::<Vec<_>>(),
-    })
-}

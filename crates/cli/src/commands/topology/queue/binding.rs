@@ -1,8 +1,8 @@
-//! `quorate queue bind` and `unbind`, and the JSON output of bindings. A binding routes those messages of a topic
-//! to a queue that match a routing key filter and, optionally, headers.
+//! `quorate queue bind` and `unbind`. A binding routes those messages of a topic to a queue that match a routing key
+//! filter and, optionally, headers.
 
 use super::stream::or_stream;
-use crate::commands::choices::{Choices, one_of, word_for};
+use crate::commands::choices::{Choices, one_of};
 use crate::commands::topology::topic::{add_forwarding, remove_forwarding};
 use crate::output::Output;
 use crate::output::failure::Failure;
@@ -12,7 +12,6 @@ use quorate_client::syntax::format_binding;
 use quorate_client::{Client, Start, v1};
 use quorate_node::{exchange_kind, typed_binding};
 use quorate_topology::ExchangeKind;
-use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 // The condition of a binding to a queue or to a topic.
@@ -61,11 +60,6 @@ impl ConditionArgs {
         }
         Ok(binding)
     }
-}
-
-/// The word for a kind of filter in JSON output.
-pub(in crate::commands::topology) fn filter_kind_word(kind: v1::FilterKind) -> &'static str {
-    word_for(FILTER_KINDS, kind)
 }
 
 #[derive(Args, Debug)]
@@ -159,45 +153,5 @@ async fn add(client: &Client, binding: &v1::Binding, start: Start, output: Outpu
 /// Prints a binding. `verb` says what happened to it.
 fn report(verb: &str, binding: &v1::Binding, output: Output) -> Result<(), Failure> {
     let text = format!("{verb} binding {} {} -> {}", binding.topic, format_binding(binding), binding.queue);
-    output.result(text, &document(binding))
-}
-
-/// Returns the bindings of a topic or queue as a JSON array.
-pub(in crate::commands::topology) fn bindings_document(bindings: &[v1::Binding]) -> Value {
-    bindings.iter().map(document).collect()
-}
-
-fn document(binding: &v1::Binding) -> Value {
-    let document = json!({
-        "topic": binding.topic,
-        "queue": binding.queue,
-        "filter": binding.filter,
-        "filter_kind": filter_kind_word(binding.filter_kind()),
-    });
-
-    with_headers(document, binding.headers.as_ref())
-}
-
-/// Adds a header filter to the JSON form of its binding.
-pub(in crate::commands::topology) fn with_headers(
-    mut document: Value,
-    required: Option<&v1::HeaderMatch>,
-) -> Value {
-    let Some(required) = required else { return document };
-
-    let strings =
-        required.headers.iter().map(|header| (&header.name, String::from_utf8_lossy(&header.value).into()));
-    let others = required
-        .json_headers
-        .iter()
-        .map(|header| (&header.name, serde_json::from_slice(&header.value).unwrap_or_default()));
-    let names = required.names.iter().map(|name| (name, Value::Null));
-    let headers: Value = strings
-        .chain(others)
-        .chain(names)
-        .map(|(name, value)| json!({ "name": name, "value": value }))
-        .collect();
-
-    document["headers"] = json!({ "match": word_for(RULES, required.rule()), "headers": headers });
-    document
+    output.result(text, binding)
 }

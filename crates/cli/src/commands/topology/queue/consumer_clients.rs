@@ -3,7 +3,7 @@
 use crate::commands::access::connection;
 use crate::commands::time;
 use quorate_client::{Client, v1};
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -13,10 +13,18 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The users, addresses and last acks of the consumers of one queue. A consumer is missing if its node did not
 /// answer.
-#[derive(Default)]
+#[derive(Default, Serialize)]
+#[serde(transparent)]
 pub(super) struct ConsumerClients {
-    /// Maps a consumer ID to the ID of the connection and the details that its node reported.
-    by_consumer: BTreeMap<String, (String, v1::ConnectedConsumer)>,
+    by_consumer: BTreeMap<String, ConsumerClient>,
+}
+
+#[derive(Serialize)]
+struct ConsumerClient {
+    /// The ID of the connection.
+    connection: String,
+    #[serde(flatten)]
+    client: v1::ConnectedConsumer,
 }
 
 impl ConsumerClients {
@@ -36,20 +44,19 @@ impl ConsumerClients {
     fn new(connections: Vec<v1::ClientConnection>) -> Self {
         let mut by_consumer = BTreeMap::new();
         for v1::ClientConnection { id, consumers, .. } in connections {
-            for consumer in consumers {
-                by_consumer.insert(consumer.consumer.clone(), (id.clone(), consumer));
+            for client in consumers {
+                by_consumer
+                    .insert(client.consumer.clone(), ConsumerClient { connection: id.clone(), client });
             }
         }
         Self { by_consumer }
     }
 
-    fn get(&self, consumer: &v1::AttachedConsumer) -> Option<&(String, v1::ConnectedConsumer)> {
-        self.by_consumer.get(&consumer.consumer)
-    }
-
     /// Returns the text to append to a consumer's line in the output. Empty if its client is unknown.
     pub(super) fn text(&self, consumer: &v1::AttachedConsumer) -> String {
-        let Some((_, client)) = self.get(consumer) else { return String::new() };
+        let Some(ConsumerClient { client, .. }) = self.by_consumer.get(&consumer.consumer) else {
+            return String::new();
+        };
         let user = if client.user.is_empty() { String::new() } else { format!("user {} ", client.user) };
         let last_ack = client.last_ack_ms.map(|ms| format!("last ack at {}", time::format_seconds(ms)));
         let name = if client.client_name.is_empty() {
@@ -60,23 +67,12 @@ impl ConsumerClients {
 
         format!("; {name}{user}from {}, {}", client.address, last_ack.as_deref().unwrap_or("no ack yet"))
     }
-
-    /// Adds the client's fields to a consumer's JSON object. They are null if the client is unknown.
-    pub(super) fn add_fields(&self, consumer: &v1::AttachedConsumer, mut document: Value) -> Value {
-        let (connection, client) = self.get(consumer).map(|(id, client)| (id, client)).unzip();
-        document["connection"] = json!(connection);
-        document["user"] = json!(client.map(|client| &client.user).filter(|user| !user.is_empty()));
-        document["client_name"] =
-            json!(client.map(|client| &client.client_name).filter(|name| !name.is_empty()));
-        document["address"] = json!(client.map(|client| &client.address));
-        document["last_ack_ms"] = json!(client.and_then(|client| client.last_ack_ms));
-        document
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn client_is_matched_by_consumer_id() {
@@ -98,8 +94,8 @@ mod tests {
             clients.text(&attached("7")),
             "; user ann from 10.0.0.2:40000, last ack at 1970-01-01T00:00:01Z"
         );
-        assert_eq!(clients.add_fields(&attached("7"), json!({}))["connection"], "1-b7-2");
+        assert_eq!(json!(clients)["7"]["connection"], "1-b7-2");
         assert_eq!(clients.text(&attached("8")), "");
-        assert_eq!(clients.add_fields(&attached("8"), json!({}))["address"], Value::Null);
+        assert_eq!(json!(clients).get("8"), None);
     }
 }

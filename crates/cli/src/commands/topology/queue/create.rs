@@ -1,6 +1,5 @@
 //! `quorate queue create`: creates a queue or a stream, together with its first binding.
 
-use super::binding::bindings_document;
 use crate::commands::topology::setting_args::{NewQueueArgs, SettingArgs};
 use crate::commands::topology::setting_output::note_ineffective;
 use crate::output::Output;
@@ -10,7 +9,6 @@ use quorate_client::syntax::{Command, format_binding, parse_start};
 use quorate_client::{Client, Start, v1};
 use quorate_node::{exchange_kind, typed_binding};
 use quorate_topology::{Declaration, Family};
-use serde_json::json;
 
 /// The output names at most this many bindings, so that it stays one readable line.
 const LISTED_BINDINGS_MAX: usize = 5;
@@ -42,9 +40,18 @@ pub(super) async fn run(client: &Client, args: CreateArgs, output: Output) -> Re
         None => None,
     };
 
-    client.create_queue_with(&name, settings.clone(), Vec::from_iter(binding.clone()), start).await?;
+    let request = v1::CreateQueueRequest {
+        vhost: client.vhost_name(),
+        queue: name.clone(),
+        settings: settings.to_texts(),
+        bindings: Vec::from_iter(binding),
+        start: start.to_proto(),
+        request_id: None,
+    };
+
+    client.create_queue_with(&name, settings.clone(), request.bindings.clone(), start).await?;
     if Declaration::new(&settings).is_stream() {
-        return output.result(format!("stream {name} is ready"), &json!({ "queue": name, "type": "stream" }));
+        return output.result(format!("stream {name} is ready"), &request);
     }
 
     if let Some(queue) = client.describe_queue(&name).await.unwrap_or_default().queue {
@@ -58,29 +65,18 @@ pub(super) async fn run(client: &Client, args: CreateArgs, output: Output) -> Re
             ));
         }
     }
-    report(client, &name, binding, output).await
+    report(client, &request, output).await
 }
 
-async fn report(
-    client: &Client,
-    name: &str,
-    added: Option<v1::Binding>,
-    output: Output,
-) -> Result<(), Failure> {
-    // The queue may have existed before, with other bindings.
-    let details = client.describe_queue(name).await?;
-    let bindings = details.bindings;
-    let document = json!({
-        "queue": name,
-        "type": details.queue.as_ref().map(v1::Queue::type_name),
-        "topic": added.as_ref().map(|added| &added.topic),
-        "filter": added.as_ref().map(|added| &added.filter),
-        "bindings": bindings_document(&bindings),
-    });
-    output.result(ready_text(name, &bindings), &document)?;
+async fn report(client: &Client, request: &v1::CreateQueueRequest, output: Output) -> Result<(), Failure> {
+    let name = &request.queue;
 
-    if let Some(v1::Binding { topic, filter, .. }) = added
-        && bindings.iter().filter(|binding| binding.topic == topic && binding.headers.is_none()).count() > 1
+    // The queue may have existed before, with other bindings.
+    let bindings = client.describe_queue(name).await?.bindings;
+    output.result(ready_text(name, &bindings), request)?;
+
+    if let Some(v1::Binding { topic, filter, .. }) = request.bindings.first()
+        && bindings.iter().filter(|binding| binding.topic == *topic && binding.headers.is_none()).count() > 1
     {
         let replace =
             Command::new("queue configure").argument(name).option("topic", topic).option("filter", filter);

@@ -54,7 +54,7 @@ pub(super) async fn run(client: &Client, args: ListArgs, output: Output) -> Resu
         queues.sort_by_cached_key(|queue| (rank(queue, args.sort), queue.name.clone()));
         queues.truncate(request.limit as usize);
     }
-    output.list(&queues, super::show::COLUMNS, super::show::document)
+    super::show::list(&queues, output)
 }
 
 /// Shows a stream as RabbitMQ does: all retained messages are ready. It has no settings of a queue.

@@ -19,8 +19,7 @@ use crate::output::{Output, counted};
 use binding::Binding;
 use clap::Subcommand;
 use quorate_client::syntax::{Command, parse_seek_target, parse_start};
-use quorate_client::{Client, SeekTo, Start};
-use serde_json::json;
+use quorate_client::{Client, SeekTo, Start, v1};
 use settings::ConfigureArgs;
 use stream::or_stream;
 
@@ -169,6 +168,8 @@ pub(crate) async fn run(command: QueueCommand, args: ClientArgs, output: Output)
         return Err(crate::commands::configure::nothing_to_change("queue"));
     }
     let client = args.connect().await?;
+    let vhost = client.vhost_name();
+
     match command {
         QueueCommand::Create(new) => create::run(&client, new, output).await,
         QueueCommand::List(query) => list::run(&client, query, output).await,
@@ -183,12 +184,12 @@ pub(crate) async fn run(command: QueueCommand, args: ClientArgs, output: Output)
             client.pause_queue(&name).await?;
             let resume = Command::new("queue resume").argument(&name);
             let text = format!("paused queue {name}; resume it with `{resume}`");
-            output.result(text, &json!({ "queue": name, "paused": true }))
+            output.result(text, &v1::PauseQueueRequest { vhost, queue: name, request_id: None })
         }
         QueueCommand::Resume { queue: name } => {
             client.resume_queue(&name).await?;
-            let document = json!({ "queue": name, "paused": false });
-            output.result(format!("resumed queue {name}"), &document)
+            let text = format!("resumed queue {name}");
+            output.result(text, &v1::ResumeQueueRequest { vhost, queue: name, request_id: None })
         }
         QueueCommand::Purge { queue, before_position, yes } => {
             if !yes {
@@ -207,12 +208,12 @@ pub(crate) async fn run(command: QueueCommand, args: ClientArgs, output: Output)
             client.mark_queue(&name, &mark).await?;
             let seek = Command::new("queue seek").argument(&name).argument(format!("mark:{mark}"));
             let text = format!("saved mark {mark}; return to it with `{seek}`");
-            output.result(text, &json!({ "queue": name, "mark": mark }))
+            output.result(text, &v1::MarkQueueRequest { vhost, queue: name, mark, request_id: None })
         }
         QueueCommand::Unmark { queue: name, mark } => {
             client.delete_mark(&name, &mark).await?;
             let text = format!("deleted mark {mark} of queue {name}");
-            output.result(text, &json!({ "queue": name, "mark": mark }))
+            output.result(text, &v1::DeleteMarkRequest { vhost, queue: name, mark, request_id: None })
         }
         QueueCommand::Configure(change) => settings::configure(&client, change, output).await,
         QueueCommand::Peek(query) => {
@@ -223,15 +224,18 @@ pub(crate) async fn run(command: QueueCommand, args: ClientArgs, output: Output)
 }
 
 async fn delete(client: &Client, name: &str, yes: bool, output: Output) -> Result<(), Failure> {
+    let request =
+        v1::DeleteQueueRequest { vhost: client.vhost_name(), queue: name.to_owned(), ..Default::default() };
+
     let of_queue = async {
         if !yes {
             check_empty(client, name).await?;
         }
         client.delete_queue(name).await?;
-        output.result(format!("deleted queue {name}"), &json!({ "queue": name }))
+        output.result(format!("deleted queue {name}"), &request)
     };
 
-    let of_stream = async |topic: String| stream::delete(client, name, &topic, yes, output).await;
+    let of_stream = async |topic: String| stream::delete(client, &request, &topic, yes, output).await;
     or_stream(client, name, of_queue.await, of_stream).await
 }
 

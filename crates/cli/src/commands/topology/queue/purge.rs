@@ -2,8 +2,7 @@
 
 use crate::output::failure::Failure;
 use crate::output::{Output, counted};
-use quorate_client::Client;
-use serde_json::json;
+use quorate_client::{Client, v1};
 
 /// Fails with the number of messages that the purge would delete.
 pub(super) async fn refuse_deletion(client: &Client, name: &str, before: Option<u64>) -> Result<(), Failure> {
@@ -40,5 +39,5 @@ pub(super) async fn run(
     };
 
     let text = format!("purged {} from {name}", counted(messages, "message"));
-    output.result(text, &json!({ "queue": name, "purged": messages }))
+    output.result(text, &v1::PurgeQueueResponse { messages })
 }

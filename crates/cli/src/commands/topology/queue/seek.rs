@@ -7,7 +7,7 @@ use crate::output::failure::Failure;
 use crate::output::{Output, counted};
 use quorate_client::syntax::Command;
 use quorate_client::{Client, SeekTo, v1};
-use serde_json::json;
+use serde::Serialize;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -82,9 +82,15 @@ pub(super) async fn run(
         text += &format!("; up to {unrouted} more follow as consumers take these");
     }
 
-    let document =
-        json!({ "queue": name, "purged": purged, "unsettled": unsettled, "not_yet_routed": unrouted });
-    output.result(text, &document)
+    output.result(text, &Outcome { messages: purged, unsettled, not_yet_routed: unrouted })
+}
+
+#[derive(Serialize)]
+struct Outcome {
+    /// Number of unsettled messages that the seek has removed.
+    messages: u64,
+    unsettled: u64,
+    not_yet_routed: u64,
 }
 
 /// The state in which a seek is complete.

@@ -1,16 +1,46 @@
-//! `quorate queue describe`, and the text and JSON forms of a queue that `list` also uses.
+//! `quorate queue describe`, and the output of `queue list`.
 
-use super::binding::bindings_document;
 use super::consumer_clients::ConsumerClients;
 use crate::commands::queue_state::current_state;
 use crate::commands::time;
-use crate::commands::topology::setting_output::{policies_cell, settings_text, with_settings};
+use crate::commands::topology::setting_output::{WithSettings, policies_cell, settings_text};
 use crate::commands::transfer::link;
 use crate::output::failure::Failure;
-use crate::output::{Column, Output, counted};
+use crate::output::{Column, Output, counted, table_of};
 use quorate_client::{Client, syntax, v1};
 use quorate_topology::{Family, QueueConfig};
-use serde_json::{Value, json};
+use serde::Serialize;
+
+/// A message about a queue, with the state that the text output shows.
+#[derive(Serialize)]
+struct WithState<M> {
+    #[serde(flatten)]
+    message: WithSettings<M>,
+    state: String,
+}
+
+impl<M> WithState<M> {
+    fn new(message: M, queue: &v1::Queue) -> Self {
+        Self {
+            message: WithSettings::new(message, &queue.settings(), Family::Queue),
+            state: state_of_row(queue),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Description {
+    #[serde(flatten)]
+    description: v1::DescribeQueueResponse,
+    clients: ConsumerClients,
+    links: Vec<v1::Link>,
+}
+
+pub(super) fn list(queues: &[v1::Queue], output: Output) -> Result<(), Failure> {
+    let documents = queues.iter().map(|queue| WithState::new(queue, queue));
+
+    output.result(table_of(COLUMNS, queues), &Vec::from_iter(documents))
+}
 
 pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
     let description = client.describe_queue(name).await?;
@@ -74,28 +104,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         lines.join("\n"),
         settings_text(&queue.settings(), Family::Queue, &queue.policies)
     );
-    output.result(text, &description_document(&description, &clients, &links))
-}
-
-fn description_document(
-    description: &v1::DescribeQueueResponse,
-    clients: &ConsumerClients,
-    links: &[v1::Link],
-) -> Value {
-    let queue = description.queue.clone().unwrap_or_default();
-
-    let mut document = document(&queue);
-    document["owner"] = description.owner.as_ref().map(owner_document).into();
-    document["key_window_full"] = description.key_window_full.into();
-    document["annotations"] = queue.settings().current.annotations().collect();
-    document["catching_up"] = description.backfills.iter().map(backfill_document).collect();
-    document["marks"] = description.marks.iter().map(mark_document).collect();
-    document["attached"] =
-        description.consumers.iter().map(|c| clients.add_fields(c, consumer_document(c))).collect();
-    document["bindings"] = bindings_document(&description.bindings);
-    document["links"] = links.iter().map(link::document).collect();
-
-    document
+    output.result(text, &WithState::new(Description { description, clients, links }, &queue))
 }
 
 fn priorities_text(config: &QueueConfig) -> String {
@@ -176,27 +185,6 @@ fn stall_name(dead_letters: &v1::DeadLetterStats) -> Option<&'static str> {
     }
 }
 
-fn backfill_document(backfill: &v1::Backfill) -> Value {
-    let v1::Backfill { topic, offset, next_offset, paused } = backfill;
-    json!({ "topic": topic, "offset": offset, "next_offset": next_offset, "paused": paused })
-}
-
-fn mark_document(mark: &v1::Mark) -> Value {
-    let topic = |t: &v1::MarkedTopic| json!({ "topic": t.topic, "offset": t.offset });
-    json!({ "mark": mark.name, "at_ms": mark.at_ms, "topics": mark.topics.iter().map(topic).collect::<Vec<_>>() })
-}
-
-fn consumer_document(consumer: &v1::AttachedConsumer) -> Value {
-    json!({
-        "consumer": consumer.consumer,
-        "node": consumer.node,
-        "credit": consumer.credit,
-        "outstanding": consumer.outstanding,
-        "priority": consumer.priority,
-        "active": consumer.active,
-    })
-}
-
 /// Returns the name and value of each counter, in the order of a message's life cycle.
 fn named_counters(counters: &v1::QueueCounters) -> [(&'static str, u64); 11] {
     [
@@ -214,7 +202,7 @@ fn named_counters(counters: &v1::QueueCounters) -> [(&'static str, u64); 11] {
     ]
 }
 
-pub(super) const COLUMNS: &[Column<v1::Queue>] = &[
+const COLUMNS: &[Column<v1::Queue>] = &[
     ("QUEUE", |queue| queue.name.clone()),
     ("TYPE", v1::Queue::type_name),
     ("POLICY", |queue| policies_cell(&queue.policies)),
@@ -231,45 +219,4 @@ pub(super) const COLUMNS: &[Column<v1::Queue>] = &[
 
 fn state_of_row(queue: &v1::Queue) -> String {
     if queue.settings().is_stream() { "retains messages".to_owned() } else { current_state(queue) }
-}
-
-pub(super) fn document(queue: &v1::Queue) -> Value {
-    let mut document = json!({
-        "queue": queue.name,
-        "consumers": queue.consumers,
-        "backlog_bytes": queue.backlog_bytes,
-        "dead_letters": dead_letters_document(queue),
-        "oldest_unsettled": queue.oldest_unsettled,
-        "oldest_stored_ms": queue.oldest_stored_ms,
-        "oldest_due_ms": queue.oldest_due_ms,
-        "credit": queue.credit,
-        "next_position": queue.next_position,
-        "pause": queue.pause.as_ref().map(pause_document),
-        "group": queue.group,
-    });
-    document["policies"] = json!(queue.policies);
-    document["state"] = state_of_row(queue).into();
-    document["queued_dead_letters"] = queue.health.unwrap_or_default().queued_dead_letters.into();
-    for (name, count) in named_counters(&queue.counters.unwrap_or_default()) {
-        document[name] = count.into();
-    }
-    with_settings(document, &queue.settings(), Family::Queue)
-}
-
-fn owner_document(owner: &v1::QueueOwner) -> Value {
-    json!({ "node": owner.node, "connection": owner.connection })
-}
-
-fn pause_document(pause: &v1::Pause) -> Value {
-    json!({ "user": Some(&pause.user).filter(|user| !user.is_empty()), "at_ms": pause.at_ms })
-}
-
-fn dead_letters_document(queue: &v1::Queue) -> Value {
-    let dead_letters = queue.dead_letters.unwrap_or_default();
-    json!({
-        "bytes": dead_letters.bytes,
-        "first_ends_ms": dead_letters.oldest_expires_at_ms,
-        "full": dead_letters.full,
-        "waiting": stall_name(&dead_letters),
-    })
 }

@@ -3,8 +3,7 @@
 use crate::commands::topology::topic;
 use crate::output::Output;
 use crate::output::failure::Failure;
-use quorate_client::{Client, Reason};
-use serde_json::json;
+use quorate_client::{Client, Reason, v1};
 
 /// Returns the result of a command for the queue `name`. If that is a stream, runs `on_stream` with its topic instead.
 pub(super) async fn or_stream(
@@ -35,7 +34,7 @@ pub(super) async fn describe(
 
 pub(super) async fn delete(
     client: &Client,
-    name: &str,
+    request: &v1::DeleteQueueRequest,
     topic: &str,
     yes: bool,
     output: Output,
@@ -45,5 +44,5 @@ pub(super) async fn delete(
     }
     client.delete_topic(topic).await?;
 
-    output.result(format!("deleted stream {name}"), &json!({ "queue": name }))
+    output.result(format!("deleted stream {}", request.queue), request)
 }

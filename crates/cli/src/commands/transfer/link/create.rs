@@ -6,7 +6,6 @@ use crate::process::input;
 use clap::Args;
 use quorate_client::syntax::{Command, shovel_definition};
 use quorate_client::{Client, v1};
-use serde_json::json;
 use std::path::PathBuf;
 use tokio::io::AsyncReadExt;
 
@@ -72,7 +71,7 @@ impl CreateArgs {
         let describe = Command::new("link describe").argument(&self.link).vhost(vhost);
         output.result(
             format!("{verb} shovel {}; check it with `{describe}`", self.link),
-            &json!({ "link": self.link, "is_new": is_new }),
+            &v1::PutLinkResponse { is_new },
         )
     }
 

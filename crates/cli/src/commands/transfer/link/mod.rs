@@ -3,7 +3,7 @@
 mod create;
 mod show;
 
-pub(crate) use show::{document, summary};
+pub(crate) use show::summary;
 
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
@@ -12,7 +12,6 @@ use clap::{Args, Subcommand};
 use create::CreateArgs;
 use quorate_client::Client;
 use quorate_client::v1::{self, LinkAction};
-use serde_json::json;
 
 const EXAMPLES: &str = "\
 A link is a task of a virtual host that moves messages, such as a shovel. The cluster runs it, also after a failover.
@@ -78,11 +77,6 @@ impl LinkTarget {
             ))),
         }
     }
-
-    /// `verb` says what has happened to the link.
-    fn report(&self, verb: &str, output: Output) -> Result<(), Failure> {
-        output.result(format!("{verb} link {}", self.link), &json!({ "link": self.link }))
-    }
 }
 
 pub(crate) async fn run(command: LinkCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
@@ -90,7 +84,7 @@ pub(crate) async fn run(command: LinkCommand, args: ClientArgs, output: Output) 
 
     let (target, action, verb) = match command {
         LinkCommand::Create(create) => return create.run(&client, args.vhost(), output).await,
-        LinkCommand::List => return output.list(&client.links().await?.links, show::COLUMNS, document),
+        LinkCommand::List => return output.list(&client.links().await?.links, show::COLUMNS),
         LinkCommand::Describe(target) => {
             return show::describe(&client, &target.key(&client).await?, output).await;
         }
@@ -100,8 +94,12 @@ pub(crate) async fn run(command: LinkCommand, args: ClientArgs, output: Output) 
         LinkCommand::Restart(target) => (target, LinkAction::Restart, "restarted"),
     };
 
-    client.control_link(&target.key(&client).await?, action).await?;
-    target.report(verb, output)
+    let key = target.key(&client).await?;
+    client.control_link(&key, action).await?;
+
+    let request =
+        v1::ControlLinkRequest { vhost: client.vhost_name(), key: Some(key), action: action.into() };
+    output.result(format!("{verb} link {}", target.link), &request)
 }
 
 async fn delete(client: &Client, target: &LinkTarget, yes: bool, output: Output) -> Result<(), Failure> {
@@ -120,5 +118,7 @@ async fn delete(client: &Client, target: &LinkTarget, yes: bool, output: Output)
     }
 
     client.delete_link(&key).await?;
-    target.report("deleted", output)
+
+    let request = v1::DeleteLinkRequest { vhost: client.vhost_name(), key: Some(key) };
+    output.result(format!("deleted link {}", target.link), &request)
 }

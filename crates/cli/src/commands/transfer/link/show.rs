@@ -1,11 +1,10 @@
-//! `quorate link describe`, and the text and JSON forms of a link that other commands also use.
+//! `quorate link describe`, and the text forms of a link that other commands also use.
 
 use crate::commands::time;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output, terminal};
-use quorate_client::syntax::{format_arguments, parse_value};
+use quorate_client::syntax::format_arguments;
 use quorate_client::{Client, v1};
-use serde_json::{Value, json};
 
 pub(super) const COLUMNS: &[Column<v1::Link>] = &[
     ("LINK", |link| link.name().to_owned()),
@@ -44,37 +43,12 @@ pub(super) async fn describe(client: &Client, key: &v1::LinkKey, output: Output)
     lines.push("\ndefinition".to_owned());
     lines.extend(format_arguments(&link.definition).iter().map(|item| format!("  {item}")));
 
-    let mut document = document(&link);
-    document["definition"] = parse_value(&link.definition);
-    output.result(lines.join("\n"), &document)
+    output.result(lines.join("\n"), &link)
 }
 
 /// Describes a link on the page of the queue that it consumes.
 pub(crate) fn summary(link: &v1::Link) -> String {
     format!("{} {} to {}: {}", link.kind, link.name(), link.destination, state_text(link))
-}
-
-pub(crate) fn document(link: &v1::Link) -> Value {
-    let error = link.error.as_ref().map(|error| json!({ "code": error.reason, "message": error.message }));
-
-    json!({
-        "link": link.name(),
-        "component": link.component(),
-        "kind": link.kind,
-        "owner": Some(&link.owner).filter(|owner| !owner.is_empty()),
-        "source": link.source,
-        "destination": link.destination,
-        "state": link.state().label(),
-        "state_since_ms": Some(link.state_since_ms).filter(|ms| *ms > 0),
-        "error": error,
-        "pause_reason": Some(&link.pause_reason).filter(|reason| !reason.is_empty()),
-        "node": Some(link.node).filter(|node| *node > 0),
-        "moved": link.moved,
-        "pending": link.pending,
-        "collected": link.collected,
-        "discarded": link.discarded,
-        "remaining": link.remaining,
-    })
 }
 
 /// The state, with its reason if it has one.

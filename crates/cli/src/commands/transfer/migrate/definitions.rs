@@ -143,6 +143,16 @@ pub(super) fn without(mut file: Json, known: &Objects) -> Json {
     file
 }
 
+/// Returns a file with only these lists of `file`.
+pub(crate) fn only_lists(file: &Json, lists: &[&str]) -> Json {
+    lists.iter().map(|list| (*list, file[list].clone())).collect()
+}
+
+/// Returns a file with one object.
+pub(super) fn file_of(list: &str, object: &Json) -> Json {
+    json!({ list: [object] })
+}
+
 /// Removes the objects that Quorate already has from a file, so that an import overwrites nothing. A virtual host without queues
 /// counts as new.
 pub(crate) async fn only_new(client: &Client, file: Json) -> Result<Json, Failure> {

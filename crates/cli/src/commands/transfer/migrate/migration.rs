@@ -1,10 +1,13 @@
 //! The phases of a migration: the plan, the import, the move of the messages, and the end.
 
-use super::definitions::{Definitions, Objects, Selection, field, import, objects_of, only_new, without};
+use super::definitions::{
+    Definitions, Objects, Selection, field, file_of, import, objects_of, only_lists, only_new, without,
+};
 use super::delivery_limits;
 use super::host::{Host, LinkOptions, Source, link_definition, link_name};
 use super::leftovers;
 use super::plan::{Plan, exceptions};
+use super::progress::HostProgress;
 use super::snapshot::{Freshness, HostSnapshot, Snapshot};
 use crate::commands::transfer::definitions::{COLUMNS, check_complete};
 use crate::output::failure::{Exit, Failure};
@@ -12,7 +15,8 @@ use crate::output::table_of;
 use crate::output::{Output, counted};
 use quorate_client::{Client, Reason, Refusal, v1};
 use quorate_types::VhostName;
-use serde_json::{Value as Json, json};
+use serde::Serialize;
+use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -40,6 +44,18 @@ pub(super) struct Migration {
 pub(super) struct Import {
     file: Json,
     preview: v1::ImportDefinitionsResponse,
+}
+
+/// One line of the JSON output.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Event<'a> {
+    Plan { plan: &'a Plan },
+    Imported { imported: &'a [v1::ImportedObject] },
+    Progress { progress: &'a [HostProgress], only_in_quorate: &'a [v1::ImportedObject] },
+    Retrying { retrying: String },
+    Cancelled { cancelled: bool },
+    Done { done: bool, left_behind: &'a [v1::ImportedObject], only_in_quorate: &'a [v1::ImportedObject] },
 }
 
 impl Migration {
@@ -134,20 +150,21 @@ impl Migration {
         }
         self.seen = objects_of(&everything);
 
-        self.output.result(plan.text(), &json!({ "plan": plan }))?;
+        self.output.result(plan.text(), &Event::Plan { plan: &plan })?;
         Ok(Import { file, preview })
     }
 
     pub(super) async fn import(&self, planned: &Import, allows_skipped: bool) -> Result<(), Failure> {
         let mut report = import(&self.client, &planned.file, false).await?;
-        let document = json!({ "imported": report.objects });
+        let imported = report.objects.clone();
 
         // A dry run does not find every conflict.
         let foreseen: BTreeSet<_> = planned.preview.objects.iter().map(identity).collect();
         report.objects.retain(|object| !foreseen.contains(&identity(object)));
         let surprises = exceptions(&report.objects).map(|table| table + "\n\n").unwrap_or_default();
 
-        self.output.result(surprises + "Imported the definitions.", &document)?;
+        self.output
+            .result(surprises + "Imported the definitions.", &Event::Imported { imported: &imported })?;
         check_complete(&report, allows_skipped)
     }
 
@@ -166,7 +183,7 @@ impl Migration {
                 Ok(false) => {}
                 Err(failure) if failure.exit() == Exit::Retryable => {
                     let text = format!("trying again: {failure}");
-                    self.show(&mut shown, text, &json!({ "retrying": failure.to_string() }))?;
+                    self.show(&mut shown, text, &Event::Retrying { retrying: failure.to_string() })?;
                 }
                 Err(failure) => return Err(failure),
             }
@@ -194,8 +211,10 @@ impl Migration {
         }
 
         self.restore_limits().await?;
-        self.output
-            .result("Deleted the links, and restored the delivery limits.", &json!({ "cancelled": true }))
+        self.output.result(
+            "Deleted the links, and restored the delivery limits.",
+            &Event::Cancelled { cancelled: true },
+        )
     }
 
     async fn select_all(&self, definitions: &Definitions) -> Result<Json, Failure> {
@@ -225,8 +244,8 @@ impl Migration {
             let mut file = only_new(&self.client, without(everything.clone(), &self.seen)).await?;
             // The end of the migration names the policies that would remove messages.
             if import(&self.client, &file, true).await?.removed_messages > 0 {
-                file["policies"] = json!([]);
-                file["parameters"] = json!([]);
+                file["policies"] = Json::Array(Vec::new());
+                file["parameters"] = Json::Array(Vec::new());
             }
 
             objects.extend(import(&self.client, &file, false).await?.objects);
@@ -235,14 +254,14 @@ impl Migration {
 
         for (identity, (list, new)) in &current {
             if let Some((_, old)) = self.seen.get(identity).filter(|(_, old)| old != new) {
-                objects.extend(self.import_change(&json!({ list: [old] }), &json!({ list: [new] })).await?);
+                objects.extend(self.import_change(&file_of(list, old), &file_of(list, new)).await?);
             }
         }
 
         if !objects.is_empty() {
             self.output.result(
                 format!("Changed on RabbitMQ:\n{}\n", table_of(COLUMNS, &objects)),
-                &json!({ "imported": objects }),
+                &Event::Imported { imported: &objects },
             )?;
         }
         self.seen = current;
@@ -278,13 +297,13 @@ impl Migration {
             progress.iter().filter(|host| !host.is_done).map(|host| host.text()).collect();
         if remaining.is_empty() {
             let text = "Checking that RabbitMQ stays empty.".to_owned();
-            self.show(shown, text, &json!({ "progress": progress }))?;
+            self.show(shown, text, &Event::Progress { progress: &progress, only_in_quorate: &[] })?;
             return self.finish().await;
         }
 
         let bindings = self.bindings_only_in_quorate(&snapshots).await?;
         let text = remaining.join("\n") + &exceptions(&bindings).unwrap_or_default();
-        self.show(shown, text, &json!({ "progress": progress, "only_in_quorate": bindings }))?;
+        self.show(shown, text, &Event::Progress { progress: &progress, only_in_quorate: &bindings })?;
         Ok(false)
     }
 
@@ -302,8 +321,7 @@ impl Migration {
             own_user: "",
         });
 
-        let mut bindings =
-            leftovers::of_surplus(&objects_of(&json!({ "bindings": own["bindings"] })), &self.seen);
+        let mut bindings = leftovers::of_surplus(&objects_of(&only_lists(&own, &["bindings"])), &self.seen);
         for binding in &mut bindings {
             binding.detail = "it misses the messages that are published on RabbitMQ: add it there".to_owned();
         }
@@ -355,7 +373,7 @@ impl Migration {
         });
         text.extend(exceptions(&surplus).map(|table| format!("\n\nOnly in Quorate:\n{table}")));
         self.output
-            .result(text, &json!({ "done": true, "left_behind": left, "only_in_quorate": surplus }))?;
+            .result(text, &Event::Done { done: true, left_behind: &left, only_in_quorate: &surplus })?;
         Ok(true)
     }
 
@@ -393,9 +411,9 @@ impl Migration {
     }
 
     /// Prints a state unless it equals the last one.
-    fn show(&self, shown: &mut String, text: String, document: &Json) -> Result<(), Failure> {
+    fn show(&self, shown: &mut String, text: String, event: &Event<'_>) -> Result<(), Failure> {
         if *shown != text {
-            self.output.result(&text, document)?;
+            self.output.result(&text, event)?;
             *shown = text;
         }
 
