@@ -14,7 +14,6 @@ mod backup;
 pub mod block;
 mod boxed_map;
 mod codec;
-mod commands;
 mod config;
 mod context;
 mod expected;

@@ -1,13 +1,13 @@
-//! Dispatches each operation to its implementation in `commands/`, after checking the kind of group and the origin.
+//! Dispatches each operation to its implementation in a folder `commands`, after checking the kind of group and the origin.
 
 use super::{GroupState, Machine};
-use crate::commands::NewConsumer;
 use crate::context::Context;
 use crate::op::applied::{Answer, Reply};
 use crate::op::{ConsumerMode, MqttOp, Op, SessionOp, SystemOp, VhostOp};
 use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::sessions::Sessions;
 use crate::vhost::VhostState;
+use crate::vhost::commands::NewConsumer;
 use crate::{Declare, Entity};
 use quorate_topology::Owner;
 use quorate_types::{ConsumerId, NodeId, SessionId};

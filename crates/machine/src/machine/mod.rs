@@ -23,6 +23,7 @@ use crate::vhost::{VhostState, Violation};
 use hash_chain::AppliedBatch;
 use quorate_types::{GroupId, Limits, LogId, Millis, ProducerName, SessionId, simulation};
 
+mod commands;
 mod dispatch;
 pub(crate) mod footprint;
 mod hash_chain;

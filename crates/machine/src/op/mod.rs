@@ -1,4 +1,4 @@
-//! [`Op`]: all operations of the state machine. Their implementations are in `commands/`.
+//! [`Op`]: all operations of the state machine. Their implementations are in the folders `commands` of `vhost`, `system` and `machine`.
 //!
 //! All durations are measured in log time. Variants are encoded by their position, so inserting or reordering them
 //! replaces the format of the log.

@@ -2,6 +2,7 @@
 //! replicas on nodes.
 
 mod access;
+mod commands;
 pub(crate) mod definitions;
 mod moves;
 pub(crate) mod quota;

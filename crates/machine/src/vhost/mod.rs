@@ -11,17 +11,14 @@
 
 mod check;
 mod closing;
-mod compaction;
+pub(crate) mod commands;
 mod declarations;
-
-mod delivery;
 mod entries;
 mod events;
 mod failed_nodes;
 mod gate;
 mod lifetime;
 mod load;
-mod moves;
 pub(crate) mod mqtt;
 mod pages;
 mod query;
@@ -40,26 +37,22 @@ use crate::paged::PagedMap;
 use crate::{Links, VhostConfig};
 pub use check::Violation;
 pub(crate) use closing::Closing;
-pub use compaction::CompactableBlock;
-use compaction::CompactionIndex;
-pub(crate) use compaction::key_index::{ClaimedKeys, KeyIndex, LatestEntry};
-pub use compaction::sparse::SparseSearch;
 use declarations::DeclarationStore;
 pub(crate) use declarations::ObjectId;
 pub(crate) use entries::RetainedEntry;
 pub(crate) use lifetime::Departure;
 pub use pages::entries_in_row;
+pub use topic::compaction::CompactableBlock;
+use topic::compaction::CompactionIndex;
+pub(crate) use topic::compaction::key_index::{ClaimedKeys, KeyIndex, LatestEntry};
+pub use topic::compaction::sparse::SparseSearch;
 
-pub(crate) use delivery::consumer::{Consumer, Holding};
-pub(crate) use delivery::requeue::LeaseEndReason;
-pub(crate) use delivery::send_window::SendWindow;
 pub(crate) use events::Source;
 pub(crate) use gate::Removed;
 pub use gate::UnroutedKey;
 #[cfg(test)]
 pub(crate) use lifetime::Abandonment;
 use lifetime::LifetimeIndex;
-pub use moves::{PendingDeadLetters, PendingRun, Stall};
 use mqtt::MqttState;
 pub(crate) use mqtt::{RetainedMessage, Session, SessionFilter, StoredWill};
 pub use query::peek::{PeekPage, PeekStates, PeekedRun, PeekedState};
@@ -80,8 +73,12 @@ pub use queue::backlog::{Backlog, Unmeasured};
 pub(crate) use queue::changes::LeasePart;
 pub(crate) use queue::dead_letter_store::{DeadLetters, DeadRun, Destination, Guarantee, MoveState};
 pub use queue::dead_lettering::DeadLettersView;
+pub(crate) use queue::delivery::consumer::{Consumer, Holding};
+pub(crate) use queue::delivery::requeue::LeaseEndReason;
+pub(crate) use queue::delivery::send_window::SendWindow;
 pub use queue::health::QueueHealth;
 pub(crate) use queue::mark::{Mark, MarkedOffset};
+pub use queue::moves::{PendingDeadLetters, PendingRun, Stall};
 pub use queue::purpose::QueuePurpose;
 pub(crate) use queue::run::{DelayedRun, Lease, QueuedRun, ReadyRun};
 pub(crate) use routing::admission::{Admission, Projection, Room};
@@ -153,7 +150,7 @@ pub struct VhostState {
     /// Queues whose dead letters were at their limit at the end of the last entry. Derived.
     at_dead_letter_limit: BTreeSet<QueueId>,
     /// The queues whose dead letters await their move, and the queues that they wait for. Derived.
-    moves: moves::MoveIndex,
+    moves: queue::moves::MoveIndex,
     /// Queues that are so far over their limit that no topic delays further messages for them. Derived.
     overfull: BTreeSet<QueueId>,
     /// Queues that had unmeasured messages at the end of the last entry. Derived.

@@ -6,7 +6,7 @@
 //! million messages in ten thousand blocks costs about ten thousand transitions, not ten million.
 
 use super::Target;
-use super::delivery::requeue::LeaseEndReason;
+use super::queue::delivery::requeue::LeaseEndReason;
 use super::sets::set_member;
 use super::{Queue, Topic, VhostState};
 use crate::context::Context;

@@ -11,7 +11,7 @@ use crate::message::provenance::{Address, DeathReason};
 use crate::paged::{Keyed, PagedMap, RowSource};
 use crate::rows::LoadError;
 use crate::vhost::ReadyRun;
-use crate::vhost::moves::Retry;
+use crate::vhost::queue::moves::Retry;
 use bytes::Bytes;
 use quorate_topology::DeadLetterLimits;
 use quorate_types::{FailureText, Millis, QueueId, TopicId};

@@ -1,6 +1,6 @@
 //! Turns failed, expired or evicted messages into dead letters of their queue, and keeps those within their limits.
 //!
-//! If the queue has a dead-letter topic, the leader then [moves](crate::vhost::moves) them. A message is in exactly one place at
+//! If the queue has a dead-letter topic, the leader then [moves](crate::vhost::queue::moves) them. A message is in exactly one place at
 //! all times.
 
 use super::dead_letter_store::Amount;

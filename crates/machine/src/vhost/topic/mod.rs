@@ -8,6 +8,7 @@
 
 mod bindings;
 mod block;
+pub(super) mod compaction;
 mod delays;
 pub(super) mod message_ids;
 pub(super) mod names;
@@ -19,11 +20,11 @@ pub(super) mod users;
 
 pub(crate) use block::Block;
 
-use super::compaction::key_index::KeyIndex;
-use super::compaction::superseded::SupersededBlocks;
 use super::routing::backfill::Backfill;
 use super::routing::binding_index::BindingIndex;
 use super::routing::routing_key_index::Target;
+use super::topic::compaction::key_index::KeyIndex;
+use super::topic::compaction::superseded::SupersededBlocks;
 use crate::context::Context;
 use crate::names::RETAINED_TOPIC;
 use crate::paged::{Keyed, PagedMap};

@@ -28,7 +28,7 @@ pub enum Stall {
 
 /// The *sources* of moves: queues with dead letters that await theirs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct MoveIndex {
+pub(crate) struct MoveIndex {
     /// The sources that have pending dead letters, or a retry.
     pending: BTreeSet<QueueId>,
     /// The sources that have waiting or withheld dead letters.
@@ -41,7 +41,7 @@ pub(super) struct MoveIndex {
 
 impl MoveIndex {
     /// Must be called at the end of each entry that has changed or removed a queue.
-    pub(super) fn update(&mut self, id: QueueId, queue: Option<&Queue>) {
+    pub(crate) fn update(&mut self, id: QueueId, queue: Option<&Queue>) {
         let dead_letters = queue.filter(|queue| queue.counters.dead > 0).map(|queue| &queue.dead_letters);
 
         set_member(&mut self.pending, id, dead_letters.is_some_and(|dead| dead.has_pending()));
@@ -53,7 +53,7 @@ impl MoveIndex {
         self.update_room(id, queue);
     }
 
-    pub(super) fn update_room(&mut self, id: QueueId, queue: Option<&Queue>) {
+    pub(crate) fn update_room(&mut self, id: QueueId, queue: Option<&Queue>) {
         set_member(
             &mut self.with_room,
             id,
@@ -61,7 +61,7 @@ impl MoveIndex {
         );
     }
 
-    pub(super) fn set_blocked(&mut self, source: QueueId, awaited: QueueId, is_blocked: bool) {
+    pub(crate) fn set_blocked(&mut self, source: QueueId, awaited: QueueId, is_blocked: bool) {
         let sources = self.blocked.entry(awaited).or_default();
         set_member(sources, source, is_blocked);
 
@@ -102,7 +102,7 @@ impl VhostState {
         queues.filter_map(|queue| Some((&queue.name, self.stall_of(queue)?)))
     }
 
-    pub(super) fn stall_of(&self, queue: &Queue) -> Option<Stall> {
+    pub(crate) fn stall_of(&self, queue: &Queue) -> Option<Stall> {
         let dead_letters = &queue.dead_letters;
         if dead_letters.has(MoveState::Withheld) {
             return Some(Stall::Withheld);
@@ -119,7 +119,7 @@ impl VhostState {
         Some(Stall::Unrouted(oldest.destination.as_ref()?.address.topic.clone()))
     }
 
-    pub(super) fn rebuild_move_index(&self) -> MoveIndex {
+    pub(crate) fn rebuild_move_index(&self) -> MoveIndex {
         let mut index = MoveIndex::default();
 
         for queue in self.queues.values() {

@@ -1,10 +1,10 @@
 //! Delivery: the consumers of a queue, how messages are leased to them, and what happens when a lease ends.
 
-pub(super) mod consumer;
+pub(crate) mod consumer;
 mod grant;
 mod grant_by_key;
-pub(super) mod key_affinity;
+pub(crate) mod key_affinity;
 mod key_window;
-pub(super) mod requeue;
-pub(super) mod round_robin;
-pub(super) mod send_window;
+pub(crate) mod requeue;
+pub(crate) mod round_robin;
+pub(crate) mod send_window;

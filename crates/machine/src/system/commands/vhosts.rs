@@ -1,4 +1,4 @@
-//! Creates and deletes virtual hosts in the system group, and opens and closes them in their own groups.
+//! Creates and deletes virtual hosts in the system group.
 //!
 //! A virtual host is closed before it is deleted, and then accepts no new topics or queues.
 //! Creating an existing virtual host raises its [revision](crate::vhost::closing), which makes a deletion in
@@ -10,8 +10,6 @@ use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::system::{Placement, ReplicaCount, System, VhostView};
-use crate::vhost::{Closing, VhostState};
-use quorate_topology::STANDARD_EXCHANGES;
 use quorate_types::{GroupId, NodeId, VhostId, VhostName};
 
 /// The most virtual hosts in a cluster.
@@ -101,70 +99,6 @@ impl System {
             }
         }
         ctx.touch_and_notify(RowKey::Vhost(id));
-    }
-}
-
-impl VhostState {
-    /// Opens a virtual host that was created.
-    ///
-    /// A retried or outdated request changes nothing. A virtual host that was closed at this revision stays closed: the
-    /// deletion that closed it began after the creation that sent this request, and so takes precedence.
-    pub(crate) fn open(&mut self, revision: u64, ctx: &mut Context) -> Reply {
-        if revision > self.closing.revision {
-            self.closing = Closing { revision, is_closed: false };
-            ctx.touch(RowKey::VhostStatus);
-        }
-        let Closing { revision: deleted, is_closed } = self.closing;
-        refuse_if!(is_closed, OpError::DeletedDuringCreation { created: revision, deleted });
-        Ok(Answer::Done)
-    }
-
-    /// Closes an empty virtual host before it is deleted. It then accepts no new topics or queues.
-    ///
-    /// Idempotent. If the virtual host was opened at a later revision, the request is outdated and closes nothing.
-    pub(crate) fn close(&mut self, revision: u64, ctx: &mut Context) -> Reply {
-        self.check_revision(revision)?;
-        refuse_if!(self.config.properties.is_protected, OpError::VhostProtected);
-
-        let standard: Vec<_> =
-            STANDARD_EXCHANGES.iter().filter_map(|(name, _)| self.topic_names.get(name)).collect();
-        let topics = self.topic_names.len() - standard.len();
-        let queues = self.queue_names.len();
-        refuse_if!(topics > 0 || queues > 0, OpError::VhostNotEmpty { topics, queues });
-
-        self.clear_mqtt_state(ctx);
-        for id in standard {
-            self.delete_with_unused_sources(id, ctx);
-            self.prune(id, ctx);
-        }
-
-        // Deleted topics and queues are still being removed. Later ticks finish that, so the refusal is
-        // retryable.
-        if !self.topics.is_empty() || !self.queues.is_empty() {
-            return Err(OpError::VhostCleanupPending);
-        }
-        self.closing = Closing { revision, is_closed: true };
-        ctx.touch(RowKey::VhostStatus);
-        Ok(Answer::Done)
-    }
-
-    /// Closes a virtual host in which no application has worked yet, before a restore replaces it.
-    pub(crate) fn close_for_restore(&mut self, revision: u64, dry_run: bool, ctx: &mut Context) -> Reply {
-        self.check_revision(revision)?;
-        refuse_if!(self.config.properties.is_protected, OpError::VhostProtected);
-        refuse_if!(self.holds_messages() || self.has_processed_messages(), OpError::RestoreTargetInUse);
-
-        if !dry_run {
-            self.closing = Closing { revision, is_closed: true };
-            ctx.touch(RowKey::VhostStatus);
-        }
-        Ok(Answer::Done)
-    }
-
-    fn check_revision(&self, revision: u64) -> Result<(), OpError> {
-        let created = self.closing.revision;
-        refuse_if!(revision < created, OpError::CreatedDuringDeletion { created, deleted: revision });
-        Ok(())
     }
 }
 

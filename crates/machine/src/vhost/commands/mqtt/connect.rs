@@ -1,6 +1,5 @@
 //! Opens the connection of an MQTT session, and changes what happens after it.
 
-use crate::commands::NewConsumer;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::op::applied::{Answer, Effect, Reply};
@@ -8,6 +7,7 @@ use crate::op::{MqttConnect, MqttWill};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::vhost::ObjectId;
+use crate::vhost::commands::NewConsumer;
 use crate::vhost::{Consumer, StoredWill, VhostState};
 use quorate_topology::{Declaration, QueueType, Settings};
 use quorate_types::{ConsumerId, QueueId, simulation};

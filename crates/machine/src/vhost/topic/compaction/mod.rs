@@ -7,21 +7,21 @@
 //! range of copies becomes a new block, called a *part*. Offsets, timestamps and origins stay the same.
 //!
 //! This module replaces blocks, and tracks the sparse entries that are needed only for the newest messages of keys.
-//! [`super::SparseSearch`] finds the sparse entries with unsettled messages.
+//! [`crate::vhost::SparseSearch`] finds the sparse entries with unsettled messages.
 
-pub(super) mod key_index;
+pub(crate) mod key_index;
 mod moving;
-pub(super) mod sparse;
-pub(super) mod superseded;
+pub(crate) mod sparse;
+pub(crate) mod superseded;
 
-use super::entries::RetainedEntry;
-use super::query::view::BlockSlice;
-use super::sets::wrapping_after;
-use super::topic::{Block, Topic};
-use super::{MessageRange, VhostState, are_ordered_within, union};
+use super::{Block, Topic};
 use crate::context::Context;
 use crate::op::{RetainedRun, RunRef};
 use crate::paged::PagedMap;
+use crate::vhost::entries::RetainedEntry;
+use crate::vhost::query::view::BlockSlice;
+use crate::vhost::sets::wrapping_after;
+use crate::vhost::{MessageRange, VhostState, are_ordered_within, union};
 
 use quorate_types::{Millis, TopicId, simulation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -238,7 +238,7 @@ impl VhostState {
 
     /// The needed messages of a block. `None` if it cannot be compacted now, has no needed message, or has unsettled
     /// messages that are in none of the runs in `unsettled`.
-    pub(super) fn compactable_block(
+    pub(crate) fn compactable_block(
         &self,
         (topic, first): (TopicId, u64),
         unsettled: Vec<RunRef>,
@@ -256,7 +256,7 @@ impl VhostState {
     }
 
     /// Like [`Self::compactable_block`], but returns all messages of a block that retention or a backfill covers.
-    pub(super) fn needed_part(
+    pub(crate) fn needed_part(
         &self,
         (topic, first): (TopicId, u64),
         unsettled: Vec<RunRef>,
@@ -288,7 +288,7 @@ impl VhostState {
 
     /// Updates the compaction index for blocks that became or stopped being key-only, and for `entries`, which gained
     /// or lost a block.
-    pub(super) fn update_compaction_index(&mut self, mut entries: Vec<u64>, ctx: &mut Context) {
+    pub(crate) fn update_compaction_index(&mut self, mut entries: Vec<u64>, ctx: &mut Context) {
         for (topic, first, index) in std::mem::take(&mut ctx.compaction_updates) {
             let block = self.topics.get(&topic).and_then(|topic| topic.blocks.get(first));
             let key_only = block.filter(|block| block.index == index && block.is_key_only());
@@ -304,7 +304,7 @@ impl VhostState {
     }
 
     /// Builds from scratch the index that [`Self::update_compaction_index`] maintains incrementally.
-    pub(super) fn rebuild_compaction_index(&self) -> CompactionIndex {
+    pub(crate) fn rebuild_compaction_index(&self) -> CompactionIndex {
         let mut rebuilt = CompactionIndex::default();
         for topic in self.topics.values().filter(|topic| !topic.key_index.is_empty()) {
             for (first, block) in topic.blocks.iter().filter(|(_, block)| block.is_key_only()) {

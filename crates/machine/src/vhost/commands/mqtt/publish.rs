@@ -1,6 +1,5 @@
 //! Publishes the messages and the wills of MQTT clients, and changes the retained messages.
 
-use crate::commands::publish::{check_size, validate};
 use crate::context::Context;
 use crate::message::mqtt_options::{MqttOptions, RetainedChange};
 use crate::op::applied::{Answer, Appended, Effect, Reply};
@@ -8,6 +7,7 @@ use crate::op::publishes::{PublishView, Publishes};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::vhost::Source;
+use crate::vhost::commands::publish::{check_size, validate};
 use crate::vhost::mqtt::{Author, name_of};
 use crate::vhost::{Block, BlockPart, RetainedMessage, VhostState};
 use quorate_types::mqtt::{Qos, TopicPath};
