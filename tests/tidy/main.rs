@@ -22,6 +22,7 @@ mod protocols;
 mod reasons;
 mod sizes;
 mod source;
+mod vhost_state;
 mod workspace;
 
 use source::{Source, Violation};
@@ -68,6 +69,11 @@ fn crates_depend_only_on_lower_crates() {
 #[test]
 fn folders_use_only_lower_ones() {
     enforce_in_every_source(modules::folders_are_in_order);
+}
+
+#[test]
+fn few_files_can_reach_all_state_of_a_virtual_host() {
+    enforce(|workspace| vhost_state::check(&workspace.sources));
 }
 
 #[test]

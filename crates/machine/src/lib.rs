@@ -47,7 +47,7 @@ pub use source_entry::SourceEntry;
 pub use config::deletion::{ConfigureMode, Deletion};
 pub use config::link::{Link, LinkChange, LinkId, LinkKey, LinkKind, LinkPause, Links};
 pub use config::vhost::{VhostConfig, VhostProperties, VhostSetting};
-pub use machine::{Footprint, Growth, Machine};
+pub use machine::Machine;
 pub use message::added_headers::{AddedHeaders, Counter, first_and_last_death};
 pub use message::cause::{Cause, Removals};
 pub use message::counters::MessageCounters;
@@ -89,8 +89,9 @@ pub use vhost::mqtt::{
 };
 pub use vhost::{
     BackfillView, Backlog, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView,
-    EventCounts, Loss, MarkView, Pause, PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters,
-    PendingRun, QueueActivity, QueueBytes, QueueHealth, QueueLength, QueueProgress, QueuePurpose, QueueState,
-    QueueStats, QueueSummary, QueueView, Scan, SparseSearch, Stall, TopicBindingView, TopicStats, TopicView,
-    TraceRoute, Unmeasured, UnroutedKey, VhostState, VhostStats, Violation, entries_in_row,
+    EventCounts, Footprint, Growth, Loss, MarkView, Pause, PeekPage, PeekStates, PeekedRun, PeekedState,
+    PendingDeadLetters, PendingRun, QueueActivity, QueueBytes, QueueHealth, QueueLength, QueueProgress,
+    QueuePurpose, QueueState, QueueStats, QueueSummary, QueueView, Scan, SparseSearch, Stall,
+    TopicBindingView, TopicStats, TopicView, TraceRoute, Unmeasured, UnroutedKey, VhostState, VhostStats,
+    Violation, entries_in_row,
 };

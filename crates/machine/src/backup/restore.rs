@@ -12,14 +12,14 @@ use crate::context::Context;
 use crate::machine::Machine;
 use crate::op::applied::{Answer, Reply};
 use crate::op::restore::{
-    ContentHash, EncodedRow, Restore, RestoreEntry, RestoreProgress, RestoreStep, RestoreToken, VhostHeader,
+    EncodedRow, Restore, RestoreEntry, RestoreProgress, RestoreStep, RestoreToken, VhostHeader,
 };
 use crate::op::{Op, SessionOp, VhostOp};
 use crate::op_error::{OpError, RestoreError, refuse_if};
 use crate::paged::RowSource;
 use crate::rows::{self, LoadError, RowKey};
 use crate::sessions::{Session, SessionKind};
-use crate::vhost::{Block, VhostState};
+use crate::vhost::Block;
 use bytes::Bytes;
 use quorate_types::{Millis, SessionId, simulation};
 
@@ -36,7 +36,7 @@ impl Machine {
     /// Applies one step of a restore. `fragment` is the byte position of the step's payloads in the entry
     /// block.
     pub(crate) fn restore(&mut self, restore: &Restore, fragment: Option<u32>, ctx: &mut Context) -> Reply {
-        if let Some(progress) = self.require_vhost()?.restoring {
+        if let Some(progress) = self.require_vhost()?.restore_progress() {
             refuse_if!(progress.token != restore.token, RestoreError::OtherBackup);
             refuse_if!(progress.is_failed, RestoreError::Inconsistent);
             if restore.number < progress.next_step {
@@ -54,14 +54,7 @@ impl Machine {
             return Err(RestoreError::StepOutOfOrder(restore.number).into());
         }
 
-        let restoring = self.restore_progress()?;
-        restoring.next_step = restore.number.saturating_add(1);
-        ctx.touch(RowKey::Restore);
-        Ok(restoring.answer())
-    }
-
-    fn restore_progress(&mut self) -> Result<&mut RestoreProgress, OpError> {
-        Ok(self.require_vhost()?.restoring.as_mut().ok_or(RestoreError::NotBegun)?)
+        Ok(self.require_vhost()?.finish_restore_step(restore.number, ctx)?.answer())
     }
 
     fn begin_restore(
@@ -75,17 +68,9 @@ impl Machine {
         codec::check_counters(&numbers).map_err(|_| RestoreError::CounterTooLarge)?;
 
         let last_session_before = self.sessions.last_id;
-        let vhost = self.require_vhost()?;
-        refuse_if!(!vhost.topics.is_empty() || !vhost.queues.is_empty(), RestoreError::VhostNotEmpty);
+        self.require_vhost()?.begin_restore(token, header, last_session_before)?;
 
-        vhost.last_topic_id = header.last_topic;
-        vhost.last_queue_id = header.last_queue;
-        vhost.last_binding = header.last_binding;
-
-        let producers = header.producers;
-        vhost.restoring =
-            Some(RestoreProgress { token, last_session_before, producers, ..RestoreProgress::default() });
-        self.sessions.last_id = last_session_before.saturating_add(producers);
+        self.sessions.last_id = last_session_before.saturating_add(header.producers);
         self.now = self.now.max(header.now);
         ctx.touch(RowKey::Meta);
         Ok(())
@@ -109,8 +94,7 @@ impl Machine {
 
         if load_result.is_err() {
             // The step may already have loaded some of its rows, so the virtual host must refuse all further steps.
-            self.restore_progress()?.is_failed = true;
-            ctx.touch(RowKey::Restore);
+            self.require_vhost()?.fail_restore(ctx)?;
         }
 
         load_result
@@ -149,8 +133,7 @@ impl Machine {
             _ => return Err(unreadable_row(row.key.clone())),
         };
         ctx.touch(local_key);
-        self.restore_progress()?.hash.add(&row.key, &row.value);
-        Ok(())
+        self.require_vhost()?.hash_restored_row(&row.key, &row.value)
     }
 
     /// Loads a row unchanged and returns its key. The row must not exist yet, and encoding the loaded state must
@@ -182,7 +165,7 @@ impl Machine {
 
     /// The session id in this virtual host for the producer with this number in the backup.
     fn local_session_id(&mut self, number: SessionId) -> Result<SessionId, OpError> {
-        let progress = self.restore_progress()?;
+        let progress = self.require_vhost()?.restore_progress().ok_or(RestoreError::NotBegun)?;
         refuse_if!(!(1..=progress.producers).contains(&number.get()), RestoreError::UndeclaredProducer);
         Ok(SessionId::new(progress.last_session_before.saturating_add(number.get())))
     }
@@ -196,8 +179,7 @@ impl Machine {
         let mut payload_start = fragment.ok_or(RestoreError::FragmentMismatch)?;
         for entry in entries {
             for row in &entry.rows {
-                let hashed_row = self.require_vhost()?.restore_block(row, entry, payload_start, ctx)?;
-                self.restore_progress()?.hash.add(&row.key, &hashed_row);
+                self.restore_block(row, entry, payload_start, ctx)?;
             }
             // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
             payload_start = payload_start.saturating_add(entry.fragment_bytes);
@@ -205,14 +187,35 @@ impl Machine {
         Ok(())
     }
 
-    fn end_restore(&mut self, ctx: &mut Context) -> Result<(), OpError> {
-        let vhost = self.require_vhost()?;
-        vhost.check_foreign_rows().map_err(|_| RestoreError::Inconsistent)?;
-        vhost.finish_loading(|_| false).map_err(|_| RestoreError::Inconsistent)?;
-        vhost.renew_all(ctx);
+    /// Loads a topic block of `entry`, whose payload starts at byte `payload_start` of the entry block.
+    fn restore_block(
+        &mut self,
+        row: &EncodedRow,
+        entry: &RestoreEntry,
+        payload_start: u32,
+        ctx: &mut Context,
+    ) -> Result<(), OpError> {
+        let Some(RowKey::Block(topic, first)) = RowKey::decode(&row.key) else {
+            return Err(unreadable_row(row.key.clone()));
+        };
+        let key = RowKey::Block(topic, first);
+        let block: Block = rows::decode(key, &row.value).map_err(|error| load_failed(key, &error))?;
 
-        let restoring = self.restore_progress()?;
-        restoring.is_complete = true;
+        let is_too_small = (block.bytes as usize) < crate::block::fragment_bytes(block.count as usize, 0);
+        let is_outside = block.byte_range().end > entry.fragment_bytes as usize;
+        refuse_if!(is_too_small || is_outside || !block.is_plausible(), conflicting_row(key));
+
+        let hashed_row = hashed_form(&block);
+        let block = Block { index: ctx.id.index, start: payload_start.saturating_add(block.start), ..block };
+
+        let vhost = self.require_vhost()?;
+        refuse_if!(!vhost.restore_block(topic, first, block, ctx), conflicting_row(key));
+        vhost.hash_restored_row(&row.key, &hashed_row)
+    }
+
+    fn end_restore(&mut self, ctx: &mut Context) -> Result<(), OpError> {
+        let restoring = self.require_vhost()?.end_restore(ctx)?;
+
         let first = restoring.last_session_before.saturating_add(1);
         let end = first.saturating_add(restoring.producers);
         for id in (first..end).map(SessionId::new) {
@@ -238,55 +241,6 @@ impl Op {
                 | Self::Tick
                 | Self::RaiseVersion { .. }
         )
-    }
-}
-
-impl VhostState {
-    /// Whether a restore has started in this virtual host and is not complete.
-    pub fn is_restoring(&self) -> bool {
-        self.restoring.is_some_and(|restoring| !restoring.is_complete)
-    }
-
-    /// The hash of the rows that the restore `token` loaded. `None` if that restore is incomplete or did not run on
-    /// this virtual host.
-    pub fn restored_hash(&self, token: &RestoreToken) -> Option<ContentHash> {
-        self.restoring.filter(|r| r.is_complete && r.token == *token).map(|restoring| restoring.hash)
-    }
-
-    /// Loads a topic block of `entry`, whose payload starts at byte `payload_start` of the entry block.
-    /// Returns the form of the block's row that is hashed.
-    fn restore_block(
-        &mut self,
-        row: &EncodedRow,
-        entry: &RestoreEntry,
-        payload_start: u32,
-        ctx: &mut Context,
-    ) -> Result<Vec<u8>, OpError> {
-        let Some(RowKey::Block(topic, first)) = RowKey::decode(&row.key) else {
-            return Err(unreadable_row(row.key.clone()));
-        };
-        let key = RowKey::Block(topic, first);
-        let block: Block = rows::decode(key, &row.value).map_err(|error| load_failed(key, &error))?;
-
-        let is_too_small = (block.bytes as usize) < crate::block::fragment_bytes(block.count as usize, 0);
-        refuse_if!(
-            is_too_small || block.byte_range().end > entry.fragment_bytes as usize,
-            conflicting_row(key)
-        );
-
-        let topic = self.topics.get_mut(&topic).ok_or_else(|| conflicting_row(key))?;
-        let next_start = topic.blocks.ending_after(first).next().map_or(topic.next_offset, |(next, _)| next);
-        let has_room = first.checked_add(block.count.into()).is_some_and(|end| end <= next_start);
-        refuse_if!(
-            !has_room || !block.is_plausible() || block.bytes_before > topic.appended_bytes,
-            conflicting_row(key)
-        );
-
-        let hashed_row = hashed_form(&block);
-        let fragment = payload_start.saturating_add(block.start);
-        topic.insert_block(first, Block { index: ctx.id.index, start: fragment, ..block }, ctx);
-
-        Ok(hashed_row)
     }
 }
 

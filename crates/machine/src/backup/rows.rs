@@ -64,13 +64,7 @@ impl Machine {
         vhost.reset_lifetimes(&mut ctx);
         vhost.pause_links();
 
-        let header = VhostHeader {
-            now,
-            last_topic: vhost.last_topic_id,
-            last_queue: vhost.last_queue_id,
-            last_binding: vhost.last_binding,
-            producers: producers.len() as u64,
-        };
+        let header = vhost.backup_header(now, producers.len() as u64);
         let mut backup = VhostBackup { log_id, header, ..VhostBackup::default() };
         for (number, session) in producers {
             backup.add_producer(number, &session);
@@ -108,15 +102,7 @@ impl VhostBackup {
     /// Returns the next log entry whose payloads are needed, in log order.
     pub fn next_entry(&mut self) -> Option<SourceEntry> {
         while self.batch.is_empty() {
-            let mut indexes = Vec::new();
-            let mut blocks = 0;
-            for (index, entry) in self.vhost.entries.starting_from(self.next_index) {
-                indexes.push(index);
-                blocks += entry.blocks;
-                if blocks >= BLOCKS_PER_BATCH {
-                    break;
-                }
-            }
+            let indexes = self.vhost.backup_batch(self.next_index, BLOCKS_PER_BATCH);
 
             self.next_index = indexes.last()? + 1;
             self.batch = self.vhost.source_entries(&indexes);

@@ -21,7 +21,7 @@ macro_rules! with_row_type {
             RowKey::Limits => $function::<quorate_types::Limits>($($argument),*),
             RowKey::Session(_) => $function::<crate::sessions::Session>($($argument),*),
             RowKey::ReplyPage(..) => $function::<crate::sessions::reply_cache::ReplyPage>($($argument),*),
-            RowKey::Topic(_) => $function::<rows::topic::TopicRow>($($argument),*),
+            RowKey::Topic(_) => $function::<crate::vhost::TopicRow>($($argument),*),
             RowKey::Binding(..) => $function::<rows::topic::BindingRow>($($argument),*),
             RowKey::Block(..) => $function::<crate::vhost::Block>($($argument),*),
             RowKey::Queue(_) => $function::<crate::vhost::Queue>($($argument),*),

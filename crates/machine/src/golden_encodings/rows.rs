@@ -6,7 +6,6 @@ use super::values::{
 };
 use crate::codec::{decode_row, encode_row};
 use crate::context::Context;
-use crate::message::counters::MessageCounters;
 use crate::message::options::{KeyHash, Label};
 use crate::message::provenance::{Death, DeathReason, Provenance};
 use crate::op::{ConsumerIdentity, ConsumerMode};
@@ -19,16 +18,15 @@ use crate::sessions::reply_cache::{ReplyCache, ReplyPage};
 use crate::sessions::{Session, SessionKind};
 use crate::system::{Placement, VhostView};
 use crate::vhost::{
-    Abandonment, Backfill, Block, Closing, Consumer, Copies, DeadRun, DelayedRun, KeyIndex, LatestEntry,
-    Lease, Mark, MarkedOffset, MessageIdRecord, MessageIds, Origin, Pause, Queue, ReadyRun, RetainedEntry,
-    SharedCopy, Topic,
+    Backfill, Block, Closing, Consumer, Copies, DeadRun, DelayedRun, KeyIndex, LatestEntry, Lease, Mark,
+    MarkedOffset, MessageIdRecord, MessageIds, Origin, Queue, ReadyRun, RetainedEntry, SharedCopy, Topic,
 };
 use crate::vhost::{Destination, Guarantee};
 use bytes::Bytes;
 use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{
     BootId, GroupId, Incarnation, Limits, LogId, MarkName, Millis, NodeId, ProducerName, QueueId, SessionId,
-    TopicId, UserName, VhostId, Voter,
+    TopicId, VhostId, Voter,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -164,13 +162,10 @@ fn topic_rows() -> Vec<Example> {
     for (name, config, is_deleted) in
         [("plain", TopicConfig::default(), false), ("full", topic_config(), true)]
     {
-        let mut topic = Topic::new(TOPIC, topic("orders"), config);
-        (topic.next_offset, topic.appended_bytes, topic.unrouted, topic.is_deleted) =
-            (1 << 40, 300, 3, is_deleted);
-        topic.message_ids = MessageIds::with_numbers((1 << 41, 9));
-        let bytes = rows::topic::encode(&topic);
+        let topic = Topic::new(TOPIC, topic("orders"), config).with_sample_progress(is_deleted);
+        let bytes = topic.row(RowKey::Topic(TOPIC)).unwrap();
         all.extend(Example::row((RowKey::Topic(TOPIC), name), topic, bytes, |b: &[u8]| {
-            rows::topic::decode(TOPIC, b)
+            Topic::decode(TOPIC, b)
         }));
     }
     for (name, origin) in origins() {
@@ -222,39 +217,14 @@ fn topic_rows() -> Vec<Example> {
 
 fn queue_rows() -> Vec<Example> {
     let mut all = Vec::new();
-    let mut full = Queue::new(QUEUE, queue(), queue_config());
-    full.pause = Some(Pause { user: UserName::parse("ann").ok(), at: Millis::new(1 << 41) });
-    full.abandonment = Some(Abandonment::OwnerEnded);
-    full.expires_at = Some(Millis::new(1 << 42));
-    full.keys_indexed_below = 300;
+    let full = Queue::new(QUEUE, queue(), queue_config()).with_sample_options();
     let plain = Queue::new(QUEUE, queue(), QueueConfig::default());
-    for (name, mut queue) in [("plain", plain), ("full", full)] {
-        queue.attach_count = 1 << 40;
-        queue.unmeasured_from = Some(1 << 50);
-        queue.counters = MessageCounters {
-            routed: 1_000,
-            acked: 301,
-            expired: 302,
-            dead_lettered: 303,
-            dropped: 4,
-            purged: 90,
-            redelivered: 7,
-            delivered: 308,
-            ..MessageCounters::default()
-        };
-        (queue.next_position, queue.deleting, queue.purge_below) = (1_000, true, 5);
-        (queue.leases_revoked, queue.last_rewind_position) = (true, 300);
-        queue.dead_letters.next_number = 70_000;
-        queue.last_served = Some(consumer());
-        queue.usage.was_published_to = true;
-        queue.usage.pulled = 5;
-        queue.usage.expired = 310;
-        queue.record_activity(Millis::new(1 << 41));
+    for (name, queue) in [("plain", plain), ("full", full)] {
+        let queue = queue.with_sample_progress(consumer());
         let bytes = encode_row(&queue);
-        let decode = |bytes: &[u8]| rows::queue::decode(QUEUE, bytes);
+        let decode = |bytes: &[u8]| Queue::decode(QUEUE, bytes);
         all.extend(Example::row((RowKey::Queue(QUEUE), name), queue, bytes, decode));
     }
-    let mut unsettled = Queue::new(QUEUE, queue(), QueueConfig::default());
     let run = ReadyRun { topic: TOPIC, offset: 300, count: 1 << 33, attempts: 2, label: label() };
     let lease = Lease {
         topic: TOPIC,
@@ -270,7 +240,6 @@ fn queue_rows() -> Vec<Example> {
     let delayed = DelayedRun { run, due: Millis::new(1 << 41) };
     let first = rows::queue::positions_per_page();
     all.extend(page(QUEUE.get(), [(3, run), (1 << 40, ReadyRun { count: 1, ..run })]));
-    unsettled.leases.insert(first, lease);
     all.extend(page(QUEUE.get(), [(300, delayed)]));
     let lasting = ReadyRun { label: Label { expires: Millis::default(), ..label() }, ..run };
     let dead = DeadRun {
@@ -285,7 +254,7 @@ fn queue_rows() -> Vec<Example> {
         }),
     };
     all.extend(page(QUEUE.get(), [(74, dead)]));
-    let bytes = rows::queue::encode_lease_page(&unsettled, 1).unwrap();
+    let bytes = rows::queue::encode_lease_page(&BTreeMap::from([(first, lease)]), 1).unwrap();
     all.extend(Example::row(
         (RowKey::Leases(QUEUE, 1), ""),
         vec![(0, lease)],

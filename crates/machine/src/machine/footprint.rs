@@ -1,95 +1,17 @@
-//! Estimates the memory of a virtual host, and says which operations can add to it.
-//!
-//! The estimates differ between replicas, so `apply` never uses them. A node compares them with its own memory before it submits
-//! an operation.
+//! The [`Footprint`] of a group's state, and the [`Growth`] that an operation causes. `apply` uses neither.
 
 use crate::sessions::Sessions;
-use crate::vhost::{BindingCost, Queue, Topic, VhostState};
-use crate::{Declare, Entity, Machine, MqttOp, Op, SessionOp, SystemOp, VhostOp, VhostSetting, codec};
-use quorate_topology::{Family, QueueType};
+use crate::vhost::{Footprint, Growth, VhostState};
+use crate::{Machine, Op, SessionOp, SystemOp};
 
-use quorate_types::{Selector, TopicName};
-
-// The sizes include the indexes, the allocator's overhead, and the copy that a checkpoint makes.
-const TOPIC_BYTES: u64 = 3 << 10;
-pub(crate) const QUEUE_BYTES: u64 = 5 << 10;
-const POLICY_BYTES: u64 = 2 << 10;
-const LINK_BYTES: u64 = 4 << 10;
-const CONSUMER_BYTES: u64 = 1 << 10;
-const BOUND_PAIR_BYTES: u64 = 1 << 10;
-const RUN_BYTES: u64 = 400;
-const KEY_BYTES: u64 = 130;
-pub(crate) const FILTER_BYTES: u64 = 600;
-const PACKET_ID_BYTES: u64 = 16;
-pub(crate) const PACKED_RUN_BYTES: u64 = 16;
+/// The memory of one more replica, without its state.
 const REPLICA_BYTES: u64 = 256 << 10;
-
-/// Few routing keys have more words.
-const ROUTING_KEY_WORDS: u64 = 16;
-
-/// The estimated memory of a group's state, and what one more message can cost.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Footprint {
-    /// Topics, queues, bindings, marks, policies and links.
-    pub object_bytes: u64,
-    /// The records of messages, and the consumers and sessions that move them. Payloads are on disk.
-    pub message_bytes: u64,
-    /// The number of messages in all queues, including dead letters.
-    pub messages: u64,
-    /// The number of messages that have ever moved from one queue to others.
-    pub moved: u64,
-    /// About the most queues that one message can reach.
-    pub fan_out: u64,
-    /// About the most steps that routing one message can take.
-    pub routing_steps: u64,
-}
-
-/// How an operation can add to the [`Footprint`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Growth {
-    /// It adds nothing, or is needed to remove messages or to keep the cluster running.
-    None,
-    /// It adds messages, and its sender waits while memory is short.
-    Messages,
-    /// It adds objects of about this many bytes.
-    Objects(u64),
-    /// The same, for the queue that the broker creates for one consumer of a stream or of direct replies.
-    ConsumerObjects(u64),
-}
-
-impl Growth {
-    fn of_queue(self, queue_type: QueueType) -> Self {
-        match (self, queue_type) {
-            (Self::Objects(bytes), QueueType::Reply | QueueType::StreamReader) => {
-                Self::ConsumerObjects(bytes)
-            }
-            _ => self,
-        }
-    }
-}
 
 impl Machine {
     /// Takes time for each topic and queue.
     pub fn footprint(&self) -> Footprint {
-        let mut footprint = Footprint { message_bytes: self.sessions.memory_bytes(), ..Footprint::default() };
-        let Some(vhost) = self.vhost() else { return footprint };
-
-        footprint.object_bytes +=
-            2 * vhost.declarations.memory_bytes() + vhost.config.policies.len() as u64 * POLICY_BYTES;
-        footprint.object_bytes += vhost.links.0.len() as u64 * LINK_BYTES;
-        footprint.message_bytes +=
-            vhost.entries.memory_bytes() + vhost.consumers.len() as u64 * CONSUMER_BYTES;
-        footprint.message_bytes += vhost.mqtt.retained.memory_bytes() + vhost.mqtt.wills.memory_bytes();
-
-        footprint.moved = vhost.removals.of(crate::Cause::Moved);
-        footprint.fan_out =
-            vhost.most_per_message(|topic| topic.fan_out() + u64::from(!topic.sources.is_empty()));
-        footprint.routing_steps = vhost.most_per_message(|topic| {
-            topic.steps_per_run_bound() + ROUTING_KEY_WORDS * topic.steps_per_word_bound()
-        });
-
-        vhost.topics.values().for_each(|topic| footprint.add_topic(topic));
-        vhost.queues.values().for_each(|queue| footprint.add_queue(queue));
+        let mut footprint = self.vhost().map(VhostState::footprint).unwrap_or_default();
+        footprint.message_bytes += self.sessions.memory_bytes();
         footprint
     }
 
@@ -97,10 +19,10 @@ impl Machine {
     pub fn growth(&self, op: &Op) -> Growth {
         match op {
             Op::Vhost(op) => self.vhost().map_or(Growth::None, |vhost| vhost.growth(op)),
-            Op::Session(SessionOp::OpenProducer { .. }) => objects(Sessions::BYTES_EACH),
+            Op::Session(SessionOp::OpenProducer { .. }) => Growth::of_objects(Sessions::BYTES_EACH),
             Op::System(SystemOp::CreateVhost { vhost, .. }) => {
                 let is_new = self.system().is_some_and(|system| !system.names.contains_key(vhost));
-                objects(u64::from(is_new) * REPLICA_BYTES)
+                Growth::of_objects(u64::from(is_new) * REPLICA_BYTES)
             }
 
             // Users, roles, quotas and sessions have fixed limits. An operator needs them to stop a client and to delete its objects.
@@ -137,170 +59,5 @@ impl Machine {
             | Op::Tick
             | Op::RaiseVersion { .. } => Growth::None,
         }
-    }
-}
-
-impl VhostState {
-    /// The number of runs that wait in a queue. Leasing one takes [`Footprint::LEASE_BYTES`].
-    pub fn waiting_runs(&self, queue: &str) -> u64 {
-        self.find_queue(queue).map_or(0, |found| (found.ready.len() + found.delayed.len()) as u64)
-    }
-
-    fn declaration_growth(&self, declare: &Declare) -> Growth {
-        let mut bytes = 0;
-        if self.find_object(&declare.object).is_none() {
-            bytes += if declare.object.family() == Family::Topic { TOPIC_BYTES } else { QUEUE_BYTES };
-            bytes += 2 * declare.declaration.memory_bytes();
-        }
-
-        if let Entity::Queue(queue) = &declare.object {
-            let new = declare
-                .bindings
-                .iter()
-                .flat_map(|(topic, selectors)| self.unbound_selectors(topic, queue, selectors));
-            bytes += new.map(|selector| BindingCost::of(selector).memory_bytes).sum::<u64>();
-        }
-        objects(bytes).of_queue(declare.declaration.queue_type())
-    }
-
-    /// The match has no wildcard, so that each new operation needs a decision.
-    fn growth(&self, op: &VhostOp) -> Growth {
-        match op {
-            VhostOp::Publish(_)
-            | VhostOp::Commit(_)
-            | VhostOp::Restore(_)
-            | VhostOp::Backfill { .. }
-            | VhostOp::MoveDeadLetters { .. } => Growth::Messages,
-
-            VhostOp::Declare(declare) => self.declaration_growth(declare),
-            // An operator must be able to set a limit while memory is short.
-            VhostOp::Configure { changes, .. } => objects(2 * changes.annotation_bytes()),
-            VhostOp::Bind { topic, queue, selectors, .. } => {
-                let queue_type = self.find_queue(queue.as_str()).map(|found| found.config.queue_type);
-                bindings(self.unbound_selectors(topic, queue, selectors))
-                    .of_queue(queue_type.unwrap_or_default())
-            }
-            VhostOp::BindTopic { from, to, selectors } => {
-                bindings(selectors.iter().filter(|selector| !self.forwards_by(from, to, selector)))
-            }
-            VhostOp::Mark { queue, .. } => objects(self.find_queue(queue.as_str()).map_or(0, mark_bytes)),
-            VhostOp::ConfigureVhost(settings) => objects(settings.iter().map(setting_bytes).sum()),
-            // Links have a fixed limit, and an operator needs them to move messages away.
-            VhostOp::ChangeLink(_) => Growth::None,
-            VhostOp::Mqtt(op) => self.mqtt_growth(op),
-
-            // A consumer counts against the memory of its connection, and gets less credit instead of a refusal.
-            // A seek adds messages only through its backfill.
-            VhostOp::Attach { .. }
-            | VhostOp::Detach { .. }
-            | VhostOp::SetCredit { .. }
-            | VhostOp::ReportSent { .. }
-            | VhostOp::MakePassive { .. }
-            | VhostOp::Pull { .. }
-            | VhostOp::Settle { .. }
-            | VhostOp::Seek { .. }
-            | VhostOp::PreviewSeek { .. }
-            | VhostOp::ResolveDeadLetters { .. }
-            | VhostOp::DeleteTopic { .. }
-            | VhostOp::DeleteQueue { .. }
-            | VhostOp::RenewQueue { .. }
-            | VhostOp::Unbind { .. }
-            | VhostOp::UnbindTopic { .. }
-            | VhostOp::Cancel { .. }
-            | VhostOp::SetPaused { .. }
-            | VhostOp::Purge { .. }
-            | VhostOp::DeleteMark { .. }
-            | VhostOp::Rewrite(_)
-            | VhostOp::Measure { .. }
-            | VhostOp::Close { .. }
-            | VhostOp::CloseForRestore { .. }
-            | VhostOp::Open { .. }
-            | VhostOp::BeginTimeline { .. } => Growth::None,
-        }
-    }
-
-    fn mqtt_growth(&self, op: &MqttOp) -> Growth {
-        match op {
-            MqttOp::Connect(_) | MqttOp::Subscribe { .. } => objects(self.device_demand(op).memory_bytes),
-            MqttOp::Publish { .. } => Growth::Messages,
-
-            // The leader holds wills during a shortage.
-            MqttOp::PublishWill { .. }
-            | MqttOp::Reoffer { .. }
-            | MqttOp::Screen { .. }
-            | MqttOp::Configure { .. }
-            | MqttOp::Unsubscribe { .. }
-            | MqttOp::Handshake { .. }
-            | MqttOp::DeleteRetained { .. }
-            | MqttOp::RequestFlush { .. }
-            | MqttOp::ConfirmFlush { .. } => Growth::None,
-        }
-    }
-
-    /// The cost of a message that enters the most expensive topic, and is forwarded to all topics that are bound to others.
-    fn most_per_message(&self, cost: impl Fn(&Topic) -> u64) -> u64 {
-        let first = self.topics.values().filter(|topic| topic.sources.is_empty()).map(&cost).max();
-        let forwarded: u64 = self.topics.values().filter(|topic| !topic.sources.is_empty()).map(&cost).sum();
-
-        first.unwrap_or(0) + forwarded
-    }
-
-    fn forwards_by(&self, from: &TopicName, to: &TopicName, selector: &Selector) -> bool {
-        let ends = self.find_topic(from.as_str()).zip(self.topic_names.get(to.as_str()));
-
-        ends.and_then(|(from, to)| from.topic_bindings.get(&to))
-            .is_some_and(|bound| bound.contains_key(selector))
-    }
-}
-
-impl Footprint {
-    /// The memory of a leased run. A waiting run is packed, and takes only a few bytes.
-    pub const LEASE_BYTES: u64 = RUN_BYTES;
-
-    /// All of the memory.
-    pub fn bytes(self) -> u64 {
-        self.object_bytes + self.message_bytes
-    }
-
-    fn add_topic(&mut self, topic: &Topic) {
-        let pairs = topic.bindings.len() + topic.topic_bindings.len() + topic.removed_bindings.len();
-        let keys = topic.key_index.count() + topic.message_ids.count();
-
-        self.object_bytes += TOPIC_BYTES + topic.index.cost.memory_bytes + pairs as u64 * BOUND_PAIR_BYTES;
-        self.message_bytes += topic.blocks.memory_bytes() + keys * KEY_BYTES;
-    }
-
-    pub(crate) fn add_queue(&mut self, queue: &Queue) {
-        let Queue { ready, delayed, leases, dead_letters, keys, message_ids, marks, counters, .. } = queue;
-        let unpacked_runs = leases.len() + keys.ready_count();
-
-        self.object_bytes += QUEUE_BYTES + marks.len() as u64 * mark_bytes(queue);
-        self.message_bytes += ready.memory_bytes() + delayed.memory_bytes() + dead_letters.memory_bytes();
-        self.message_bytes += unpacked_runs as u64 * RUN_BYTES + message_ids.count() * KEY_BYTES;
-        self.messages += queue.backlog() + counters.dead;
-
-        if let Some(session) = &queue.mqtt {
-            self.object_bytes += session.filters.count() as u64 * FILTER_BYTES;
-            self.message_bytes += (session.published.len() + session.received.len()) as u64 * PACKET_ID_BYTES;
-        }
-    }
-}
-
-fn objects(bytes: u64) -> Growth {
-    if bytes == 0 { Growth::None } else { Growth::Objects(bytes) }
-}
-
-fn bindings<'a>(new: impl Iterator<Item = &'a Selector>) -> Growth {
-    objects(new.map(|selector| BindingCost::of(selector).memory_bytes).sum())
-}
-
-fn mark_bytes(queue: &Queue) -> u64 {
-    (1 + queue.topics.len() as u64) * KEY_BYTES
-}
-
-fn setting_bytes(setting: &VhostSetting) -> u64 {
-    match setting {
-        VhostSetting::Policy(policy) => POLICY_BYTES + codec::encoded_len(policy) as u64,
-        _ => 0,
     }
 }

@@ -159,15 +159,7 @@ impl Machine {
             ..Meta::default()
         };
         match &self.state {
-            GroupState::Vhost(s) => Meta {
-                last_topic: s.last_topic_id,
-                last_queue: s.last_queue_id,
-                last_binding: s.last_binding,
-                first_position: s.first_position,
-                first_offset: s.first_offset,
-                removals: s.removals,
-                ..meta
-            },
+            GroupState::Vhost(vhost) => vhost.complete_meta(meta),
             GroupState::System(s) => Meta { last_vhost: s.last_vhost, last_group: s.last_group, ..meta },
         }
     }
@@ -214,13 +206,7 @@ impl Machine {
         (self.applied, self.now, self.hash) = (meta.applied, meta.now, meta.hash);
         self.sessions.last_id = meta.last_session;
         match &mut self.state {
-            GroupState::Vhost(s) => {
-                (s.last_topic_id, s.last_queue_id) = (meta.last_topic, meta.last_queue);
-                s.last_binding = meta.last_binding;
-                s.first_position = meta.first_position;
-                s.first_offset = meta.first_offset;
-                s.removals = meta.removals;
-            }
+            GroupState::Vhost(vhost) => vhost.load_meta(meta),
             GroupState::System(s) => (s.last_vhost, s.last_group) = (meta.last_vhost, meta.last_group),
         }
         Ok(())

@@ -25,12 +25,10 @@ use quorate_types::{GroupId, Limits, LogId, Millis, ProducerName, SessionId, sim
 
 mod commands;
 mod dispatch;
-pub(crate) mod footprint;
+mod footprint;
 mod hash_chain;
 mod load;
 mod steps;
-
-pub use footprint::{Footprint, Growth};
 
 /// The part of the state that depends on the kind of group.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,11 +5,11 @@
 //! messages are each in a [`PagedMap`](crate::paged::PagedMap), which encodes its own rows.
 
 use super::page_entries;
-use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
+use crate::codec::encode_row;
 use crate::message::counters::MessageCounters;
-use crate::paged::PagedMap;
-use crate::vhost::{Lease, Mark, Queue};
-use quorate_types::{MarkName, QueueId, simulation};
+use crate::vhost::{Lease, Mark};
+use quorate_types::{MarkName, simulation};
+use std::collections::BTreeMap;
 
 /// Positions per page. In the worst case each is a separate lease of up to 100 bytes, so the row stays within 64 KiB.
 pub(crate) fn positions_per_page() -> u64 {
@@ -23,28 +23,10 @@ pub(crate) type MarkRow = (MarkName, Mark);
 /// The leases that begin in a fixed range of positions. The positions are relative to the start of the page.
 pub(crate) type LeasePage = Vec<(u16, Lease)>;
 
-/// Decodes a queue without its messages, marks and consumers.
-pub(crate) fn decode(id: QueueId, bytes: &[u8]) -> Result<Queue, DecodeError> {
-    let row: Queue = decode_row(bytes)?;
-    let (MessageCounters { routed, redelivered, .. }, next_dead_letter) =
-        (row.counters, row.dead_letters.next_number);
-    check_counters(&[row.next_position, row.last_rewind_position, next_dead_letter])?;
-    check_counters(&[row.attach_count, row.message_ids.numbers().0, routed, redelivered])?;
-    check_counters(&[row.usage.pulled, row.usage.expired, row.counters.delivered])?;
-    check_counters(&[row.sent_below()])?;
-    Ok(Queue {
-        id,
-        ready: PagedMap::new(id.get()),
-        delayed: PagedMap::new(id.get()),
-        dead_letters: row.dead_letters.owned_by(id),
-        ..row
-    })
-}
-
 /// Encodes the page of leases with this number; `None` if no lease begins in it.
-pub(crate) fn encode_lease_page(queue: &Queue, page: u64) -> Option<Vec<u8>> {
+pub(crate) fn encode_lease_page(leases: &BTreeMap<u64, Lease>, page: u64) -> Option<Vec<u8>> {
     let first = page.checked_mul(positions_per_page())?;
-    let leases = queue.leases.range(first..=first.saturating_add(positions_per_page() - 1));
+    let leases = leases.range(first..=first.saturating_add(positions_per_page() - 1));
     let row: LeasePage = page_entries(first, leases.map(|(position, lease)| (*position, *lease)));
 
     (!row.is_empty()).then(|| encode_row(&row))
@@ -72,30 +54,13 @@ pub(crate) mod stored_counters {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::decode_row;
     use crate::message::options::{KeyHash, Label};
     use crate::message::provenance::DeathReason;
     use crate::op::ConsumerIdentity;
-    use crate::vhost::{Consumer, Holding, MarkedOffset, Pause};
-    use quorate_topology::{QueueConfig, QueueKind};
-    use quorate_types::{ConsumerId, Millis, NodeId, QueueName, SessionId, TopicId, UserName};
+    use crate::vhost::{Consumer, Holding, MarkedOffset};
+    use quorate_types::{ConsumerId, Millis, NodeId, QueueId, SessionId, TopicId};
     use serde::{Deserialize, Serialize};
-
-    #[test]
-    fn queue_round_trip() {
-        let name = QueueName::parse("billing").unwrap();
-        let config = QueueConfig { kind: QueueKind::Failover, ..QueueConfig::default() };
-        let mut queue = Queue::new(QueueId::new(4), name, config);
-        queue.attach_count = 1 << 40;
-        queue.unmeasured_from = Some(1 << 50);
-        queue.counters = MessageCounters { routed: 10, acked: 10, ..MessageCounters::default() };
-        (queue.next_position, queue.deleting, queue.purge_below) = (10, true, 5);
-        (queue.leases_revoked, queue.last_rewind_position) = (true, 300);
-        queue.dead_letters.next_number = 17;
-        queue.has_deferred_grants = true;
-        queue.pause = Some(Pause { user: UserName::parse("ops").ok(), at: Millis::new(9) });
-        queue.last_served = Some(ConsumerId { session: SessionId::new(1), number: 2 });
-        assert_eq!(decode(queue.id, &encode_row(&queue)), Ok(queue));
-    }
 
     #[test]
     fn counts_that_the_pages_provide_are_neither_stored_nor_loaded() {
@@ -150,11 +115,6 @@ mod tests {
         assert!(encode_row(&(name, mark)).len() <= 64 << 10);
     }
 
-    fn queue() -> Queue {
-        let name = QueueName::parse("s").unwrap();
-        Queue::new(QueueId::new(1), name, QueueConfig::default())
-    }
-
     fn lease(offset: u64) -> Lease {
         Lease {
             topic: TopicId::new(u64::from(u32::MAX)),
@@ -184,17 +144,15 @@ mod tests {
 
     #[test]
     fn lease_page_round_trip() {
-        let mut queue = queue();
-        queue.leases.insert(positions_per_page() + 3, lease(5));
+        let leases = BTreeMap::from([(positions_per_page() + 3, lease(5))]);
 
-        assert_eq!(decode_row::<LeasePage>(&encode_lease_page(&queue, 1).unwrap()), Ok(vec![(3, lease(5))]));
-        assert_eq!(encode_lease_page(&queue, 0), None);
+        assert_eq!(decode_row::<LeasePage>(&encode_lease_page(&leases, 1).unwrap()), Ok(vec![(3, lease(5))]));
+        assert_eq!(encode_lease_page(&leases, 0), None);
     }
 
     #[test]
     fn full_lease_page_fits_in_a_row() {
-        let mut queue = queue();
-        queue.leases.extend((0..positions_per_page()).map(|p| (p, lease(u64::MAX - p))));
-        assert!(encode_lease_page(&queue, 0).unwrap().len() <= 64 << 10);
+        let leases = (0..positions_per_page()).map(|p| (p, lease(u64::MAX - p))).collect();
+        assert!(encode_lease_page(&leases, 0).unwrap().len() <= 64 << 10);
     }
 }

@@ -6,12 +6,9 @@
 
 use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
-use crate::vhost::UnroutedKey;
-use crate::vhost::{KeyIndex, LatestEntry, MessageIdRecord, MessageIds, Topic};
-use quorate_topology::TopicConfig;
-use quorate_types::{Selector, TopicId, TopicName, simulation};
+use crate::vhost::{KeyIndex, LatestEntry, MessageIdRecord, MessageIds};
+use quorate_types::{Selector, simulation};
 use serde::{Deserialize, Serialize};
-use std::ops::Range;
 
 /// Offsets per page of the key index. In the worst case each has an index entry of up to 23 bytes, so the row stays
 /// within 64 KiB. A publish rewrites the pages of its own offsets and of the messages that it supersedes.
@@ -49,54 +46,6 @@ pub(crate) struct IdPage {
     pub(crate) ids: Vec<MessageIdRecord>,
 }
 
-/// The fields of a [`Topic`] that its row stores. They are documented there.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct TopicRow {
-    name: TopicName,
-    config: TopicConfig,
-    next_offset: u64,
-    skipped_offsets: Vec<Range<u64>>,
-    appended_bytes: u64,
-    unrouted: u64,
-    unrouted_keys: Vec<UnroutedKey>,
-    retained_from: u64,
-    is_deleted: bool,
-    /// The number of the next message id, and the lowest number whose id still detects duplicates.
-    message_ids: (u64, u64),
-}
-
-pub(crate) fn encode(topic: &Topic) -> Vec<u8> {
-    encode_row(&TopicRow {
-        name: topic.name.clone(),
-        config: topic.config.clone(),
-        retained_from: topic.retained_from,
-        next_offset: topic.next_offset,
-        skipped_offsets: topic.skipped_offsets.clone(),
-        appended_bytes: topic.appended_bytes,
-        unrouted: topic.unrouted,
-        unrouted_keys: topic.unrouted_keys.clone(),
-        is_deleted: topic.is_deleted,
-        message_ids: topic.message_ids.numbers(),
-    })
-}
-
-pub(crate) fn decode(id: TopicId, bytes: &[u8]) -> Result<Topic, DecodeError> {
-    let row: TopicRow = decode_row(bytes)?;
-    let (next_id, valid_from) = row.message_ids;
-    check_counters(&[row.next_offset, row.appended_bytes, row.unrouted, next_id, valid_from])?;
-    Ok(Topic {
-        next_offset: row.next_offset,
-        skipped_offsets: row.skipped_offsets,
-        appended_bytes: row.appended_bytes,
-        unrouted: row.unrouted,
-        unrouted_keys: row.unrouted_keys,
-        retained_from: row.retained_from.min(row.next_offset),
-        is_deleted: row.is_deleted,
-        message_ids: MessageIds::with_numbers(row.message_ids),
-        ..Topic::new(id, row.name, row.config)
-    })
-}
-
 /// Encodes the page of the key index with this number; `None` if it is empty.
 pub(crate) fn encode_key_page(index: &KeyIndex, page: u64) -> Option<Vec<u8>> {
     let begin = page.checked_mul(offsets_per_page())?;
@@ -125,22 +74,6 @@ mod tests {
     use crate::message::options::KeyHash;
     use quorate_types::message::Header;
     use quorate_types::{Filter, FilterKind, HeaderMatch, LogId, MatchRule, Millis};
-
-    #[test]
-    fn topic_round_trip() {
-        let config = TopicConfig {
-            retention_bytes: Some(9),
-            alternate_topic: TopicName::parse("rest").ok(),
-            ..TopicConfig::default()
-        };
-        let mut topic = Topic::new(TopicId::new(4), TopicName::parse("orders").unwrap(), config);
-        (topic.next_offset, topic.appended_bytes, topic.unrouted) = (1 << 40, 2, 3);
-        topic.message_ids = MessageIds::with_numbers((1 << 41, 9));
-        for is_deleted in [false, true] {
-            topic.is_deleted = is_deleted;
-            assert_eq!(decode(topic.id, &encode(&topic)), Ok(topic.clone()));
-        }
-    }
 
     #[test]
     fn binding_round_trip() {

@@ -10,12 +10,12 @@
 //! reopened: that needs a revision above `r`, which was never issued. A request that is delayed, retried or abandoned
 //! by a crashed node causes at most a refusal, because a later revision supersedes it.
 
-use super::VhostState;
+use super::{Queue, Topic, VhostState};
 use crate::context::Context;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, OpError, refuse_if};
 use crate::rows::RowKey;
-use quorate_topology::{Lifetime, STANDARD_EXCHANGES};
+use quorate_topology::STANDARD_EXCHANGES;
 use serde::{Deserialize, Serialize};
 
 /// Whether a virtual host accepts new topics and queues.
@@ -101,16 +101,13 @@ impl VhostState {
     }
 
     pub(crate) fn holds_messages(&self) -> bool {
-        self.topics.values().any(|topic| !topic.blocks.is_empty())
+        self.topics.values().any(Topic::holds_messages)
     }
 
     /// Tells a working virtual host whose consumers keep up from a new one. Queues that end with their clients do not
     /// count, because idle workers use them to greet each other.
     pub(crate) fn has_processed_messages(&self) -> bool {
-        self.live_queues().any(|queue| {
-            let Lifetime { owner, delete_when_unused, .. } = queue.config.lifetime;
-            queue.counters.acked > 0 && owner.is_none() && !delete_when_unused
-        })
+        self.live_queues().any(Queue::has_done_lasting_work)
     }
 
     /// Refuses to create a topic or queue if the virtual host is closed.

@@ -2,12 +2,11 @@
 //!
 //! They have rows of their own, because the row of a topic or queue is written again after every message.
 
-use super::VhostState;
 use crate::codec::encode_row;
 use crate::context::Context;
-use crate::op_error::{Entity, Limit, refuse_if};
+use crate::op_error::{Limit, refuse_if};
 use crate::rows::{self, LoadError, RowKey};
-use quorate_topology::{Declaration, Settings, stream_topic};
+use quorate_topology::{Declaration, Settings};
 use quorate_types::{Limits, QueueId, TopicId};
 use std::collections::BTreeMap;
 
@@ -32,7 +31,7 @@ pub(crate) struct DeclarationStore {
 }
 
 impl ObjectId {
-    fn row_key(self) -> RowKey {
+    pub(super) fn row_key(self) -> RowKey {
         match self {
             Self::Topic(id) => RowKey::TopicDeclaration(id),
             Self::Queue(id) => RowKey::QueueDeclaration(id),
@@ -105,57 +104,21 @@ impl DeclarationStore {
     pub(super) fn row_keys(&self) -> impl Iterator<Item = RowKey> {
         self.by_object.keys().map(|object| object.row_key())
     }
-}
 
-impl VhostState {
-    /// The declaration of a topic, or of the stream that it stores. `None` if the topic does not exist.
-    pub fn topic_declaration(&self, name: &str) -> Option<&Declaration> {
-        Some(self.declarations.get(ObjectId::Topic(self.topic_names.get(name)?)))
+    /// The topics and queues that have a declaration.
+    pub(super) fn objects(&self) -> impl Iterator<Item = ObjectId> {
+        self.by_object.keys().copied()
     }
 
-    /// The declaration of a queue. `None` if the queue does not exist.
-    pub fn queue_declaration(&self, name: &str) -> Option<&Declaration> {
-        Some(self.declarations.get(ObjectId::Queue(*self.queue_names.get(name)?)))
-    }
-
-    /// The name of a queue also finds a stream.
-    pub(crate) fn find_object(&self, object: &Entity) -> Option<ObjectId> {
-        match object {
-            Entity::Topic(name) => self.topic_names.get(name.as_str()).map(ObjectId::Topic),
-            Entity::Queue(name) => self.queue_names.get(name).copied().map(ObjectId::Queue).or_else(|| {
-                self.find_object(&Entity::Topic(stream_topic(name)?))
-                    .filter(|id| self.declarations.get(*id).is_stream())
-            }),
-        }
-    }
-
-    /// Loads the declaration of a topic or queue whose own row is loaded already.
-    pub(super) fn load_declaration(&mut self, object: ObjectId, bytes: &[u8]) -> Result<(), LoadError> {
+    /// Loads the declaration of a topic or queue.
+    pub(super) fn load(&mut self, object: ObjectId, bytes: &[u8]) -> Result<(), LoadError> {
         let key = object.row_key();
-        refuse_if!(!self.is_live(object), LoadError::dangling(key));
-
         let declaration: Declaration = rows::decode(key, bytes)?;
         let is_valid = declaration != NO_DECLARATION
             && declaration.current.annotation_bytes() <= Settings::ANNOTATION_BYTES_MAX;
         refuse_if!(!is_valid, LoadError::contradiction(key));
 
-        self.declarations.insert(object, declaration);
+        self.insert(object, declaration);
         Ok(())
-    }
-
-    /// The deleted topics and queues that still have a declaration. There must be none.
-    pub(super) fn dangling_declarations(&self) -> impl Iterator<Item = ObjectId> {
-        self.declarations.by_object.keys().copied().filter(|object| !self.is_live(*object))
-    }
-
-    /// Whether the topic or queue exists and is not deleted.
-    fn is_live(&self, object: ObjectId) -> bool {
-        match object {
-            ObjectId::Topic(id) => self
-                .topics
-                .get(&id)
-                .is_some_and(|topic| self.topic_names.get(topic.name.as_str()) == Some(id)),
-            ObjectId::Queue(id) => self.queues.get(&id).is_some_and(|queue| !queue.deleting),
-        }
     }
 }

@@ -4,6 +4,7 @@ use crate::context::Context;
 use crate::op::applied::Effect;
 use crate::paged::{Fields, Ranks, Record, Table, Totals};
 use crate::rows::RowKey;
+use crate::source_entry::SourceEntry;
 use crate::vhost::VhostState;
 use std::ops::Range;
 
@@ -15,7 +16,7 @@ const MOVABLE_MESSAGES_MAX: u64 = 64;
 const TINY_BYTES_MAX: u32 = 8 << 10;
 
 /// The order of the entries that are worth moving.
-pub(crate) const BY_MOVABLE: usize = 0;
+const BY_MOVABLE: usize = 0;
 /// The total that counts the entries that are worth moving.
 const MOVABLE: usize = 0;
 
@@ -92,6 +93,46 @@ impl VhostState {
     /// Indexes of the log entries whose payloads are still needed, in ascending order.
     pub(crate) fn live_blocks(&self) -> Vec<u64> {
         self.entries.iter().map(|(index, _)| index).collect()
+    }
+
+    /// The oldest log entries from index `from` on that are worth moving, with their blocks. Stops once they reach
+    /// `bytes_max` or `blocks_max`, but returns at least two entries, or none. The copy of a single entry would be just as
+    /// small, so the leader would copy it forever.
+    pub fn entries_to_move(&self, from: u64, bytes_max: u64, blocks_max: u64) -> Vec<SourceEntry> {
+        let mut indexes = Vec::new();
+        let mut bytes = 0;
+        let mut blocks = 0;
+
+        for (index, entry) in self.entries.ranked_in(BY_MOVABLE, from) {
+            if indexes.len() >= 2 && (bytes >= bytes_max || blocks >= blocks_max) {
+                break;
+            }
+            indexes.push(index);
+            bytes += u64::from(entry.bytes);
+            blocks += entry.blocks;
+        }
+
+        let entries = self.source_entries(&indexes);
+        if entries.len() >= 2 { entries } else { Vec::new() }
+    }
+
+    /// Finds the blocks in these log entries, whose indexes must be ascending. Leaves out entries without blocks.
+    pub(crate) fn source_entries(&self, indexes: &[u64]) -> Vec<SourceEntry> {
+        let Some((first, last)) = indexes.first().zip(indexes.last()) else { return Vec::new() };
+        let mut entries: Vec<SourceEntry> = indexes.iter().map(|index| SourceEntry::new(*index)).collect();
+
+        for topic in self.topics.values() {
+            for (offset, block) in topic.blocks().candidates(*first..last.saturating_add(1)) {
+                if (*first..=*last).contains(&block.index)
+                    && let Ok(found) = indexes.binary_search(&block.index)
+                {
+                    entries[found].add(topic.id(), offset, block.into_owned());
+                }
+            }
+        }
+
+        entries.retain(|entry| !entry.is_empty());
+        entries
     }
 
     /// Records the blocks that this entry has added and removed. Emits [`Effect::DropBlock`] for each log entry that no

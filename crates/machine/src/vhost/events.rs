@@ -12,17 +12,17 @@ impl ReadyRun {
 
 impl Queue {
     pub(crate) fn report(&self, run: &ReadyRun, kind: EventKind, ctx: &mut Context) {
-        ctx.report(Place::Queue(self.id, self.name.clone()), run.first_message(), run.count, kind);
+        ctx.report(Place::Queue(self.id(), self.name().clone()), run.first_message(), run.count, kind);
     }
 }
 
 impl Topic {
     pub(crate) fn message_at(&self, offset: u64) -> MessageRef {
-        MessageRef { topic: self.id, offset }
+        MessageRef { topic: self.id(), offset }
     }
 
     pub(crate) fn report(&self, first: MessageRef, count: u64, kind: EventKind, ctx: &mut Context) {
-        ctx.report(Place::Topic(self.id, self.name.clone()), first, count, kind);
+        ctx.report(Place::Topic(self.id(), self.name().clone()), first, count, kind);
     }
 }
 
@@ -38,7 +38,7 @@ pub(crate) enum Source {
 impl Source {
     /// Must be called before the topic assigns the offsets.
     pub(super) fn report_arrival(self, topic: &Topic, count: u64, ctx: &mut Context) {
-        let arrived = topic.message_at(topic.next_offset);
+        let arrived = topic.message_at(topic.next_offset());
 
         match self {
             Self::Client(fragment) => {

@@ -21,7 +21,7 @@ impl VhostState {
             consumer.suspended_after = after;
             queue.update_credit_of(consumer);
             ctx.touch(consumer.row_key());
-            ctx.touch_queue(queue.id);
+            ctx.touch_queue(queue.id());
         }
     }
 
@@ -41,18 +41,17 @@ impl VhostState {
             }
 
             if let Some(queue) = self.queues.get_mut(&consumer.queue) {
-                queue.remove_consumer(consumer, ctx.now);
+                queue.close_consumer(consumer, ctx.now);
                 if departure == Departure::Lost {
                     queue.await_consumer(
-                        self.declarations.get(ObjectId::Queue(queue.id)).is_durable(),
+                        self.declarations.get(ObjectId::Queue(queue.id())).is_durable(),
                         ctx.now,
                     );
                 }
-                queue.closed_consumers.insert(id);
                 self.lifetimes.update(queue);
                 self.mqtt.wills.start_delay(queue, true, ctx);
                 // Another consumer may now be granted the ready messages.
-                ctx.touch_queue(queue.id);
+                ctx.touch_queue(queue.id());
             }
 
             consumer.is_closed = true;
@@ -84,14 +83,12 @@ impl VhostState {
         let queue = consumer.queue;
 
         for run in self.leases_of(id).into_iter().filter(|run| run.granted_before + run.count > written) {
-            let state = self.queues.get_mut(&queue);
-            let Some(part) = state.and_then(|state| state.take_lease(run.position, ctx)).expected() else {
-                continue;
-            };
+            let Some((queue, mut tables)) = self.queue_with_tables(queue).expected() else { break };
+            let Some(part) = queue.take_lease(run.position, ctx).expected() else { continue };
 
             let sent_count = written.saturating_sub(run.granted_before);
-            self.requeue((queue, run.position), &part.lease, sent_count, LeaseEndReason::Detached, ctx);
-            self.restore_credit(queue, &part, ctx);
+            queue.requeue(&part, sent_count, LeaseEndReason::Detached, &mut tables, ctx);
+            queue.restore_credit(&part, tables.consumers, ctx);
         }
 
         self.close_consumers(
@@ -122,7 +119,11 @@ impl VhostState {
 
             number = consumer.id.number;
             match consumer.lease_starts.first() {
-                Some(&position) => self.end_lease(consumer.queue, position, LeaseEndReason::Detached, ctx),
+                Some(&position) => {
+                    if let Some((queue, mut tables)) = self.queue_with_tables(consumer.queue) {
+                        queue.end_lease(position, LeaseEndReason::Detached, &mut tables, ctx);
+                    }
+                }
                 None => self.detach(consumer.id, u64::MAX, ctx),
             }
         }

@@ -9,23 +9,29 @@
 //!
 //! A field described as *derived* is not stored in a row. It is rebuilt from other state when the virtual host is loaded.
 
+mod backup;
 mod check;
 mod closing;
 pub(crate) mod commands;
+mod compaction;
+mod dead_letters;
 mod declarations;
 mod entries;
 mod events;
 mod failed_nodes;
+mod footprint;
 mod gate;
 mod lifetime;
 mod load;
+mod message_ids;
 pub(crate) mod mqtt;
-mod pages;
 mod query;
 mod queue;
 mod routing;
 mod rules;
 mod sets;
+mod steps;
+mod streams;
 mod timers;
 mod topic;
 
@@ -37,30 +43,31 @@ use crate::paged::PagedMap;
 use crate::{Links, VhostConfig};
 pub use check::Violation;
 pub(crate) use closing::Closing;
+pub use compaction::CompactableBlock;
+use compaction::CompactionIndex;
+pub use compaction::sparse::SparseSearch;
 use declarations::DeclarationStore;
 pub(crate) use declarations::ObjectId;
 pub(crate) use entries::RetainedEntry;
 pub(crate) use lifetime::Departure;
-pub use pages::entries_in_row;
-pub use topic::compaction::CompactableBlock;
-use topic::compaction::CompactionIndex;
+pub use load::entries_in_row;
+pub(crate) use steps::Estimate;
 pub(crate) use topic::compaction::key_index::{ClaimedKeys, KeyIndex, LatestEntry};
-pub use topic::compaction::sparse::SparseSearch;
 
 pub(crate) use events::Source;
+pub use footprint::{Footprint, Growth};
 pub(crate) use gate::Removed;
-pub use gate::UnroutedKey;
-#[cfg(test)]
-pub(crate) use lifetime::Abandonment;
 use lifetime::LifetimeIndex;
+pub(crate) use message_ids::{MessageIdRecord, MessageIds};
 use mqtt::MqttState;
-pub(crate) use mqtt::{RetainedMessage, Session, SessionFilter, StoredWill};
-pub use query::peek::{PeekPage, PeekStates, PeekedRun, PeekedState};
+pub(crate) use mqtt::RetainedMessage;
+#[cfg(test)]
+pub(crate) use mqtt::StoredWill;
+pub use query::peek::{PeekPage, PeekStates, PeekedRun, PeekedState, TraceRoute};
 pub use query::queue_state::{QueueProgress, QueueState};
 pub use query::size::{QueueBytes, QueueLength};
 pub use query::stats::{QueueStats, TopicStats, VhostStats};
 pub use query::summary::QueueSummary;
-pub use query::trace::TraceRoute;
 pub use query::view::{
     BackfillView, BindingView, BlockSlice, ConsumerView, MarkView, QueueView, TopicBindingView, TopicView,
 };
@@ -68,34 +75,43 @@ use queue::ConfigCounts;
 pub use queue::Pause;
 pub(crate) use queue::Queue;
 pub use queue::activity::{EventCounts, Loss, QueueActivity};
-pub(crate) use queue::backlog::messages_for_bytes;
-pub use queue::backlog::{Backlog, Unmeasured};
+pub use queue::backlog::Backlog;
 pub(crate) use queue::changes::LeasePart;
 pub(crate) use queue::dead_letter_store::{DeadLetters, DeadRun, Destination, Guarantee, MoveState};
 pub use queue::dead_lettering::DeadLettersView;
+pub(crate) use queue::delivery::attachment::NewConsumer;
 pub(crate) use queue::delivery::consumer::{Consumer, Holding};
 pub(crate) use queue::delivery::requeue::LeaseEndReason;
 pub(crate) use queue::delivery::send_window::SendWindow;
 pub use queue::health::QueueHealth;
+#[cfg(test)]
+pub(crate) use queue::lifetime::Abandonment;
 pub(crate) use queue::mark::{Mark, MarkedOffset};
+pub use queue::measure::Unmeasured;
+use queue::moves::MoveIndex;
 pub use queue::moves::{PendingDeadLetters, PendingRun, Stall};
+pub(crate) use queue::mqtt::{Session, SessionFilter};
+use queue::purge::PurgeProgress;
 pub use queue::purpose::QueuePurpose;
 pub(crate) use queue::run::{DelayedRun, Lease, QueuedRun, ReadyRun};
-pub(crate) use routing::admission::{Admission, Projection, Room};
-#[cfg(test)]
-pub(crate) use routing::backfill::Backfill;
-pub use routing::backfill::Scan;
+pub(crate) use queue::tables::{Consumers, Queues, Tables, Topics};
+pub(crate) use routing::admission::{Admission, Projection};
 pub(crate) use routing::binding_cost::BindingCost;
-#[cfg(test)]
-pub(crate) use routing::copies::{Copies, SharedCopy};
 pub(crate) use routing::estimate::STEPS_PER_CONTENT;
 pub(crate) use routing::messages::{Content, Messages, NewIds};
 pub(crate) use routing::range_set::{MessageRange, NumberedRuns, are_ordered_within, union};
+pub(crate) use routing::room::Room;
 pub(crate) use routing::routing_key_index::Target;
 pub(crate) use routing::{Route, RoutingPlan, STEPS_PER_BINDING, STEPS_PER_ROUTE, TopicRouting};
-pub(crate) use topic::message_ids::{MessageIdRecord, MessageIds};
+#[cfg(test)]
+pub(crate) use topic::backfill::Backfill;
+pub use topic::backfill::Scan;
+#[cfg(test)]
+pub(crate) use topic::copies::{Copies, SharedCopy};
 #[cfg(test)]
 pub(crate) use topic::origin::Origin;
+#[cfg(test)]
+pub(crate) use topic::rows::TopicRow;
 
 pub(crate) use topic::{Binding, Block, BlockPart, RemovedBinding, Topic};
 
@@ -106,51 +122,52 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use timers::TimerTask;
 use topic::names::TopicNames;
+pub use topic::unrouted::UnroutedKey;
 use topic::users::TopicUsers;
 
 /// The state of a virtual host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VhostState {
     /// All topics, including deleted ones that still have unsettled messages.
-    pub(crate) topics: BTreeMap<TopicId, Topic>,
-    pub(crate) topic_names: TopicNames,
-    pub(crate) last_topic_id: u64,
+    topics: BTreeMap<TopicId, Topic>,
+    topic_names: TopicNames,
+    last_topic_id: u64,
     /// All queues, including deleted ones that are still being emptied.
-    pub(crate) queues: BoxedMap<QueueId, Queue>,
-    pub(crate) queue_names: BTreeMap<QueueName, QueueId>,
-    pub(crate) last_queue_id: u64,
+    queues: BoxedMap<QueueId, Queue>,
+    queue_names: BTreeMap<QueueName, QueueId>,
+    last_queue_id: u64,
     /// The highest binding number assigned so far. The versions of backfills, and the numbers of MQTT filters and wills,
     /// are taken from the same counter.
-    pub(crate) last_binding: u64,
+    last_binding: u64,
     /// First position of a new queue. It is higher than all positions of deleted queues, so that a late ack for
     /// one of those cannot match a message of a new queue with the same name.
-    pub(crate) first_position: u64,
+    first_position: u64,
     /// First offset of a new topic. The lost history before this timeline may have had a topic with its name.
-    pub(crate) first_offset: u64,
-    pub(crate) consumers: BTreeMap<ConsumerId, Consumer>,
-    pub(crate) declarations: DeclarationStore,
-    pub(crate) config: Arc<VhostConfig>,
-    pub(crate) links: Arc<Links>,
-    pub(crate) mqtt: MqttState,
-    pub(crate) closing: Closing,
+    first_offset: u64,
+    consumers: BTreeMap<ConsumerId, Consumer>,
+    declarations: DeclarationStore,
+    config: Arc<VhostConfig>,
+    links: Arc<Links>,
+    mqtt: MqttState,
+    closing: Closing,
     /// The copies that have ended since the virtual host was created or restored.
-    pub(crate) removals: Removals,
+    removals: Removals,
     /// The restore that created this virtual host or is still filling it.
-    pub(crate) restoring: Option<RestoreProgress>,
+    restoring: Option<RestoreProgress>,
     /// The log entries that topic blocks refer to, by index.
-    pub(crate) entries: PagedMap<RetainedEntry>,
+    entries: PagedMap<RetainedEntry>,
     /// Topics that keep the newest message of each key. Derived.
     compacted_topics: BTreeSet<TopicId>,
     /// Log entries that are worth compacting. Derived.
     compaction: CompactionIndex,
     /// The topics that use each alternate topic, which need not exist. Derived.
-    pub(crate) alternate_users: TopicUsers<TopicId>,
+    alternate_users: TopicUsers<TopicId>,
     /// Queues that had delayed messages at the end of the last entry. Derived.
-    pub(crate) queues_with_delays: BTreeSet<QueueId>,
+    queues_with_delays: BTreeSet<QueueId>,
     /// Queues whose dead letters were at their limit at the end of the last entry. Derived.
     at_dead_letter_limit: BTreeSet<QueueId>,
     /// The queues whose dead letters await their move, and the queues that they wait for. Derived.
-    moves: queue::moves::MoveIndex,
+    moves: MoveIndex,
     /// Queues that are so far over their limit that no topic delays further messages for them. Derived.
     overfull: BTreeSet<QueueId>,
     /// Queues that had unmeasured messages at the end of the last entry. Derived.
@@ -164,9 +181,9 @@ pub struct VhostState {
     replays: BTreeSet<(QueueId, TopicId)>,
     /// Number of queues that can refuse publishes, that count bytes, and the users of each dead-letter topic.
     /// Derived.
-    pub(crate) config_counts: ConfigCounts,
+    config_counts: ConfigCounts,
     /// The owners of queues, and the times at which queues are deleted. Derived.
-    pub(crate) lifetimes: LifetimeIndex,
+    lifetimes: LifetimeIndex,
     /// Timer tasks, ordered by when they are due. Derived.
     timers: TimerQueue<TimerTask>,
 }
@@ -191,6 +208,19 @@ impl VhostState {
         queue.ok_or_else(|| OpError::QueueNotFound(name.clone()))
     }
 
+    /// A queue, and the tables that it needs for ending leases and removing messages.
+    fn queue_with_tables(&mut self, id: QueueId) -> Option<(&mut Queue, Tables<'_>)> {
+        let tables = Tables {
+            topics: &mut self.topics,
+            consumers: &mut self.consumers,
+            ending_sessions: &self.ending_sessions,
+            lifetimes: &mut self.lifetimes,
+            moves: &mut self.moves,
+        };
+
+        Some((self.queues.get_mut(&id)?, tables))
+    }
+
     /// The topic that an operation names.
     pub(crate) fn named_topic(&self, name: &str) -> Result<&Topic, OpError> {
         self.find_topic(name).ok_or_else(|| OpError::TopicNotFound(name.to_owned()))
@@ -208,7 +238,7 @@ impl VhostState {
 
     /// The queues that are not deleted, in order of creation.
     fn live_queues(&self) -> impl Iterator<Item = &Queue> {
-        self.queues.values().filter(|queue| !queue.deleting)
+        self.queues.values().filter(|queue| !queue.is_deleting())
     }
 
     /// The topics that clients can name.
@@ -230,25 +260,14 @@ impl VhostState {
         }
 
         for id in std::mem::take(&mut ctx.changed_queues) {
-            if self.queues.get(&id).is_some_and(|queue| queue.config.backlog.is_set()) {
-                self.update_queue(id, ctx);
+            if let Some((queue, mut tables)) = self.queue_with_tables(id)
+                && queue.config().backlog.is_set()
+            {
+                queue.update(&mut tables, ctx);
             }
             ctx.changed_queues.remove(&id);
             ctx.changed_earlier.insert(id);
         }
-    }
-
-    /// Expires messages, enforces the backlog limit and grants leases.
-    fn update_queue(&mut self, id: QueueId, ctx: &mut Context) {
-        self.revoke_out_of_order_leases(id, ctx);
-        self.expire_messages(id, ctx);
-
-        // If only waiting messages count towards the limit, the consumers get theirs first.
-        if self.queues.get(&id).is_some_and(|s| s.config.backlog.excludes_leased && s.excess().is_some()) {
-            self.grant(id, ctx);
-        }
-        self.enforce_backlog_limit(id, ctx);
-        self.grant(id, ctx);
     }
 
     /// Runs at the end of every log entry. Deletes the queues whose lifetime has ended. In the queues
@@ -268,15 +287,9 @@ impl VhostState {
         let mut changed = std::mem::take(&mut ctx.changed_queues);
         changed.append(&mut ctx.changed_earlier);
         for id in changed {
-            self.update_queue(id, ctx);
-
-            debug_assert!(self.queues.get(&id).is_none_or(|s| s.counters.is_conserved()));
-            if let Some(queue) = self.queues.get_mut(&id) {
-                queue.dead_letters.resume_retries();
-                queue.track_overshoot();
-                queue.record_activity(ctx.now);
-                queue.shrink_if_idle();
-                if !queue.deleting && queue.expires_after().is_some() != queue.expires_at.is_some() {
+            if let Some((queue, mut tables)) = self.queue_with_tables(id) {
+                queue.finish_entry(&mut tables, ctx);
+                if queue.needs_renewal() {
                     self.renew(id, ctx);
                 }
             }

@@ -1,9 +1,9 @@
-//! The rules of a virtual host that bind every protocol: its settings, its limit on queues, and its internal objects.
+//! The rules of a virtual host that bind every protocol: its settings and links, its limit on queues, and its internal objects.
 
 use crate::config::vhost::policy_key;
 use crate::{
-    Answer, DEFAULT_EXCHANGE, Declare, Entity, Invalid, KeyHash, Limit, LoadError, OpError, Reply, Verdict,
-    VhostConfig, VhostOp, VhostProperties, VhostSetting, VhostState,
+    Answer, DEFAULT_EXCHANGE, Declare, Entity, Invalid, KeyHash, Limit, LinkChange, Links, LoadError,
+    OpError, Reply, Verdict, VhostConfig, VhostOp, VhostProperties, VhostSetting, VhostState,
 };
 use quorate_topology::{LINK_QUEUE_PREFIX, Policy, QueueType, is_link_queue, is_standard_exchange};
 use std::ops::Bound::{Included, Unbounded};
@@ -31,6 +31,20 @@ impl VhostState {
     /// The settings of the virtual host. A change replaces the allocation, so [`Arc::ptr_eq`] detects it.
     pub fn vhost_config(&self) -> &Arc<VhostConfig> {
         &self.config
+    }
+
+    /// The links of the virtual host. A change replaces a shared allocation, so [`Arc::ptr_eq`] with a clone detects it.
+    pub fn links(&self) -> &Arc<Links> {
+        &self.links
+    }
+
+    pub(crate) fn change_link(&mut self, change: &LinkChange, ctx: &mut Context) -> Reply {
+        self.links.change(change, ctx)
+    }
+
+    /// See [`Links::pause_all`].
+    pub(crate) fn pause_links(&mut self) {
+        self.links.pause_all();
     }
 
     pub(crate) fn configure_vhost(&mut self, settings: &[VhostSetting], ctx: &mut Context) -> Reply {
@@ -114,7 +128,9 @@ impl VhostState {
             | VhostOp::Bind { queue, .. }
             | VhostOp::Unbind { queue, .. }
             | VhostOp::Seek { queue, .. } => queue,
-            VhostOp::Attach { queue, .. } if self.find_queue(queue.as_str())?.mqtt.is_some() => queue,
+            VhostOp::Attach { queue, .. } if self.find_queue(queue.as_str())?.mqtt_session().is_some() => {
+                queue
+            }
             VhostOp::MakePassive { consumer } => self.session_queue_of(*consumer)?,
             VhostOp::Settle { consumer, settlements }
                 if settlements.iter().any(|settlement| {
@@ -132,7 +148,7 @@ impl VhostState {
     fn session_queue_of(&self, consumer: ConsumerId) -> Option<&QueueName> {
         let queue = self.queues.get(&self.consumers.get(&consumer)?.queue)?;
 
-        queue.mqtt.is_some().then_some(&queue.name)
+        queue.mqtt_session().is_some().then_some(queue.name())
     }
 
     pub(super) fn properties_row(&self) -> Option<Vec<u8>> {

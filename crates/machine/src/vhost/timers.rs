@@ -6,13 +6,9 @@
 //! million messages in ten thousand blocks costs about ten thousand transitions, not ten million.
 
 use super::Target;
-use super::queue::delivery::requeue::LeaseEndReason;
 use super::sets::set_member;
-use super::{Queue, Topic, VhostState};
+use super::{PurgeProgress, Queue, Topic, VhostState};
 use crate::context::Context;
-use crate::message::cause::Cause;
-use crate::vhost::{MoveState, Removed};
-use quorate_types::simulation;
 use quorate_types::{Millis, QueueId, SessionId, TopicId};
 
 /// A task in the virtual host's timer queue. A task that runs out of budget stays due, so the next tick continues it.
@@ -63,11 +59,9 @@ impl VhostState {
             TimerTask::RequeueSessionLeases(session) => self.requeue_session_leases(session, ctx),
             TimerTask::Purge(id) => self.continue_purge(id, ctx),
             TimerTask::Timeouts(id) => {
-                self.continue_grants(id, ctx);
-                self.expire_leases(id, ctx);
-                self.end_delays(id, ctx);
-                self.expire_messages(id, ctx);
-                self.expire_dead_letters(id, ctx);
+                if let Some((queue, mut tables)) = self.queue_with_tables(id) {
+                    queue.handle_timeouts(&mut tables, ctx);
+                }
             }
             TimerTask::Retention(id) => {
                 self.trim_stream(id, ctx);
@@ -75,11 +69,17 @@ impl VhostState {
             }
             TimerTask::Backfill(topic, queue) => self.advance_backfill((topic, queue), ctx),
             TimerTask::ExpireMessageIds(id) => self.expire_message_ids(id, ctx),
-            TimerTask::ExpireKeys(id) => self.expire_keys(id, ctx),
+            TimerTask::ExpireKeys(id) => {
+                if let Some(topic) = self.topics.get_mut(&id) {
+                    topic.expire_keys(ctx);
+                }
+            }
             TimerTask::ExpireRetained => self.expire_retained(ctx),
             TimerTask::Evict(id) => {
                 ctx.spend();
-                self.enforce_backlog_limit(id, ctx);
+                if let Some((queue, mut tables)) = self.queue_with_tables(id) {
+                    queue.enforce_backlog_limit(&mut tables, ctx);
+                }
             }
         }
     }
@@ -94,9 +94,7 @@ impl VhostState {
                 IMMEDIATELY.filter(|_| self.ending_sessions.contains(&session))
             }
             TimerTask::Purge(id) => queue(id).filter(|s| s.needs_purge()).and(IMMEDIATELY),
-            TimerTask::Timeouts(id) => queue(id).filter(|s| !s.deleting).and_then(|queue| {
-                self.excess_dead_letters(queue).and(IMMEDIATELY).or_else(|| queue.next_timeout())
-            }),
+            TimerTask::Timeouts(id) => queue(id).and_then(|queue| queue.next_timeout(&self.topics)),
             TimerTask::Evict(id) => queue(id).and_then(Queue::excess).and(IMMEDIATELY),
             TimerTask::Retention(id) => {
                 let pruning =
@@ -134,15 +132,15 @@ impl VhostState {
         }
 
         let queue = self.queues.get(&id);
-        let has_delays = queue.is_some_and(|s| !s.delayed.is_empty());
+        let has_delays = queue.is_some_and(|s| s.counters().delayed > 0);
         set_member(&mut self.queues_with_delays, id, has_delays);
 
-        let is_full = queue.is_some_and(|s| !s.deleting && s.dead_letters_are_full());
+        let is_full = queue.is_some_and(|s| !s.is_deleting() && s.dead_letters_are_full());
         set_member(&mut self.at_dead_letter_limit, id, is_full);
 
         set_member(&mut self.overfull, id, queue.is_some_and(Queue::is_overfull));
         self.moves.update(id, queue);
-        let has_unmeasured = queue.is_some_and(|s| s.unmeasured_from.is_some());
+        let has_unmeasured = queue.is_some_and(Queue::has_unmeasured);
         set_member(&mut self.with_unmeasured, id, has_unmeasured);
     }
 
@@ -153,89 +151,12 @@ impl VhostState {
         set_member(&mut self.compacted_topics, id, self.topics.get(&id).is_some_and(Topic::is_compacted));
     }
 
-    fn expire_leases(&mut self, id: QueueId, ctx: &mut Context) {
-        while let Some(queue) = self.queues.get(&id)
-            && let Some(position) = queue.next_lease_end().and_then(|end| end.if_due(ctx.now))
-            && ctx.spend()
-        {
-            simulation::reached("lease timed out");
-            self.end_lease(id, position, LeaseEndReason::TimedOut, ctx);
-        }
-    }
-
-    /// Drops ready and delayed messages below the purge position, and after a seek the leased ones too. Drops all
-    /// messages of a deleted queue, and then removes it.
+    /// Continues the purge of a queue, and removes a deleted queue once it is empty.
     fn continue_purge(&mut self, id: QueueId, ctx: &mut Context) {
-        let mut may_continue = true;
-        while may_continue && let Some(queue) = self.queues.get_mut(&id) {
-            let purge_end = queue.purge_end(false);
-            let ready = queue.first_purgeable().filter(|p| *p < purge_end);
-            let delayed = queue.delayed.first_key().filter(|p| *p < purge_end);
-            let takes_leases = queue.deleting || queue.leases_revoked;
-            let leased = queue.leases.keys().next().copied().filter(|_| takes_leases);
-            may_continue = if let Some(position) = ready {
-                self.purge_ready(id, position, purge_end - position, ctx)
-            } else if let Some(position) = delayed {
-                self.purge_lease_or_delayed(id, position, purge_end - position, ctx)
-            } else if let Some(position) = leased {
-                self.purge_lease_or_delayed(id, position, u64::MAX, ctx)
-            } else if queue.deleting && queue.dead_letters.has_pending() {
-                false
-            } else if queue.deleting
-                && let Some((number, dead_run)) = queue.dead_letters.next_in(0, u64::MAX)
-            {
-                let count = dead_run.run.count;
-                self.drop_dead_letters(id, (number, count), Cause::QueueDeleted, ctx) == count
-            } else {
-                (queue.purge_below, queue.leases_revoked) = (0, false);
-                ctx.touch_queue(id);
-                if queue.deleting {
-                    self.queues.remove(&id);
-                }
-                return;
-            };
-        }
-    }
+        let Some((queue, mut tables)) = self.queue_with_tables(id) else { return };
 
-    /// Purges up to `count` messages of the ready run at `position`, within the entry's budget. Returns `false` if
-    /// some remain, or if no ready run starts at `position`.
-    fn purge_ready(&mut self, id: QueueId, position: u64, count: u64, ctx: &mut Context) -> bool {
-        let run = self.queues.get(&id).and_then(|s| s.ready.get(position)).map(|run| *run);
-        let Some(run) = run.filter(|_| ctx.spend()) else { return false };
-        let count = count.min(run.count);
-        let purged = self
-            .topics
-            .get(&run.topic)
-            .map_or(count, |topic| topic.count_within_budget(run.offset, count, ctx));
-
-        if let Some(removed) = self.take_first((id, position), purged, ctx) {
-            self.purge_run(id, removed, ctx);
-        }
-        purged == count
-    }
-
-    /// Purges up to `count` messages of the lease or delayed run at `position`. Returns `false` if the budget is
-    /// exhausted or no run starts there. Costs one transition, because a consumer's credit or one block bounds the size
-    /// of such a run.
-    fn purge_lease_or_delayed(&mut self, id: QueueId, position: u64, count: u64, ctx: &mut Context) -> bool {
-        if !ctx.spend() {
-            return false;
-        }
-        let Some(removed) = self.take_first((id, position), count, ctx) else { return false };
-        self.purge_run(id, removed, ctx);
-        true
-    }
-
-    /// Removes messages that a purge, a seek or the deletion of their queue covers. A seek turns redriven messages into dead
-    /// letters again, because its replay may not reach them.
-    pub(crate) fn purge_run(&mut self, id: QueueId, removed: Removed<'_>, ctx: &mut Context) {
-        let Some(queue) = self.queues.get(&id) else { return };
-
-        match removed.messages().label.redriven.filter(|_| queue.retains_dead_letters()) {
-            _ if queue.deleting => self.remove(id, removed, Cause::QueueDeleted, ctx),
-            _ if !queue.leases_revoked => self.remove(id, removed, Cause::Purged, ctx),
-            Some(reason) => self.retain_dead_letters(id, removed, reason.into(), MoveState::Kept, ctx),
-            None => self.remove(id, removed, Cause::Sought, ctx),
+        if queue.continue_purge(&mut tables, ctx) == PurgeProgress::Finished && queue.is_deleting() {
+            self.queues.remove(&id);
         }
     }
 

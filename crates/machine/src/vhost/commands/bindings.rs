@@ -8,10 +8,9 @@ use crate::expected::Expected;
 use crate::op::Start;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::rows::RowKey;
-use crate::vhost::{Binding, RemovedBinding, STEPS_PER_BINDING, Topic, VhostState};
+use crate::vhost::{Binding, Target, Topic, VhostState};
 use quorate_topology::Declaration;
-use quorate_types::{QueueId, QueueName, Selector, TopicId, TopicName, simulation};
+use quorate_types::{QueueId, QueueName, Selector, TopicId, TopicName};
 use std::collections::BTreeSet;
 
 impl VhostState {
@@ -27,7 +26,7 @@ impl VhostState {
         ctx: &mut Context,
     ) -> Reply {
         self.queue_id(name)?;
-        self.check_binding_cost(self.unbound_selectors(topic, name, selectors), ctx)?;
+        self.router().check_binding_cost(self.unbound_selectors(topic, name, selectors), ctx)?;
         if create_topic && self.find_topic(topic.as_str()).is_none() {
             Self::check_binding_to_new_topic(topic, selectors, start, ctx)?;
             self.add_topic(topic, &Declaration::NONE, ctx)?;
@@ -48,25 +47,21 @@ impl VhostState {
     ) -> Reply {
         let id = self.queue_id(name)?;
         let new_selectors: BTreeSet<&Selector> = self.unbound_selectors(topic, name, selectors).collect();
-        let count = count_new_bindings(new_selectors.len(), ctx)?;
+        check_binding_count(new_selectors.len(), ctx)?;
         let topic = self.named_topic(topic.as_str())?;
         let Some(from) = self.start_of_binding(topic, name, selectors, start)? else {
             return Ok(Answer::Done);
         };
 
-        let topic_id = topic.id;
+        let topic_id = topic.id();
         let Some((topic, queue)) = self.topics.get_mut(&topic_id).zip(self.queues.get_mut(&id)).expected()
         else {
             return Ok(Answer::Done);
         };
         for selector in new_selectors {
             self.last_binding += 1;
-            topic.bind(id, selector.clone(), Binding { number: self.last_binding, from });
-            ctx.touch(RowKey::Binding(topic_id, id, self.last_binding));
-            ctx.rerouted_topics.insert((topic_id, Some(id)));
+            topic.add_binding(queue, selector.clone(), Binding { number: self.last_binding, from }, ctx);
         }
-        queue.topics.insert(topic_id);
-        queue.binding_count += count;
 
         self.start_backfill((topic_id, id), from, ctx);
         Ok(Answer::Done)
@@ -80,13 +75,13 @@ impl VhostState {
         selectors: &[Selector],
         start: Start,
     ) -> Result<Option<u64>, OpError> {
-        if self.unbound_selectors(&topic.name, name, selectors).next().is_none() {
+        if self.unbound_selectors(topic.name(), name, selectors).next().is_none() {
             return Ok(None);
         }
 
         let queue = self.queue_names.get(name);
-        if start != Start::Latest && queue.is_some_and(|id| topic.bindings.contains_key(id)) {
-            return Err(OpError::AlreadyBound { queue: name.clone(), topic: topic.name.clone() });
+        if start != Start::Latest && queue.is_some_and(|id| topic.is_bound_to(*id)) {
+            return Err(OpError::AlreadyBound { queue: name.clone(), topic: topic.name().clone() });
         }
 
         match start {
@@ -105,9 +100,10 @@ impl VhostState {
         selectors: &'a [Selector],
     ) -> impl Iterator<Item = &'a Selector> {
         let ends = self.find_topic(topic.as_str()).zip(self.queue_names.get(queue));
-        let bound = ends.and_then(|(topic, id)| topic.bindings.get(id));
 
-        selectors.iter().filter(move |selector| bound.is_none_or(|bound| !bound.contains_key(*selector)))
+        selectors.iter().filter(move |selector| {
+            ends.is_none_or(|(topic, id)| !topic.has_binding(Target::Queue(*id), selector))
+        })
     }
 
     /// Makes the checks of [`Self::bind`] before the topic is created, so that a refused bind leaves no topic behind.
@@ -117,7 +113,7 @@ impl VhostState {
         start: Start,
         ctx: &Context,
     ) -> Result<(), OpError> {
-        count_new_bindings(selectors.iter().collect::<BTreeSet<_>>().len(), ctx)?;
+        check_binding_count(selectors.iter().collect::<BTreeSet<_>>().len(), ctx)?;
 
         match start {
             Start::Offset(offset @ 1..) => {
@@ -137,52 +133,30 @@ impl VhostState {
     ) -> Reply {
         let id = self.queue_id(queue)?;
         let topic_id = self.topic_id(topic.as_str())?;
-        let binding = self.topics.get_mut(&topic_id).and_then(|topic| topic.unbind(id, selector));
-        let binding = binding.ok_or_else(|| OpError::BindingNotFound {
-            queue: queue.clone(),
-            topic: topic.clone(),
-            selector: Box::new(selector.clone()),
-        })?;
+        let ends = self.topic_and_queue((topic_id, id));
+        if !ends.is_some_and(|(topic, queue)| topic.remove_binding(queue, selector, ctx)) {
+            return Err(OpError::BindingNotFound {
+                queue: queue.clone(),
+                topic: topic.clone(),
+                selector: Box::new(selector.clone()),
+            });
+        }
 
-        self.end_bindings(topic_id, id, [(selector.clone(), binding)], ctx);
+        self.update_backfill((topic_id, id), ctx);
         self.delete_topic_if_unused(topic_id, ctx);
         Ok(Answer::Done)
     }
 
     /// Removes all bindings from a topic to a queue. Returns whether there were any.
     pub(crate) fn unbind_all(&mut self, topic: TopicId, queue: QueueId, ctx: &mut Context) -> bool {
-        let removed = self.topics.get_mut(&topic).map(|state| state.unbind_all(queue));
-        let Some(removed) = removed.filter(|removed| !removed.is_empty()) else { return false };
+        let pair = (topic, queue);
+        let was_bound =
+            self.topic_and_queue(pair).is_some_and(|(topic, queue)| topic.remove_bindings(queue, ctx));
 
-        ctx.count_steps(removed.len() as u64 * STEPS_PER_BINDING);
-        self.end_bindings(topic, queue, removed, ctx);
-        true
-    }
-
-    /// Ends bindings that were just taken from their topic. A binding that the backfill still needs is kept.
-    fn end_bindings(
-        &mut self,
-        topic_id: TopicId,
-        id: QueueId,
-        bindings: impl IntoIterator<Item = (Selector, Binding)>,
-        ctx: &mut Context,
-    ) {
-        let Some(topic) = self.topics.get_mut(&topic_id).expected() else { return };
-        let Some(queue) = self.queues.get_mut(&id).expected() else { return };
-        let cursor = topic.backfills.get(&id).map_or(topic.next_offset, |backfill| backfill.cursor);
-
-        for (selector, Binding { number, from }) in bindings {
-            let offsets = from.max(cursor)..topic.next_offset;
-            if offsets.is_empty() || simulation::bug_enabled("a removed binding ends at once") {
-                queue.forget_binding(ctx);
-            } else {
-                topic.removed_bindings.insert((id, number), RemovedBinding { selector, offsets });
-            }
-            ctx.touch(RowKey::Binding(topic_id, id, number));
-            ctx.rerouted_topics.insert((topic_id, Some(id)));
+        if was_bound {
+            self.update_backfill(pair, ctx);
         }
-
-        self.update_backfill((topic_id, id), ctx);
+        was_bound
     }
 
     /// Binds a topic to another topic, so that new matching messages are forwarded.
@@ -196,8 +170,7 @@ impl VhostState {
         let id = self.topic_id(from.as_str())?;
         let target = self.topic_id(to.as_str())?;
         let source = self.named_topic(from.as_str())?;
-        let bound = source.topic_bindings.get(&target);
-        let is_new = |selector: &&Selector| bound.is_none_or(|bound| !bound.contains_key(*selector));
+        let is_new = |selector: &&Selector| !source.has_binding(Target::Topic(target), selector);
         let new_selectors: BTreeSet<&Selector> = selectors.iter().filter(is_new).collect();
         if new_selectors.is_empty() {
             return Ok(Answer::Done);
@@ -208,15 +181,13 @@ impl VhostState {
             Invalid::ReplayWithHashRouting(from.clone())
         );
 
-        self.check_binding_cost(new_selectors.iter().copied(), ctx)?;
-        count_new_bindings(new_selectors.len(), ctx)?;
+        self.router().check_binding_cost(new_selectors.iter().copied(), ctx)?;
+        check_binding_count(new_selectors.len(), ctx)?;
 
         let Some(source) = self.topics.get_mut(&id).expected() else { return Ok(Answer::Done) };
         for selector in new_selectors {
             self.last_binding += 1;
-            source.bind_topic(target, selector.clone(), self.last_binding);
-            ctx.touch(RowKey::TopicBinding(id, target, self.last_binding));
-            ctx.rerouted_topics.insert((id, None));
+            source.add_topic_binding(target, selector.clone(), self.last_binding, ctx);
         }
 
         self.update_sources(id, target);
@@ -232,14 +203,13 @@ impl VhostState {
         ctx: &mut Context,
     ) -> Reply {
         let (id, target) = (self.topic_id(from.as_str())?, self.topic_id(to.as_str())?);
-        let number = self.topics.get_mut(&id).and_then(|topic| topic.unbind_topic(target, selector));
-        let number = number.ok_or_else(|| OpError::TopicBindingNotFound {
-            from: from.clone(),
-            to: to.clone(),
-            selector: Box::new(selector.clone()),
-        })?;
-        ctx.touch(RowKey::TopicBinding(id, target, number));
-        ctx.rerouted_topics.insert((id, None));
+        if !self.topics.get_mut(&id).is_some_and(|topic| topic.remove_topic_binding(target, selector, ctx)) {
+            return Err(OpError::TopicBindingNotFound {
+                from: from.clone(),
+                to: to.clone(),
+                selector: Box::new(selector.clone()),
+            });
+        }
 
         self.update_sources(id, target);
         self.delete_topic_if_unused(id, ctx);
@@ -250,25 +220,19 @@ impl VhostState {
     pub(super) fn unbind_topic_all(&mut self, from: TopicId, to: TopicId, ctx: &mut Context) {
         let Some(source) = self.topics.get_mut(&from) else { return };
 
-        let removed = source.unbind_topic_all(to);
-        for number in &removed {
-            ctx.touch(RowKey::TopicBinding(from, to, *number));
-            ctx.rerouted_topics.insert((from, None));
-        }
-        ctx.count_steps(removed.len() as u64 * STEPS_PER_BINDING);
-
+        source.remove_topic_bindings(to, ctx);
         self.update_sources(from, to);
     }
 
     /// Updates [`Topic::sources`] after the bindings from one topic to another have changed.
     fn update_sources(&mut self, from: TopicId, to: TopicId) {
-        let is_bound = self.topics.get(&from).is_some_and(|source| source.topic_bindings.contains_key(&to));
+        let is_bound = self.topics.get(&from).is_some_and(|source| source.is_bound_to_topic(to));
         let Some(target) = self.topics.get_mut(&to) else { return };
 
         if is_bound {
-            target.sources.insert(from);
+            target.add_source(from);
         } else {
-            target.sources.remove(&from);
+            target.remove_source(from);
         }
     }
 }
@@ -276,12 +240,12 @@ impl VhostState {
 /// Checks that the way in which a topic routes allows these bindings to a queue.
 pub(super) fn check_binding(topic: &Topic, selectors: &[Selector], start: Start) -> Result<(), Invalid> {
     let replays = start != Start::Latest;
-    refuse_if!(topic.routes_by_name(), Invalid::BindingWithNameRouting(topic.name.clone()));
+    refuse_if!(topic.routes_by_name(), Invalid::BindingWithNameRouting(topic.name().clone()));
     refuse_if!(
         topic.routes_by_hash() && (replays || compares_headers(selectors)),
-        Invalid::ReplayWithHashRouting(topic.name.clone())
+        Invalid::ReplayWithHashRouting(topic.name().clone())
     );
-    refuse_if!(topic.config.has_delays && replays, Invalid::ReplayWithDelays(topic.name.clone()));
+    refuse_if!(topic.config().has_delays && replays, Invalid::ReplayWithDelays(topic.name().clone()));
     Ok(())
 }
 
@@ -290,20 +254,21 @@ fn compares_headers(selectors: &[Selector]) -> bool {
 }
 
 /// Limits the work of one operation. The total is limited by the virtual host's share of memory.
-pub(super) fn count_new_bindings(count: usize, ctx: &Context) -> Result<u32, Limit> {
+pub(super) fn check_binding_count(count: usize, ctx: &Context) -> Result<(), Limit> {
     let max = ctx.limits.bindings_max;
 
-    u32::try_from(count).ok().filter(|count| *count <= max).ok_or(Limit::Bindings { max })
+    refuse_if!(count > max as usize, Limit::Bindings { max });
+    Ok(())
 }
 
 /// The offset at which a new binding or a seek starts.
 pub(super) fn start_offset(topic: &Topic, start: Start) -> Result<u64, OpError> {
     match start {
-        Start::Latest => Ok(topic.next_offset),
-        Start::Offset(offset) if offset > topic.next_offset => {
-            Err(OpError::OffsetBeyondEnd { topic: topic.name.clone(), offset, next: topic.next_offset })
+        Start::Latest => Ok(topic.next_offset()),
+        Start::Offset(offset) if offset > topic.next_offset() => {
+            Err(OpError::OffsetBeyondEnd { topic: topic.name().clone(), offset, next: topic.next_offset() })
         }
         Start::Offset(offset) => Ok(offset.max(topic.first_offset())),
-        Start::Time(time) => Ok(topic.offset_at(time).max(topic.retained_from)),
+        Start::Time(time) => Ok(topic.retained_offset_at(time)),
     }
 }

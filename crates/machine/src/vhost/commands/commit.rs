@@ -8,6 +8,7 @@ use super::settle;
 use crate::PublishView;
 use crate::context::Context;
 use crate::message::options::ShortKey;
+use crate::op::ConsumerMode;
 use crate::op::applied::{Answer, Effect, Reply};
 use crate::op::publishes::Publishes;
 use crate::op::settlement::{Settlement, Verdict};
@@ -142,7 +143,10 @@ impl VhostState {
         let lease_count = |id: ConsumerId| self.consumers.get(&id).map_or(0, |c| c.lease_starts.len() as u64);
         ctx.count_steps(settle::validate(pending.iter().map(|e| (e.settlement, lease_count(e.consumer))))?);
         for one in &pending {
-            let lease_check = self.check_leased(one.consumer, one.queue, one.settlement);
+            let holder = self.queues.get(&one.queue).zip(self.consumers.get(&one.consumer));
+            let lease_check = holder.map_or(Err(one.settlement.first), |(queue, consumer)| {
+                queue.check_leased(consumer, one.settlement)
+            });
             lease_check.map_err(|position| stale_lease(one, position))?;
         }
         // Each range is leased now, but a message that is settled twice would be stale the second time.
@@ -163,20 +167,21 @@ impl VhostState {
         let mut first_requeued: BTreeMap<(QueueId, ShortKey), u64> = BTreeMap::new();
         for pending in settlements {
             let queue = self.queues.get(&pending.queue);
-            let Some(queue) = queue.filter(|s| s.config.kind.has_sticky_keys()) else {
+            let Some(queue) = queue.filter(|s| s.config().kind.has_sticky_keys()) else {
                 continue;
             };
             let Settlement { first, last, attempt, verdict, .. } = *pending.settlement;
-            for begin in self.candidate_leases(pending.consumer, first, last) {
-                let lease = queue.leases.get(&begin).filter(|lease| begin + lease.count > first);
+            let Some(consumer) = self.consumers.get(&pending.consumer) else { continue };
+            for begin in consumer.candidate_leases(first, last) {
+                let lease = queue.lease_at(begin).filter(|lease| begin + lease.count > first);
                 let Some(lease) = lease.filter(|lease| lease.label.key.is_some()) else { continue };
-                let (key, position) = ((queue.id, lease.label.key), begin.max(first));
+                let (key, position) = ((queue.id(), lease.label.key), begin.max(first));
                 if first_requeued.get(&key).is_some_and(|requeued| *requeued < position) {
                     if !verdict.requeues_message() {
                         let queue = pending.name.clone();
                         return Err(OpError::CommitOutOfKeyOrder { queue, position });
                     }
-                } else if verdict.keeps_message(&queue.config, lease.label.attempts_used(attempt)) {
+                } else if verdict.keeps_message(queue.config(), lease.label.attempts_used(attempt)) {
                     first_requeued.insert(key, position);
                 }
             }
@@ -215,8 +220,7 @@ impl VhostState {
     /// The attached consumer with this identity token. A consumer that is being detached is ignored, because it has
     /// lost its leases.
     pub(crate) fn consumer_by_token(&self, queue: QueueId, token: &ConsumerToken) -> Option<ConsumerId> {
-        let state = self.queues.get(&queue)?;
-        state.identities.get(token).copied().filter(|id| state.is_attached(*id))
+        self.queues.get(&queue)?.consumer_by_token(token)
     }
 
     /// Checks that all publishes of the commit can be stored, and routes them.
@@ -240,9 +244,9 @@ impl VhostState {
             if let Some((id, topic, _)) =
                 self.deduplication_window(publish.topic, checked.message_id).filter(|_| !is_duplicate)
             {
-                is_duplicate = !new_ids.insert((topic.id, id));
+                is_duplicate = !new_ids.insert((topic.id(), id));
                 if !is_duplicate {
-                    let count = id_counts.entry(topic.id).or_default();
+                    let count = id_counts.entry(topic.id()).or_default();
                     self.check_message_id_limit(publish.topic, checked, *count, ctx)?;
                     *count += 1;
                 }
@@ -269,15 +273,19 @@ impl VhostState {
             self.check_key_limits(publish.runs, routing.as_ref(), &mut new_keys, &ctx.limits)?;
 
             if publish.mandatory && !is_duplicate {
-                self.check_routable(&publish, routing.as_ref())?;
+                self.router().check_routable(&publish, routing.as_ref())?;
             }
             if commit.must_store {
                 refuse_if!(is_duplicate, OpError::AlreadyPublished(publish.topic.to_owned()));
-                self.check_stored(&publish, routing.as_ref())?;
+                self.router().check_stored(&publish, routing.as_ref(), &self.mqtt)?;
             }
             admitted.push(AdmittedPublish { target, checked, is_duplicate, routing });
         }
         Ok(admitted)
+    }
+
+    fn is_mover(&self, id: ConsumerId) -> bool {
+        self.consumers.get(&id).is_some_and(|consumer| consumer.mode == ConsumerMode::Mover)
     }
 }
 

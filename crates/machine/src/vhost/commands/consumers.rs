@@ -1,144 +1,54 @@
-//! Attaches and detaches consumers, and changes their credit and mode.
+//! Attaches and detaches consumers, changes their credit and mode, and lets passive ones pull.
 //!
-//! A consumer that reconnects presents the same [`ConsumerIdentity`] and *takes over* from its former self: the former
-//! consumer is detached, and the new one inherits its place in the order in which consumers attached. It also
-//! inherits the leases that it says it still holds.
+//! A consumer that reconnects presents the same [`ConsumerIdentity`](crate::ConsumerIdentity) and *takes over* from its
+//! former self: the former consumer is detached, and the new one inherits its place in the order in which consumers
+//! attached. It also inherits the leases that it says it still holds.
 
-use super::kept_leases::KeptLeases;
+use super::settle::validate;
 use crate::context::{Context, STEPS_PER_LEASE};
 use crate::expected::Expected;
 use crate::op::applied::{Answer, Effect, Reply};
-use crate::op::settlement::LeaseRange;
-use crate::op::{ConsumerIdentity, ConsumerMode};
+use crate::op::settlement::{LeaseRange, Settlement, Verdict};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::vhost::{Consumer, Queue, SendWindow, VhostState};
-use quorate_topology::{QueueKind, QueueType};
-use quorate_types::{ConsumerId, NodeId, QueueId, QueueName, simulation};
-
-/// A consumer that asks to be attached. [`crate::VhostOp::Attach`] describes the fields.
-#[derive(Clone, Copy)]
-pub(crate) struct NewConsumer<'a> {
-    pub(crate) id: ConsumerId,
-    /// The node that owns the session in `id`.
-    pub(crate) node: NodeId,
-    pub(crate) credit: u32,
-    pub(crate) priority: i32,
-    pub(crate) identity: Option<ConsumerIdentity>,
-    pub(crate) mode: ConsumerMode,
-    pub(crate) held: &'a [LeaseRange],
-    /// See [`Consumer::suspended_after`].
-    pub(crate) suspended_after: Option<u64>,
-}
+use crate::vhost::queue::delivery::kept_leases::KeptLeases;
+use crate::vhost::{Consumer, NewConsumer, VhostState};
+use quorate_types::{ConsumerId, QueueName, simulation};
 
 impl VhostState {
     /// Attaches a consumer to a queue. A refused attach changes nothing; in particular, it takes over no
     /// consumer.
     pub(crate) fn attach(&mut self, new: NewConsumer<'_>, name: &QueueName, ctx: &mut Context) -> Reply {
-        let NewConsumer { id, node, credit, priority, identity, mode, held, suspended_after } = new;
+        let NewConsumer { id, credit, identity, mode, held, .. } = new;
         let max = ctx.limits.credit_max;
         let has_valid_credit = mode.is_passive() || (1..=max).contains(&credit);
         refuse_if!(!has_valid_credit, Invalid::Credit { credit, max });
 
-        let queue = self.queue_id(name)?;
+        let queue = self.named_queue(name)?;
+        let queue_id = queue.id();
         refuse_if!(self.consumers.contains_key(&id), Invalid::ConsumerAttached(id));
+
         let identity =
             identity.filter(|_| !simulation::bug_enabled("ignore the identity of a reattaching consumer"));
-        let former = self.consumer_with_identity(queue, identity)?;
-
-        let state = self.named_queue(name)?;
-        self.check_exclusivity(state, mode, former)?;
-        let replaced = usize::from(former.is_some_and(|former| state.is_attached(former)));
-        let others = state.attached_count() - replaced;
-        let max = ctx.limits.consumers_max;
-        refuse_if!(others >= max as usize, Limit::Consumers { queue: name.clone(), max });
-
+        let new = NewConsumer { identity, ..new };
+        let former = queue.check_attach(&new, &self.consumers, &ctx.limits)?;
         self.check_held_ranges(former, held, ctx)?;
 
         // A passive consumer holds its messages next to the active one. If it kept them in another mode, two would be active.
         let was_passive = former.and_then(|id| self.consumers.get(&id)).is_some_and(Consumer::is_passive);
         let becomes_rival =
-            was_passive && !mode.is_passive() && state.config.kind.has_single_active_consumer();
+            was_passive && !mode.is_passive() && queue.config().kind.has_single_active_consumer();
         let held = if becomes_rival { &[] } else { held };
 
         let former_order = former.and_then(|former| Some(self.consumers.get(&former)?.attach_order));
         let kept = former.map(|former| self.take_over(former, id, held, ctx)).unwrap_or_default();
 
-        let Some(state) = self.queues.get_mut(&queue).expected() else {
-            return Ok(Answer::Done);
-        };
-        state.attach_count += u64::from(matches!(mode, ConsumerMode::Normal | ConsumerMode::Exclusive));
-        if !mode.is_passive() {
-            state.activity.last_progress = ctx.now;
-        }
-        let attach_order = former_order.unwrap_or(state.attach_count);
-        let ignores_priority =
-            state.config.queue_type == QueueType::Classic && state.config.kind.has_single_active_consumer();
-        let priority = if ignores_priority { 0 } else { priority };
-        let mut consumer = Consumer {
-            id,
-            node,
-            queue,
-            credit,
-            send_window: SendWindow::new(&ctx.limits),
-            priority,
-            attach_order,
-            identity,
-            mode,
-            suspended_after,
-            ..Consumer::default()
-        };
-
-        kept.give_to(&mut consumer, state, ctx);
+        let Some(queue) = self.queues.get_mut(&queue_id).expected() else { return Ok(Answer::Done) };
+        let consumer = queue.attach(new, former_order, kept, ctx);
         let kept = consumer.outstanding;
 
-        state.add_consumer(&consumer);
-        if let Some(identity) = identity {
-            state.identities.insert(identity.token, id);
-        }
-        self.lifetimes.update(state);
-        ctx.touch(consumer.row_key());
-        ctx.touch_queue(queue);
+        self.lifetimes.update(queue);
         self.consumers.insert(id, consumer);
         Ok(if kept == 0 { Answer::Done } else { Answer::Resumed { kept } })
-    }
-
-    /// Refuses a second consumer if the queue, the new consumer or the attached one is exclusive. `former` is
-    /// the consumer that the new one replaces.
-    fn check_exclusivity(
-        &self,
-        queue: &Queue,
-        mode: ConsumerMode,
-        former: Option<ConsumerId>,
-    ) -> Result<(), OpError> {
-        if mode.is_passive() {
-            return Ok(());
-        }
-
-        // An exclusive consumer is alone, so it is enough to look at one other consumer.
-        let other = queue.consumers.iter().find(|id| Some(**id) != former);
-        let Some(other) = other.and_then(|id| self.consumers.get(id)) else { return Ok(()) };
-        let name = &queue.name;
-
-        if queue.config.kind == QueueKind::Exclusive {
-            return Err(OpError::QueueExclusive { queue: name.clone(), consumer: other.id });
-        }
-        if mode == ConsumerMode::Exclusive || other.mode == ConsumerMode::Exclusive {
-            return Err(OpError::ConsumerExclusive { queue: name.clone(), consumer: other.id });
-        }
-        Ok(())
-    }
-
-    /// The consumer of the queue that has the same identity, if any. Refuses an identity with an outdated epoch.
-    fn consumer_with_identity(
-        &self,
-        queue: QueueId,
-        identity: Option<ConsumerIdentity>,
-    ) -> Result<Option<ConsumerId>, OpError> {
-        let Some(ConsumerIdentity { token, epoch }) = identity else { return Ok(None) };
-        let former = self.queues.get(&queue).and_then(|s| s.identities.get(&token)).copied();
-        let current = former.and_then(|id| self.consumers.get(&id)?.identity).map_or(0, |known| known.epoch);
-        refuse_if!(epoch < current, Invalid::StaleEpoch { epoch, current });
-        Ok(former)
     }
 
     /// Detaches a consumer that is attaching again as `id`, and returns the leases in `held`.
@@ -164,6 +74,46 @@ impl VhostState {
         let kept = self.take_held_leases(former, held, ctx);
         self.detach(former, u64::MAX, ctx);
         self.forget_session_if_empty(former.session);
+        kept
+    }
+
+    /// Checks the ranges, and limits their work like that of a settle.
+    fn check_held_ranges(
+        &self,
+        former: Option<ConsumerId>,
+        held: &[LeaseRange],
+        ctx: &mut Context,
+    ) -> Result<(), OpError> {
+        let former = former.and_then(|id| self.consumers.get(&id));
+        let lease_count = former.map_or(0, |consumer| consumer.lease_starts.len() as u64);
+        let as_settlement = |&LeaseRange { first, last, attempt }| Settlement {
+            first,
+            last,
+            attempt,
+            verdict: Verdict::Extend,
+            failure: None,
+        };
+        let settlements: Vec<Settlement> = held.iter().map(as_settlement).collect();
+
+        ctx.count_steps(validate(settlements.iter().map(|settlement| (settlement, lease_count)))?);
+        Ok(())
+    }
+
+    /// Takes the leases in `held` from a consumer. Skips leases that it does not have in the given attempt.
+    fn take_held_leases(&mut self, former: ConsumerId, held: &[LeaseRange], ctx: &mut Context) -> KeptLeases {
+        let Some(consumer) = self.consumers.get(&former).expected() else { return KeptLeases::default() };
+        let mut kept = KeptLeases::of(consumer);
+        let Some(queue) = self.queues.get_mut(&consumer.queue) else { return kept };
+
+        for range in held {
+            let Some(consumer) = self.consumers.get(&former) else { break };
+
+            for position in consumer.candidate_leases(range.first, range.last) {
+                let Some(part) = queue.take_if_held(position, range, ctx) else { continue };
+                queue.restore_credit(&part, &mut self.consumers, ctx);
+                kept.add(part);
+            }
+        }
         kept
     }
 
@@ -199,6 +149,33 @@ impl VhostState {
         Ok(Answer::Done)
     }
 
+    /// Removes a consumer and requeues all its leases. `written` is the number of messages that its node has sent to it
+    /// in total; messages granted after those do not use up a delivery attempt.
+    pub(crate) fn detach(&mut self, id: ConsumerId, written: u64, ctx: &mut Context) {
+        let Some(consumer) = self.consumers.get(&id) else { return };
+        ctx.touch(consumer.row_key());
+        ctx.cancel_deliveries(id);
+
+        if let Some(queue) = self.queues.get_mut(&consumer.queue) {
+            queue.remove_consumer(consumer, ctx.now);
+            self.lifetimes.update(queue);
+            self.mqtt.wills.start_delay(queue, consumer.suspended_after.is_some(), ctx);
+        }
+        if let Some((queue, mut tables)) = self.queue_with_tables(consumer.queue) {
+            queue.finish_detach(id, written, &mut tables, ctx);
+        }
+
+        // Remove the consumer last, because `requeue` checks how many messages it held.
+        self.consumers.remove(&id);
+    }
+
+    /// Removes all consumers, because a backup contains none, and makes their leased messages ready. Schedules nothing.
+    pub(crate) fn detach_all_consumers(&mut self, ctx: &mut Context) {
+        self.queues.values_mut().for_each(|queue| queue.return_all_leases(ctx));
+        self.consumers.clear();
+        self.ending_sessions.clear();
+    }
+
     /// Makes a consumer passive. It keeps its leases, and leaves the queue in all other respects.
     pub(crate) fn make_passive(&mut self, id: ConsumerId, ctx: &mut Context) -> Reply {
         let consumer = self.consumers.get_mut(&id).ok_or(OpError::ConsumerNotFound(id))?;
@@ -206,15 +183,37 @@ impl VhostState {
             return Err(OpError::ConsumerNotFound(id));
         };
 
-        queue.remove_consumer(consumer, ctx.now);
-        consumer.mode =
-            if consumer.mode.only_forwards() { ConsumerMode::PassiveLink } else { ConsumerMode::Passive };
-        queue.add_consumer(consumer);
-
+        queue.make_passive(consumer, ctx);
         self.lifetimes.update(queue);
-        ctx.touch(consumer.row_key());
-        ctx.touch_queue(queue.id);
         Ok(Answer::Done)
+    }
+
+    /// Leases the first ready message to a passive consumer, and renews the queue.
+    pub(crate) fn pull(&mut self, id: ConsumerId, ctx: &mut Context) -> Reply {
+        let consumer = self.consumers.get(&id).ok_or(OpError::ConsumerNotFound(id))?;
+        refuse_if!(!consumer.is_passive(), Invalid::PullWithCredit(id));
+
+        // No credit bounds the leases of this consumer, and a detach must requeue all of them in one operation.
+        let max = (u64::from(ctx.limits.steps_max) / STEPS_PER_LEASE).max(1);
+        refuse_if!(consumer.outstanding >= max, Limit::PulledMessages { max });
+
+        // Earlier operations of this entry may have requeued messages, and the time has advanced.
+        let queue = consumer.queue;
+        if let Some((queue, mut tables)) = self.queue_with_tables(queue) {
+            queue.revoke_out_of_order_leases(&mut tables, ctx);
+            queue.expire_messages(ctx.now, &mut tables, ctx);
+        }
+        self.renew(queue, ctx);
+        if let Some(queue) = self.queues.get_mut(&queue) {
+            queue.record_poll(ctx);
+        }
+
+        let pair = self.queues.get_mut(&queue).zip(self.consumers.get_mut(&id));
+        let Some(run) = pair.and_then(|(queue, consumer)| queue.lease_next_message(consumer, ctx)) else {
+            return Ok(Answer::Pulled { run: None, remaining: 0 });
+        };
+        let remaining = self.queues.get(&queue).map_or(0, |state| state.counters().ready);
+        Ok(Answer::Pulled { run: Some(run), remaining })
     }
 
     /// Replaces a consumer's credit: the most unsettled messages that it may hold.
@@ -226,7 +225,7 @@ impl VhostState {
         self.change_consumer(id, ctx, |consumer| consumer.credit = credit)
     }
 
-    /// Makes room in a consumer's [`SendWindow`].
+    /// Makes room in a consumer's [`SendWindow`](crate::vhost::SendWindow).
     pub(crate) fn report_sent(&mut self, id: ConsumerId, sent: u64, ctx: &mut Context) -> Reply {
         simulation::reached("sent messages reported");
 
@@ -248,7 +247,7 @@ impl VhostState {
 
         if let Some(queue) = self.queues.get_mut(&consumer.queue) {
             queue.update_credit_of(consumer);
-            ctx.touch_queue(queue.id);
+            ctx.touch_queue(queue.id());
         }
         Ok(Answer::Done)
     }

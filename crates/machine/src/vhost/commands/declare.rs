@@ -2,7 +2,7 @@
 //!
 //! All checks of a declaration come before its first change, so that a refusal leaves nothing behind.
 
-use super::bindings::{check_binding, count_new_bindings};
+use super::bindings::{check_binding, check_binding_count};
 use crate::context::Context;
 use crate::op_error::{Entity, Invalid, OpError, refuse_if};
 use crate::vhost::{ObjectId, VhostState};
@@ -30,17 +30,48 @@ impl VhostState {
         declare.compare(self.declarations.get(id), owner).map(|()| true)
     }
 
+    /// The declaration of a topic, or of the stream that it stores. `None` if the topic does not exist.
+    pub fn topic_declaration(&self, name: &str) -> Option<&Declaration> {
+        Some(self.declarations.get(ObjectId::Topic(self.topic_names.get(name)?)))
+    }
+
+    /// The declaration of a queue. `None` if the queue does not exist.
+    pub fn queue_declaration(&self, name: &str) -> Option<&Declaration> {
+        Some(self.declarations.get(ObjectId::Queue(*self.queue_names.get(name)?)))
+    }
+
+    /// The name of a queue also finds a stream.
+    pub(crate) fn find_object(&self, object: &Entity) -> Option<ObjectId> {
+        match object {
+            Entity::Topic(name) => self.topic_names.get(name.as_str()).map(ObjectId::Topic),
+            Entity::Queue(name) => self.queue_names.get(name).copied().map(ObjectId::Queue).or_else(|| {
+                self.find_object(&Entity::Topic(stream_topic(name)?))
+                    .filter(|id| self.declarations.get(*id).is_stream())
+            }),
+        }
+    }
+
+    /// Whether the topic or queue exists and is not deleted.
+    pub(crate) fn is_live(&self, object: ObjectId) -> bool {
+        match object {
+            ObjectId::Topic(id) => self
+                .topics
+                .get(&id)
+                .is_some_and(|topic| self.topic_names.get(topic.name().as_str()) == Some(id)),
+            ObjectId::Queue(id) => self.queues.get(&id).is_some_and(|queue| !queue.is_deleting()),
+        }
+    }
+
     pub(crate) fn declare(&mut self, declare: &Declare, ctx: &mut Context) -> Reply {
         let Declare { object, declaration, .. } = declare;
         declaration.check(object.family()).map_err(|problem| object.invalid(problem))?;
 
         // An abandoned queue would be deleted right after the answer that it exists.
         if let Entity::Queue(name) = object
-            && let Some(abandoned) =
-                self.find_queue(name.as_str()).filter(|queue| queue.abandonment.is_some())
+            && let Some(abandoned) = self.find_queue(name.as_str()).filter(|queue| queue.is_abandoned())
         {
             ctx.count_steps(abandoned.deletion_steps());
-            self.start_queue_deletion(abandoned.id, ctx);
+            self.start_queue_deletion(abandoned.id(), ctx);
         }
 
         let is_new = !self.is_declared(declare).map_err(|conflict| declare.refusal(&conflict))?;
@@ -181,11 +212,11 @@ impl VhostState {
         declare: &Declare,
         ctx: &mut Context,
     ) -> Result<(), OpError> {
-        count_new_bindings(declare.bindings.values().map(Vec::len).sum(), ctx)?;
+        check_binding_count(declare.bindings.values().map(Vec::len).sum(), ctx)?;
         let new = declare
             .bindings
             .iter()
             .flat_map(|(topic, selectors)| self.unbound_selectors(topic, name, selectors));
-        Ok(self.check_binding_cost(new, ctx)?)
+        Ok(self.router().check_binding_cost(new, ctx)?)
     }
 }

@@ -4,7 +4,6 @@
 
 use crate::context::{Context, Receipt};
 use crate::expected::Expected;
-use crate::message::cause::Cause;
 use crate::message::provenance::Death;
 use crate::op::DeadLetterRun;
 use crate::op::applied::{Answer, Reply};
@@ -55,7 +54,7 @@ impl VhostState {
         }
 
         // A deleted queue waits for its last pending dead letter.
-        if self.queues.get(&id).is_some_and(|queue| queue.deleting) {
+        if self.queues.get(&id).is_some_and(Queue::is_deleting) {
             self.start_purge(id, ctx);
         }
         Ok(Answer::Done)
@@ -63,14 +62,14 @@ impl VhostState {
 
     /// The topic to which a dead letter moves, if both exist.
     pub(crate) fn destination_of(&self, id: QueueId, number: u64) -> Option<TopicId> {
-        let (_, dead) = self.queues.get(&id)?.dead_letters.runs().containing(number)?;
+        let (_, dead) = self.queues.get(&id)?.dead_letters().runs().containing(number)?;
 
         self.topic_names.get(dead.destination.as_ref()?.address.topic.as_str())
     }
 
     /// The first dead letters of `read` from the number `from` on, if it is their turn.
     fn next_part<'a>(&self, source: QueueId, from: u64, read: &'a DeadLetterRun) -> Option<Part<'a>> {
-        let dead_letters = &self.queues.get(&source)?.dead_letters;
+        let dead_letters = self.queues.get(&source)?.dead_letters();
         let (number, dead) =
             dead_letters.next_in(from, read.first.saturating_add(read.count.checked_sub(1)?))?;
 
@@ -122,7 +121,7 @@ impl VhostState {
             let awaited = first.routing.queues().position(|id| part.dead.state == MoveState::Blocked(id));
             let needed_session = self.needed_session(&first, part.read);
             for (index, id) in first.routing.queues().enumerate() {
-                let is_session = self.queues.get(&id).is_some_and(|queue| queue.mqtt.is_some());
+                let is_session = self.queues.get(&id).is_some_and(|queue| queue.mqtt_session().is_some());
                 if !self.is_cycle(&first.block, id) && (!is_session || needed_session == Some(id)) {
                     count = self.room_for(&part, id, count, Some(index) < awaited && !is_session, ctx)?;
                 }
@@ -156,7 +155,7 @@ impl VhostState {
     }
 
     fn is_stored_by(&self, plan: &Plan, read: &DeadLetterRun) -> bool {
-        self.reaches_retention(&plan.routing) || self.storing_queues(plan, read).next().is_some()
+        self.router().reaches_retention(&plan.routing) || self.storing_queues(plan, read).next().is_some()
     }
 
     /// The queues that would store the messages. A delay does not count. An MQTT subscription counts only if it acknowledges them,
@@ -170,9 +169,11 @@ impl VhostState {
         let queues = plan.routing.queues().filter_map(|id| self.queues.get(&id));
 
         queues
-            .filter(|queue| queue.config.queue_type != QueueType::Delay && !plan.block.is_cycle(&queue.name))
+            .filter(|queue| {
+                queue.config().queue_type != QueueType::Delay && !plan.block.is_cycle(queue.name())
+            })
             .filter(move |queue| {
-                !queue.config.queue_type.is_mqtt() || self.mqtt.stores(queue, routing_key, options)
+                !queue.config().queue_type.is_mqtt() || self.mqtt.stores(queue, routing_key, options)
             })
     }
 
@@ -180,9 +181,10 @@ impl VhostState {
     fn needed_session(&self, plan: &Plan, read: &DeadLetterRun) -> Option<QueueId> {
         let best = self
             .storing_queues(plan, read)
-            .min_by_key(|queue| (queue.mqtt.is_some(), queue.is_full(), queue.consumers.is_empty()))?;
+            .min_by_key(|queue| (queue.mqtt_session().is_some(), queue.is_full(), !queue.has_consumers()))?;
 
-        (best.mqtt.is_some() && !self.reaches_retention(&plan.routing)).then_some(best.id)
+        (best.mqtt_session().is_some() && !self.router().reaches_retention(&plan.routing))
+            .then_some(best.id())
     }
 
     /// Whether the plan delays the messages, and the present bindings would store them afterwards.
@@ -201,9 +203,9 @@ impl VhostState {
         let is_due = destination.guarantee == Guarantee::Due;
 
         let mut block =
-            stored_in.split_by_block(dead.run.offset, count).next()?.reference(&stored_in.name, ctx.now)?;
+            stored_in.split_by_block(dead.run.offset, count).next()?.reference(stored_in.name(), ctx.now)?;
         if !is_due {
-            let death = self.death_of(self.queues.get(&part.source)?, dead, &destination.address)?;
+            let death = self.queues.get(&part.source)?.death_of(dead, &destination.address, &self.topics)?;
             block.add_death(Death { at: ctx.now, ..death }, dead.run.label);
         }
         block.update_death(|death| death.was_delayed = skips_delays);
@@ -219,7 +221,7 @@ impl VhostState {
             .deduplicated(new_ids.as_mut(), ctx.now);
 
         let mut steps_left = u64::MAX;
-        let routing = self.route_within(topic, messages, &mut steps_left).expected()?;
+        let routing = self.router().route_within(topic, messages, &mut steps_left).expected()?;
         let steps = u64::MAX - steps_left;
         ctx.count_steps(steps);
 
@@ -239,7 +241,7 @@ impl VhostState {
         ctx: &mut Context,
     ) -> Option<u64> {
         let oldest_blocked =
-            self.queues.get(&part.source)?.dead_letters.in_state(MoveState::Blocked(id)).next();
+            self.queues.get(&part.source)?.dead_letters().in_state(MoveState::Blocked(id)).next();
         if oldest_blocked.is_some_and(|(number, _)| number < part.number) {
             return Some(0);
         }
@@ -247,11 +249,12 @@ impl VhostState {
             return Some(count);
         }
 
-        self.make_room(id, ctx);
-        let queue = self
-            .queues
-            .get(&id)
-            .filter(|queue| !queue.tracks_bytes() || part.read.payload_bytes.is_some())?;
+        let (queue, mut tables) = self.queue_with_tables(id)?;
+        queue.make_room(&mut tables, ctx);
+        if queue.tracks_bytes() && part.read.payload_bytes.is_none() {
+            return None;
+        }
+
         let is_closed = queue.is_full() && !(had_room && queue.is_barely_full());
         Some(if is_closed { 0 } else { Room::of(queue).take(count, part.read.payload_bytes).max(1) })
     }
@@ -286,27 +289,20 @@ impl VhostState {
         let Part { source, number, dead, destination, .. } = part;
         let count = dead.run.count;
 
-        let dead_letters = &mut self.queues.get_mut(&source)?.dead_letters;
-        dead_letters.record_attempt(number + count);
-        dead_letters.watch(&destination.address);
+        let (queue, mut tables) = self.queue_with_tables(source)?;
+        queue.hold_dead_letters(number, DeadRun { state, ..dead }, destination, &mut tables, ctx)?;
 
-        self.take_dead_letters(source, number, count, ctx).expected()?;
-        self.put_dead_letters(
-            source,
-            number,
-            DeadRun { state, destination: state.awaits_move().then_some(destination), ..dead },
-            ctx,
-        );
+        if let MoveState::Blocked(awaited) = state {
+            self.moves.update_room(awaited, self.queues.get(&awaited));
+        }
         Some(count)
     }
 
-    /// Removes the first `count` messages of a part from their queue. The receipt decides their causes.
+    /// Removes the first `count` messages of a part from their queue.
     fn finish(&mut self, part: &Part<'_>, count: u64, ctx: &mut Context) -> Option<u64> {
-        let taken = ctx.receipt.taken.min(count);
-        self.queues.get_mut(&part.source)?.dead_letters.record_attempt(part.number + count);
+        let (queue, mut tables) = self.queue_with_tables(part.source)?;
 
-        self.remove_dead_letters(part.source, part.number, taken, Cause::Moved, ctx);
-        self.remove_dead_letters(part.source, part.number + taken, count - taken, Cause::NotTaken, ctx);
+        queue.finish_move(part.number, count, &mut tables, ctx);
         Some(count)
     }
 }

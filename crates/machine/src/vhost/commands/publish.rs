@@ -10,13 +10,13 @@ use crate::context::Context;
 use crate::message::event::EventKind;
 use crate::message::options::KeyHash;
 use crate::op::applied::{Answer, Appended, Reply};
-use crate::op::publishes::{PublishView, Publishes, RunView};
+use crate::op::publishes::{PublishView, Publishes, RunView, Runs};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::vhost::{
-    Admission, Block, ClaimedKeys, Content, MessageIdRecord, Messages, NewIds, Projection, RoutingPlan,
-    Source, Target, Topic, VhostState,
+    Admission, Block, ClaimedKeys, Content, MessageIdRecord, Messages, NewIds, NumberedRuns, Projection,
+    RoutingPlan, Source, Target, Topic, TopicRouting, VhostState,
 };
-use quorate_types::{TopicId, simulation};
+use quorate_types::{Limits, TopicId, simulation};
 use std::time::Duration;
 
 impl VhostState {
@@ -58,7 +58,7 @@ impl VhostState {
 
         let routing = self.routing_of(publish, fragment, Some(&mut NewIds::new()), false, ctx)?;
         if publish.mandatory && (publish.create_topic || routing.is_some()) {
-            self.check_routable(publish, routing.as_ref())?;
+            self.router().check_routable(publish, routing.as_ref())?;
         }
         if let Some(routing) = routing.as_ref().filter(|_| !publish.allow_partial) {
             self.project_publish(publish, routing, &mut Projection::default(), ctx.now)?;
@@ -71,7 +71,7 @@ impl VhostState {
 
     pub(super) fn check_accepts_publishes(&self, topic: &str) -> Result<(), OpError> {
         match self.find_topic(topic) {
-            Some(topic) if topic.config.is_internal => Err(OpError::InternalTopic(topic.name.clone())),
+            Some(topic) if topic.config().is_internal => Err(OpError::InternalTopic(topic.name().clone())),
             _ => Ok(()),
         }
     }
@@ -80,7 +80,8 @@ impl VhostState {
     /// counts as a duplicate on its way. A message that an operator moves is not delayed again, so its route is known at once.
     ///
     /// # Errors
-    /// `LIMIT_REACHED` if routing needs more steps than the operation has left, or the error of [`Self::release_discarded_ids`].
+    /// `LIMIT_REACHED` if routing needs more steps than the operation has left, or the error of
+    /// [`release_discarded_ids`](crate::vhost::routing::Router::release_discarded_ids).
     pub(super) fn routing_of(
         &self,
         publish: &PublishView<'_>,
@@ -97,7 +98,7 @@ impl VhostState {
         let messages = Messages::new(publish.runs, content)
             .deduplicated(new_ids.as_deref_mut(), ctx.now)
             .after_delay(is_moved);
-        let routing = ctx.with_steps_left(|steps_left| self.route_within(id, messages, steps_left));
+        let routing = ctx.with_steps_left(|steps_left| self.router().route_within(id, messages, steps_left));
         ctx.block = block;
         ctx.has_read_block |= routing.as_ref().is_none_or(RoutingPlan::has_read_messages);
 
@@ -108,10 +109,10 @@ impl VhostState {
 
         if let Some(message_id) = message_id {
             let ttl_ms = publish.runs.into_iter().next().map_or(0, |run| run.options.id_ttl_ms);
-            self.leave_out_receivers(&mut routing, message_id, ttl_ms, ctx.now);
+            self.router().leave_out_receivers(&mut routing, message_id, ttl_ms, ctx.now);
         }
         if let Some(new_ids) = new_ids {
-            self.release_discarded_ids(publish, &routing, new_ids)?;
+            self.router().release_discarded_ids(publish, &routing, new_ids)?;
         }
         Ok(Some(routing))
     }
@@ -169,7 +170,7 @@ impl VhostState {
         let count = checked.count;
         refuse_if!(count > 1, Invalid::MessageIdInBatch { topic: topic.to_owned(), count });
 
-        let record = state.message_ids.find(message_id, window, ctx.now);
+        let record = state.message_ids().find(message_id, window, ctx.now);
         Ok(record
             .filter(|_| !simulation::bug_enabled("a duplicate message ID is not detected"))
             .map(MessageIdRecord::duplicate_reply))
@@ -207,11 +208,32 @@ impl VhostState {
         };
 
         let max = ctx.limits.message_ids_max;
-        let count = state.message_ids.count_within(window, ctx.now) + pending as u64;
+        let count = state.message_ids().count_within(window, ctx.now) + pending as u64;
         refuse_if!(
-            count >= u64::from(max) && state.config.message_ids_max.is_none(),
+            count >= u64::from(max) && state.config().message_ids_max.is_none(),
             Limit::MessageIds { topic: topic.to_owned(), max }
         );
+        Ok(())
+    }
+
+    /// Checks that the keys of a publish, together with those in `claimed`, fit the key limit of every compacted topic
+    /// that it reaches, and adds the new keys to `claimed`. `routing` is `None` if the topic does not exist yet.
+    pub(super) fn check_key_limits(
+        &self,
+        runs: Runs<'_>,
+        routing: Option<&RoutingPlan>,
+        claimed: &mut ClaimedKeys,
+        limits: &Limits,
+    ) -> Result<(), OpError> {
+        let Some(routing) = routing.filter(|_| !self.compacted_topics.is_empty()) else { return Ok(()) };
+        let mut runs_by_number = None;
+        for TopicRouting { topic, received, .. } in &routing.topics {
+            let Some(topic) = self.topics.get(topic).filter(|topic| topic.is_compacted()) else { continue };
+            let runs = runs_by_number.get_or_insert_with(|| NumberedRuns::new(runs));
+            let keys =
+                received.iter().flat_map(|range| runs.in_range(*range)).map(|(_, run)| run.options.key);
+            topic.claim_keys(keys, claimed, limits)?;
+        }
         Ok(())
     }
 
@@ -224,7 +246,7 @@ impl VhostState {
     ) -> Option<(KeyHash, &Topic, Duration)> {
         let message_id = message_id?;
         let state = self.find_topic(topic)?;
-        Some((message_id, state, state.config.message_id_window?))
+        Some((message_id, state, state.config().message_id_window?))
     }
 }
 

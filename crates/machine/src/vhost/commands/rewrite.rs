@@ -5,9 +5,8 @@
 //! block) of the current entry.
 
 use crate::context::Context;
-use crate::op::RetainedRun;
 use crate::op::applied::{Answer, Reply};
-use crate::op::{CompactedBlock, Rewrite};
+use crate::op::{CompactedBlock, MovedFragments, Rewrite};
 use crate::vhost::VhostState;
 use quorate_types::simulation;
 
@@ -40,12 +39,8 @@ impl VhostState {
         ctx.count_steps(unsettled.len() as u64);
 
         // Retention or a backfill needs all messages, so they only move.
-        if let Some(topic) = self.topics.get_mut(topic)
-            && let Some(stored) = topic.blocks.get(*first).filter(|stored| stored.index == *index)
-            && topic.must_retain_all(*first, &stored, ctx.now)
-            && *runs == [RetainedRun { offset: *first, count: stored.count, fragment_bytes: stored.bytes }]
-        {
-            return topic.point_to_copy(*first, fragment, ctx);
+        if self.topics.get_mut(topic).is_some_and(|topic| topic.move_if_retained(block, fragment, ctx)) {
+            return;
         }
 
         let id = (*topic, *first);
@@ -58,5 +53,17 @@ impl VhostState {
             simulation::reached("block compacted");
         }
         ctx.spend_many(new_blocks);
+    }
+
+    /// Points blocks to the copy of their fragments, which starts at byte `position` of this entry's payloads.
+    fn move_blocks(&mut self, moved: &MovedFragments, position: u32, ctx: &mut Context) {
+        for block in &moved.blocks {
+            if !ctx.spend() {
+                return;
+            }
+            if let Some(topic) = self.topics.get_mut(&block.topic) {
+                topic.move_block(block, moved, position, ctx);
+            }
+        }
     }
 }

@@ -5,8 +5,8 @@
 
 use crate::context::Context;
 use crate::rows::RowKey;
-use crate::vhost::{Departure, Topic};
-use crate::{Answer, OpError, Reply, UnknownIds, VhostState};
+use crate::vhost::{Departure, Queue};
+use crate::{Answer, OpError, Reply, VhostState};
 use quorate_types::{Millis, simulation};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,9 +14,6 @@ use std::time::Duration;
 /// Offsets continue at the number of microseconds since 1970. So they also differ if one backup is restored twice, and JavaScript
 /// can still represent them.
 const OFFSETS_PER_MILLISECOND: u64 = 1_000;
-
-/// The jump if the clock is behind the offsets.
-const FALLBACK_JUMP: u64 = 1 << 32;
 
 /// The time that an operator has for restoring the users of a restored virtual host.
 const USERS_DELAY_MAX: Duration = Duration::from_hours(24);
@@ -42,22 +39,16 @@ impl VhostState {
         ctx.count_steps((self.topics.len() + self.queues.len() + self.consumers.len()) as u64);
 
         self.forget_consumers(ctx);
-        self.forget_packet_ids(ctx);
+        self.queues.values_mut().for_each(|queue| queue.forget_packet_ids(ctx));
 
         self.first_offset = at.get().saturating_mul(OFFSETS_PER_MILLISECOND).min(1 << 53);
         for topic in self.topics.values_mut() {
-            let is_clock_ahead = self.first_offset > topic.next_offset.max(FALLBACK_JUMP);
-            topic.skip_offsets_to(if is_clock_ahead {
-                self.first_offset
-            } else {
-                topic.next_offset + FALLBACK_JUMP
-            });
-            ctx.touch_topic(topic.id);
+            topic.begin_timeline(self.first_offset, ctx);
         }
 
         if is_copy {
             self.links.0.keys().for_each(|hash| ctx.touch(RowKey::Link(*hash)));
-            self.pause_links();
+            self.links.pause_all();
         }
         Ok(Answer::Done)
     }
@@ -66,7 +57,7 @@ impl VhostState {
     fn forget_consumers(&mut self, ctx: &mut Context) {
         let mut sessions = BTreeSet::new();
 
-        self.queues.values_mut().for_each(|queue| queue.identities.clear());
+        self.queues.values_mut().for_each(Queue::forget_identities);
         for consumer in self.consumers.values_mut() {
             consumer.identity = None;
             sessions.insert((consumer.id.session, consumer.node));
@@ -76,30 +67,5 @@ impl VhostState {
         for (session, node) in sessions {
             self.close_consumers(session, |_| true, &OpError::NodeExpired(node), Departure::Lost, ctx);
         }
-    }
-
-    fn forget_packet_ids(&mut self, ctx: &mut Context) {
-        for queue in self.queues.values_mut() {
-            let Some(session) = &mut queue.mqtt else { continue };
-
-            session.published.clear();
-            session.unknown_ids = UnknownIds::ALL;
-            ctx.touch(RowKey::Queue(queue.id));
-        }
-    }
-}
-
-impl Topic {
-    pub(crate) fn skip_offsets_to(&mut self, offset: u64) {
-        if offset > self.next_offset {
-            self.skipped_offsets.push(self.next_offset..offset);
-            self.next_offset = offset;
-        }
-    }
-
-    /// Number of messages that the topic has ever received.
-    pub(crate) fn published(&self) -> u64 {
-        let lengths = self.skipped_offsets.iter().map(|skipped| skipped.end.saturating_sub(skipped.start));
-        lengths.fold(self.next_offset, u64::saturating_sub)
     }
 }

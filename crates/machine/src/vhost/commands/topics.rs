@@ -2,14 +2,14 @@
 
 use crate::config::deletion::Deletion;
 use crate::context::Context;
+use crate::delay_queue;
 use crate::expected::Expected;
 use crate::names::RETAINED_TOPIC;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
-use crate::vhost::Target;
-use crate::vhost::{Block, ObjectId, Topic, VhostState};
-use quorate_topology::{Declaration, TopicConfig, is_standard_exchange, stream_name};
-use quorate_types::{Limits, Millis, QueueId, TopicId, TopicName};
+use crate::vhost::{ObjectId, Topic, VhostState};
+use quorate_topology::{Declaration, QueueType, Settings, TopicConfig, is_standard_exchange, stream_name};
+use quorate_types::{Limits, QueueId, TopicId, TopicName};
 
 impl VhostState {
     /// Returns the id of the topic. With `create`, a missing topic is created with the default settings.
@@ -47,6 +47,13 @@ impl VhostState {
         Ok(self.insert_topic(name, declaration, ctx))
     }
 
+    /// Creates the queue that holds the delayed messages of a topic that is about to be created.
+    fn add_delay_queue(&mut self, topic: &TopicName, ctx: &mut Context) -> Result<(), OpError> {
+        let name = delay_queue(topic.as_str()).ok_or(Invalid::TopicName)?;
+        let settings = Settings::new().dead_letter_exchange(topic.as_str());
+        self.declare_internal_queue(&name, QueueType::Delay, settings, ctx).map(drop)
+    }
+
     /// Checks that the virtual host is open and has room for this topic, in addition to `pending` other new topics.
     pub(super) fn check_can_add_topic(
         &self,
@@ -75,7 +82,7 @@ impl VhostState {
 
         self.declarations.set(ObjectId::Topic(id), declaration.clone(), ctx);
         self.topic_names.insert(name.clone(), id);
-        self.alternate_users.add(topic.config.alternate_topic.as_ref(), id);
+        self.alternate_users.add(topic.config().alternate_topic.as_ref(), id);
         self.topics.insert(id, topic);
         ctx.rerouted_topics.insert((id, None));
         ctx.touch_topic(id);
@@ -90,17 +97,9 @@ impl VhostState {
         ctx: &mut Context,
     ) -> Result<Deletion, OpError> {
         let Some(topic) = self.topics.get(&id).expected() else { return Ok(Deletion::default()) };
-        validate(&topic.name, config)?;
+        validate(topic.name(), config)?;
 
-        // Only a change of the retention needs a visit to every block.
-        let retention =
-            |config: &TopicConfig| (config.retention_age, config.retention_bytes, config.compacted);
-        let mut deletion = Deletion::default();
-        if retention(config) != retention(&topic.config) {
-            ctx.count_steps(topic.blocks.len() as u64);
-            deletion = topic.deleted_by(config, ctx.now);
-        }
-        Ok(deletion)
+        Ok(topic.preview_config(config, ctx))
     }
 
     /// Messages, keys and message ids that the new settings do not retain are deleted by this log entry, or by later
@@ -116,21 +115,11 @@ impl VhostState {
 
         let Some(topic) = self.topics.get_mut(&id).expected() else { return };
 
-        self.alternate_users.remove(topic.config.alternate_topic.as_ref(), id);
+        self.alternate_users.remove(topic.config().alternate_topic.as_ref(), id);
         self.alternate_users.add(config.alternate_topic.as_ref(), id);
-        topic.message_ids.reconfigure(topic.config.message_id_window, config.message_id_window, ctx.now);
-        if config.compacted && !topic.config.compacted {
-            // The keys of the existing messages are unknown, so any later tombstone may delete one of them.
-            for first in topic.blocks.iter().map(|(first, _)| first).collect::<Vec<_>>() {
-                topic.mark_block_superseded(first, Some(topic.next_offset), ctx);
-            }
-        }
-        topic.config = config;
-        ctx.rerouted_topics.extend(self.alternate_users.of(&topic.name).chain([id]).map(|id| (id, None)));
-        ctx.touch_topic(id);
+        ctx.rerouted_topics.extend(self.alternate_users.of(topic.name()).chain([id]).map(|id| (id, None)));
 
-        self.expire_message_ids(Target::Topic(id), ctx);
-        self.expire_keys(id, ctx);
+        topic.reconfigure(config, ctx);
     }
 
     /// Deletes a topic with its bindings and its retained messages, and frees its name.
@@ -160,8 +149,8 @@ impl VhostState {
         }
 
         let changed = ctx.changed_queues.union(&ctx.changed_earlier).filter_map(|id| self.queues.get(id));
-        let drained = changed.filter(|queue| queue.outlives_bindings && queue.is_empty() && !queue.deleting);
-        for topic in Vec::from_iter(drained.filter_map(|queue| self.dead_letter_topic(queue.id))) {
+        let drained = changed.filter(|queue| queue.has_outlived_bindings());
+        for topic in Vec::from_iter(drained.filter_map(|queue| self.dead_letter_topic(queue.id()))) {
             self.delete_topic_if_unused(topic, ctx);
         }
     }
@@ -169,14 +158,13 @@ impl VhostState {
     /// A topic with delayed messages stays until they are due, because its worker may only be restarting.
     fn is_due_for_deletion(&mut self, id: TopicId, ctx: &mut Context) -> bool {
         let unused =
-            self.topics.get(&id).filter(|topic| topic.config.delete_when_unused && !topic.has_bindings());
+            self.topics.get(&id).filter(|topic| topic.config().delete_when_unused && !topic.has_bindings());
         let Some(topic) = unused else { return false };
         let Some(holder) = topic.delay_queue().and_then(|name| self.named_queue_mut(&name).ok()) else {
             return true;
         };
 
-        holder.outlives_bindings = true;
-        ctx.touch_queue(holder.id);
+        holder.outlive_bindings(ctx);
         holder.is_empty()
     }
 
@@ -186,13 +174,13 @@ impl VhostState {
 
         while let Some(id) = pending.pop() {
             let Some(topic) = self.topics.get_mut(&id) else { continue };
-            let sources = topic.sources.clone();
-            let targets: Vec<TopicId> = topic.topic_bindings.keys().copied().collect();
-            let queues: Vec<QueueId> = topic.bindings.keys().copied().collect();
+            let sources: Vec<TopicId> = topic.sources().collect();
+            let targets: Vec<TopicId> = topic.bound_topics().collect();
+            let queues: Vec<QueueId> = topic.bound_queues().collect();
 
             let delay_queue = topic.delay_queue().and_then(|name| self.queue_names.get(&name).copied());
-            topic.is_deleted = true;
-            self.topic_names.remove(&topic.name);
+            topic.begin_deletion(ctx);
+            self.topic_names.remove(topic.name());
             // The default settings retain only unsettled messages. The topic is removed with the last of them.
             self.replace_topic_declaration(id, Declaration::NONE, ctx);
 
@@ -229,7 +217,7 @@ impl VhostState {
 
         let mut queues = self.config_counts.dead_letter_users.of(name);
         if let Some(user) = queues.find_map(|id| self.queues.get(&id)) {
-            let queue = user.name.clone();
+            let queue = user.name().clone();
             return Err(OpError::UsedAsDeadLetterTopic { topic: name.clone(), queue });
         }
 
@@ -252,27 +240,4 @@ fn validate(name: &TopicName, config: &TopicConfig) -> Result<(), OpError> {
         Invalid::Internal(Entity::Topic(name.clone()))
     );
     Ok(())
-}
-
-impl Topic {
-    /// Messages that the current settings retain and `new_config` does not. Unsettled messages count too: they are
-    /// deleted once settled.
-    fn deleted_by(&self, new_config: &TopicConfig, now: Millis) -> Deletion {
-        let retained = |config: &TopicConfig, first: u64, block: &Block| {
-            if self.retains(config, first, block, now) {
-                (block.count, u64::from(block.bytes))
-            } else if config.compacted {
-                (block.newest_count, block.newest_bytes())
-            } else {
-                (0, 0)
-            }
-        };
-        let mut deletion = Deletion::default();
-        for (first, block) in self.blocks.iter() {
-            let ((messages, bytes), (messages_left, bytes_left)) =
-                (retained(&self.config, first, &block), retained(new_config, first, &block));
-            deletion.add(messages.saturating_sub(messages_left).into(), bytes.saturating_sub(bytes_left));
-        }
-        deletion
-    }
 }

@@ -11,27 +11,13 @@ mod rules;
 mod tests;
 
 use crate::context::Context;
-use crate::expected::Expected;
 use crate::message::cause::Cause;
 use crate::message::event::{Attempt, EventKind, MessageRef};
 use crate::message::provenance::DeathReason;
-use crate::vhost::{Admission, Block, DeadRun, Lease, Loss, MoveState, Queue, ReadyRun, Topic, VhostState};
-use quorate_types::{Millis, QueueId, simulation};
+use crate::vhost::{Admission, Block, DeadRun, Lease, MoveState, Queue, ReadyRun, Tables, Topic};
+use quorate_types::simulation;
 use rules::Holder;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-/// A topic remembers this many different keys. One mistake rarely has more.
-const UNROUTED_KEYS_MAX: usize = 5;
-
-/// A routing key for which a topic has dropped a message.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UnroutedKey {
-    /// The key.
-    pub routing_key: String,
-    /// The log time of its last message.
-    pub at: Millis,
-}
 
 /// Proves that the gate has allowed a removal.
 #[derive(Clone, Copy)]
@@ -86,54 +72,32 @@ impl Removed<'_> {
     }
 }
 
-impl VhostState {
-    /// Ends a queue's copies of some messages.
-    pub(crate) fn remove(&mut self, id: QueueId, removed: Removed<'_>, cause: Cause, ctx: &mut Context) {
-        let run @ ReadyRun { topic: topic_id, offset, count, .. } = removed.messages();
-        let Some(queue) = self.queues.get_mut(&id).expected() else { return };
+impl Queue {
+    /// Ends the queue's copies of some messages.
+    pub(crate) fn remove(
+        &mut self,
+        removed: Removed<'_>,
+        cause: Cause,
+        tables: &mut Tables<'_>,
+        ctx: &mut Context,
+    ) {
+        let ReadyRun { topic, offset, count, .. } = removed.messages();
 
         // Only a forged row can name a topic that does not exist. Its messages have no payloads to protect.
-        if let Some(topic) = self.topics.get_mut(&topic_id) {
-            let Some(permit) = pass(cause, Holder::Queue(queue, topic, &removed), count, ctx) else {
+        if let Some(topic) = tables.topics.get_mut(&topic) {
+            let Some(permit) = pass(cause, Holder::Queue(self, topic, &removed), count, ctx) else {
                 let reason = removed.death_reason(cause).unwrap_or(DeathReason::Rejected);
-                return self.retain_dead_letters(id, removed, reason.into(), MoveState::Withheld, ctx);
+                return self.retain_dead_letters(removed, reason.into(), MoveState::Withheld, tables, ctx);
             };
             topic.release(offset, count, permit, ctx);
         }
 
-        queue.count_missed(cause, &removed, ctx);
-
-        if !matches!(cause, Cause::Acked | Cause::Moved) {
-            queue.record_loss(Loss { cause, is_dead_letter: false, count, last_at: ctx.now }, ctx);
-        }
-
-        if matches!(removed, Removed::Arriving(..)) {
-            return queue.report(&run, EventKind::Declined(cause), ctx);
-        }
-        *queue.counter_of(cause, &removed) += count;
-
-        if cause == Cause::Acked || !simulation::bug_enabled("a removal is not reported") {
-            queue.report(&run, EventKind::Removed(cause, removed.attempt()), ctx);
-        }
+        self.record_removal(&removed, cause, Permit(()), ctx);
     }
-}
 
-impl Queue {
     /// Whether the deletion of the queue may begin.
     pub(super) fn may_be_deleted(&self, ctx: &mut Context) -> bool {
         pass(Cause::QueueDeleted, Holder::WholeQueue(self), 0, ctx).is_some()
-    }
-
-    fn counter_of(&mut self, cause: Cause, removed: &Removed<'_>) -> &mut u64 {
-        let counters = &mut self.counters;
-
-        match cause {
-            Cause::Acked => &mut counters.acked,
-            Cause::Moved if matches!(removed, Removed::Dead(_)) => &mut counters.dead_lettered,
-            Cause::Expired | Cause::Retention => &mut counters.expired,
-            _ if cause.is_drop() => &mut counters.dropped,
-            _ => &mut counters.purged,
-        }
     }
 }
 
@@ -143,12 +107,8 @@ impl Topic {
         if pass(Cause::Unrouted, Holder::Topic(self), count, ctx).is_none() {
             return;
         }
-        self.unrouted += count;
+        self.record_unrouted(count, routing_key, ctx.now);
         self.report(self.message_at(offset), count, EventKind::Unrouted(routing_key.to_owned()), ctx);
-
-        self.unrouted_keys.retain(|known| known.routing_key != routing_key);
-        self.unrouted_keys.truncate(UNROUTED_KEYS_MAX - 1);
-        self.unrouted_keys.insert(0, UnroutedKey { routing_key: routing_key.to_owned(), at: ctx.now });
     }
 
     /// Counts new messages whose IDs this topic knows.
@@ -164,7 +124,7 @@ impl Topic {
         copies: &BTreeMap<u64, Block>,
         ctx: &mut Context,
     ) -> Option<Permit> {
-        let block = self.blocks.get(first)?;
+        let (_, block) = self.block_at(first).filter(|(start, _)| *start == first)?;
         let parts = &Vec::from_iter(copies.values());
         let copied: u32 = parts.iter().map(|part| part.count).sum();
 

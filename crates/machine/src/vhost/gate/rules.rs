@@ -52,7 +52,7 @@ pub(super) fn allows(cause: Cause, holder: Holder<'_>, ctx: &Context) -> bool {
         }
         Cause::DeliveryLimit => match holder {
             In(queue, _, Leased(_, lease)) => {
-                queue.config.is_last_attempt(lease.label.attempts_used(lease.attempt))
+                queue.config().is_last_attempt(lease.label.attempts_used(lease.attempt))
                     && !queue.makes_dead_letter(DeathReason::MaxAttempts)
             }
             _ => false,
@@ -66,8 +66,8 @@ pub(super) fn allows(cause: Cause, holder: Holder<'_>, ctx: &Context) -> bool {
             matches!(holder, In(queue, _, removed @ Unleased(..)) if is_below_purge(queue, removed))
         }
         Cause::Sought => match holder {
-            In(queue, topic, Dead(_)) => topic.backfills.contains_key(&queue.id),
-            In(queue, _, removed) => queue.leases_revoked && is_below_purge(queue, removed),
+            In(queue, topic, Dead(_)) => topic.has_backfill_for(queue.id()),
+            In(queue, _, removed) => queue.is_seeking() && is_below_purge(queue, removed),
             _ => false,
         },
         Cause::Cancelled => {
@@ -75,7 +75,7 @@ pub(super) fn allows(cause: Cause, holder: Holder<'_>, ctx: &Context) -> bool {
         }
         Cause::Discarded => matches!(holder, In(_, _, Dead(_) | Unleased(..))) && request == Request::Discard,
         Cause::QueueDeleted => match holder {
-            In(queue, ..) => queue.deleting,
+            In(queue, ..) => queue.is_deleting(),
             Holder::WholeQueue(queue) => may_be_deleted(queue, ctx),
             _ => false,
         },
@@ -87,30 +87,30 @@ pub(super) fn allows(cause: Cause, holder: Holder<'_>, ctx: &Context) -> bool {
         }
         Cause::Cycle => match holder {
             In(queue, topic, Arriving(run, Admission::Move(_))) => {
-                topic.block_at(run.offset).is_some_and(|(_, block)| block.is_cycle(&queue.name))
+                topic.block_at(run.offset).is_some_and(|(_, block)| block.is_cycle(queue.name()))
             }
             _ => false,
         },
         Cause::Duplicate => {
-            matches!(holder, In(queue, _, Arriving(..)) if queue.config.message_id_window.is_some())
+            matches!(holder, In(queue, _, Arriving(..)) if queue.config().message_id_window.is_some())
                 || matches!(holder, Holder::Topic(topic) if topic.deduplicates())
         }
         Cause::Unauthorized => {
-            matches!(holder, In(queue, ..) if queue.mqtt.is_some()) && request == Request::Screen
+            matches!(holder, In(queue, ..) if queue.mqtt_session().is_some()) && request == Request::Screen
         }
         Cause::Skipped => match holder {
-            In(queue, ..) if queue.config.queue_type == QueueType::StreamReader => true,
+            In(queue, ..) if queue.config().queue_type == QueueType::StreamReader => true,
             In(queue, _, Arriving(..)) => queue.skips_qos_0(),
             In(queue, _, Leased(..)) => {
-                queue.config.queue_type.is_mqtt() && request == Request::Settle(Verdict::Skip)
+                queue.config().queue_type.is_mqtt() && request == Request::Settle(Verdict::Skip)
             }
             _ => false,
         },
 
         Cause::Retention => match holder {
             In(queue, topic, Unleased(_, run)) => {
-                queue.config.queue_type == QueueType::StreamReader
-                    && run.offset + run.count <= topic.retained_from
+                queue.config().queue_type == QueueType::StreamReader
+                    && topic.has_trimmed_below(run.offset + run.count)
             }
             Holder::Block { topic, first, block, parts } => {
                 !topic.must_retain_all(first, block, ctx.now) && has_all_needed(block, parts)
@@ -126,7 +126,7 @@ fn has_expired(run: &ReadyRun, ctx: &Context) -> bool {
 
 /// Whether the queue would exceed its limit if it kept even one of the messages.
 fn is_over_limit(queue: &Queue, removed: &Removed<'_>) -> bool {
-    let limit = queue.config.backlog;
+    let limit = queue.config().backlog;
     let is_counted =
         matches!(removed, Unleased(..)) || (matches!(removed, Leased(..)) && !limit.excludes_leased);
     let bytes = queue.counted_bytes().saturating_add(removed.messages().label.bytes_of(1));
@@ -138,15 +138,15 @@ fn is_over_limit(queue: &Queue, removed: &Removed<'_>) -> bool {
 }
 
 fn is_beyond_limits(queue: &Queue, dead: &DeadRun, ctx: &Context) -> bool {
-    let limits = &queue.config.dead_letters;
+    let limits = &queue.config().dead_letters;
     let is_too_old = dead.dead_lettered_at.after(limits.age) <= ctx.now;
 
     dead.state == MoveState::Kept
-        && (is_too_old || (!limits.keeps_all && queue.dead_letters.kept.reaches(limits)))
+        && (is_too_old || (!limits.keeps_all && queue.dead_letters().kept.reaches(limits)))
 }
 
 fn is_below_purge(queue: &Queue, removed: &Removed<'_>) -> bool {
-    matches!(removed, Unleased(position, _) | Leased(position, _) if position + removed.messages().count <= queue.purge_below)
+    matches!(removed, Unleased(position, _) | Leased(position, _) if queue.is_purging_below(position + removed.messages().count))
 }
 
 fn may_go_nowhere(queue: &Queue, topic: &Topic, dead: &DeadRun) -> bool {
@@ -154,19 +154,20 @@ fn may_go_nowhere(queue: &Queue, topic: &Topic, dead: &DeadRun) -> bool {
         Guarantee::AtMostOnce => true,
         Guarantee::KeptIfUnrouted | Guarantee::AtLeastOnce => false,
         Guarantee::Due => {
-            queue.deleting || topic.block_at(dead.run.offset).is_none_or(|(_, block)| !block.needs_route())
+            queue.is_deleting()
+                || topic.block_at(dead.run.offset).is_none_or(|(_, block)| !block.needs_route())
         }
     })
 }
 
 fn may_be_deleted(queue: &Queue, ctx: &Context) -> bool {
-    match queue.config.queue_type {
+    match queue.config().queue_type {
         QueueType::Delay => queue.is_empty() || ctx.request == Request::DeleteTopic,
         // MQTT decides when these end, and a stream has the messages of its readers.
         QueueType::MqttSession | QueueType::MqttShare | QueueType::StreamReader => true,
         QueueType::Standard | QueueType::Classic | QueueType::Quorum | QueueType::Reply => {
             ctx.request == Request::DeleteQueue
-                || queue.config.lifetime.owner.is_some()
+                || queue.config().lifetime.owner.is_some()
                 || queue.deletion_time().is_some_and(|at| at <= ctx.now)
         }
     }

@@ -4,10 +4,10 @@ use super::*;
 use crate::message::options::Label;
 use crate::message::provenance::Address;
 use crate::op::request::Request;
-use crate::vhost::{Destination, Guarantee, Stall};
+use crate::vhost::{Destination, Guarantee, Stall, VhostState};
 use crate::{Declare, Verdict};
-use quorate_topology::{Declaration, Settings};
-use quorate_types::{ConsumerId, Limits, LogId, Millis, TopicId};
+use quorate_topology::{Declaration, Settings, TopicConfig};
+use quorate_types::{ConsumerId, Limits, LogId, Millis, QueueId, TopicId};
 use std::time::Duration;
 
 const QUEUE: QueueId = QueueId::new(1);
@@ -33,16 +33,18 @@ impl Bug {
                 &mut ctx,
             )
             .unwrap();
-        vhost.topics.get_mut(&TOPIC).unwrap().append(
-            0,
-            Block { unsettled: 2, ..Block::new(0, 2, 20, &ctx) },
-            &mut ctx,
-        );
+
+        let block = Block { unsettled: 2, ..Block::new(0, 2, 20, &ctx) };
+        vhost.topics.get_mut(&TOPIC).unwrap().store_first_block(block, &mut ctx);
         Self { vhost, ctx }
     }
 
-    fn queue(&mut self) -> &mut Queue {
-        self.vhost.queues.get_mut(&QUEUE).unwrap()
+    /// Adds ready messages to the queue, and returns the queue with the context.
+    fn enqueue(&mut self, count: u64) -> (&mut Queue, &mut Context) {
+        let queue = self.vhost.queues.get_mut(&QUEUE).unwrap();
+
+        queue.enqueue(run(0).part(0, count), NOW, &mut self.ctx);
+        (queue, &mut self.ctx)
     }
 
     fn allowed(&self, removed: Removed<'_>) -> Vec<Cause> {
@@ -107,10 +109,11 @@ fn without_a_setting_or_a_request_every_cause_keeps_the_messages_and_is_reported
     {
         for cause in Cause::ALL {
             let Bug { mut vhost, mut ctx } = Bug::new(Settings::new());
-            vhost.remove(QUEUE, removed, cause, &mut ctx);
+            let (queue, mut tables) = vhost.queue_with_tables(QUEUE).unwrap();
+            queue.remove(removed, cause, &mut tables, &mut ctx);
 
             ctx.now = Millis::new(1 << 50);
-            vhost.expire_dead_letters(QUEUE, &mut ctx);
+            queue.expire_dead_letters(&mut tables, &mut ctx);
             vhost.schedule_queue(QUEUE);
 
             assert_eq!((ctx.forbidden_cause, ctx.removals.forbidden), (Some(cause), 1), "{removed:?}");
@@ -138,12 +141,12 @@ fn setting_allows_only_the_messages_beyond_it() {
     assert_eq!(bug.allowed(Removed::Unleased(0, run(1_002))), []);
     assert_eq!(bug.allowed(Removed::Unleased(0, run(1_000))), [Cause::Expired]);
 
-    bug.queue().counters.ready = 1;
+    bug.enqueue(1);
     assert_eq!(bug.allowed(Removed::Unleased(0, run(0))), [Cause::OverLimit]);
     assert_eq!([bug.allowed(leased(1)), bug.allowed(leased(2))], [vec![], vec![Cause::DeliveryLimit]]);
 
     let mut with_exchange = Bug::new(limits.dead_letter_exchange("t"));
-    with_exchange.queue().counters.ready = 1;
+    with_exchange.enqueue(1);
     with_exchange.ctx.request = Request::Settle(Verdict::Reject);
     assert_eq!(
         [Removed::Unleased(0, run(1)), leased(2)].map(|removed| with_exchange.allowed(removed)),
@@ -154,7 +157,8 @@ fn setting_allows_only_the_messages_beyond_it() {
 #[test]
 fn request_allows_only_the_messages_that_it_names() {
     let mut bug = Bug::new(Settings::new());
-    bug.queue().purge_below = 2;
+    let (queue, ctx) = bug.enqueue(2);
+    queue.begin_purge(None, ctx).unwrap();
     assert_eq!(bug.allowed(Removed::Unleased(0, run(0))), [Cause::Purged]);
 
     for (verdict, allowed) in
@@ -187,10 +191,10 @@ fn move_ends_only_as_its_guarantee_allows() {
 fn block_stays_while_a_queue_or_the_retention_needs_it() {
     let Bug { mut vhost, mut ctx } = Bug::new(Settings::new());
     let topic = vhost.topics.get_mut(&TOPIC).unwrap();
-    let copy = topic.blocks.get(0).unwrap().into_owned();
+    let copy = topic.block_at(0).unwrap().1.into_owned();
     assert!(topic.end_retention(0, &[].into(), &mut ctx).is_none());
     assert!(topic.end_retention(0, &[(0, copy.clone())].into(), &mut ctx).is_some());
 
-    topic.config.retention_bytes = Some(100);
+    topic.reconfigure(TopicConfig { retention_bytes: Some(100), ..topic.config().clone() }, &mut ctx);
     assert!(topic.end_retention(0, &[(0, copy.clone())].into(), &mut ctx).is_none());
 }

@@ -1,6 +1,7 @@
 //! Finds retained messages by their topic names, by filters, and by the time at which they expire.
 
 use super::DeviceUsage;
+use crate::op_error::{Limit, refuse_if};
 use crate::rows::RowKey;
 use quorate_types::mqtt::{TopicFilter, TopicPath};
 use quorate_types::{Millis, TopicId};
@@ -8,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::str::Split;
+
+/// The most retained messages of a virtual host. Enqueuing all of them takes about as many steps as one operation may.
+pub(crate) const RETAINED_MAX: u64 = 250_000;
 
 /// Ends each level of a key. It sorts before every character of a name, so the names below a level are adjacent.
 const SEPARATOR: char = '\0';
@@ -36,7 +40,7 @@ pub(crate) struct RetainedMessage {
 pub(crate) struct Author {
     /// Empty if authentication is disabled.
     pub(crate) user: Box<str>,
-    /// See [`super::Session::connection`]. 0 for a will.
+    /// See [`crate::vhost::Session::connection`]. 0 for a will.
     pub(crate) connection: u64,
 }
 
@@ -108,6 +112,15 @@ impl RetainedIndex {
     /// The time and the offset of the message that expires first.
     pub(crate) fn next_expiry(&self) -> Option<(Millis, u64)> {
         self.by_expiry.first().copied()
+    }
+
+    /// Checks that a message with this name can be retained.
+    pub(crate) fn check_room_for(&self, name: &TopicPath) -> Result<(), Limit> {
+        refuse_if!(
+            self.count() >= RETAINED_MAX && self.offset_of(name).is_none(),
+            Limit::RetainedMessages { max: RETAINED_MAX }
+        );
+        Ok(())
     }
 
     /// Adds a message whose name has none.

@@ -1,6 +1,6 @@
 //! Counts the members of shared subscriptions.
 
-use super::SessionFilter;
+use crate::vhost::SessionFilter;
 use quorate_types::QueueName;
 use quorate_types::mqtt::Qos;
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ impl Shares {
     }
 
     /// Undoes [`Self::join`]. Returns the queue if that was its last member.
-    pub(super) fn leave(&mut self, stored: &SessionFilter) -> Option<QueueName> {
+    pub(crate) fn leave(&mut self, stored: &SessionFilter) -> Option<QueueName> {
         let queue = stored.filter.share_queue()?;
         let members = self.0.get_mut(&queue)?;
 

@@ -1,9 +1,8 @@
 //! Measures everything that the devices of a user can leave behind. A node compares it with the user's budget before it submits
 //! an operation. Like the [`Footprint`], it is never used by `apply`.
 
-use super::retained::RETAINED_MAX;
-use super::retained_index::RetainedMessage;
-use crate::machine::footprint::{FILTER_BYTES, PACKED_RUN_BYTES, QUEUE_BYTES};
+use super::{RETAINED_MAX, RetainedMessage};
+use crate::vhost::footprint::{FILTER_BYTES, PACKED_RUN_BYTES, QUEUE_BYTES};
 use crate::vhost::routing::binding_cost::COMPLEX_WORDS_MAX;
 use crate::vhost::{BindingCost, Queue, Topic, VhostState};
 use crate::{Footprint, MqttConnect, MqttOp, MqttUser};
@@ -77,7 +76,8 @@ impl VhostState {
         let mut by_user: BTreeMap<&str, DeviceUsage> = BTreeMap::new();
         let mut shares = BTreeSet::new();
 
-        for (queue, session) in self.queues.values().filter_map(|queue| Some((queue, queue.mqtt.as_ref()?))) {
+        for (queue, session) in self.queues.values().filter_map(|queue| Some((queue, queue.mqtt_session()?)))
+        {
             let user = name_of(session.user.as_ref());
             let usage = by_user.entry(user).or_default();
             *usage += self.usage_of_queue(queue);
@@ -108,7 +108,7 @@ impl VhostState {
 
     /// The room below the fixed limits of the virtual host. Only the node knows the free memory and disk space, so they are 0.
     pub fn device_room(&self) -> DeviceUsage {
-        let complex_words = self.topics.values().map(|topic| topic.index.cost.complex_words).sum();
+        let complex_words = self.topics.values().map(|topic| topic.binding_index().cost.complex_words).sum();
 
         DeviceUsage {
             queues: u64::from(Limits::default().queues_max).saturating_sub(self.queue_names.len() as u64),
@@ -143,8 +143,8 @@ impl VhostState {
 
     fn usage_of_queue(&self, queue: &Queue) -> DeviceUsage {
         let mut footprint = Footprint::default();
-        footprint.add_queue(queue);
-        let disk_bytes = self.estimate_backlog_bytes(queue, SAMPLES / self.queues.len() as u64);
+        queue.add_to_footprint(&mut footprint);
+        let disk_bytes = queue.estimate_backlog_bytes(SAMPLES / self.queues.len() as u64, &self.topics);
 
         DeviceUsage { memory_bytes: footprint.bytes(), disk_bytes, queues: 1, ..DeviceUsage::default() }
     }
@@ -163,7 +163,7 @@ impl VhostState {
 
     fn demand_of_filter(&self, consumer: ConsumerId, filter: &TopicFilter) -> DeviceUsage {
         let session =
-            self.consumers.get(&consumer).and_then(|found| self.queues.get(&found.queue)?.mqtt.as_ref());
+            self.consumers.get(&consumer).and_then(|found| self.queues.get(&found.queue)?.mqtt_session());
         let filters =
             session.map(|session| &session.filters).filter(|filters| filters.find(filter).is_some());
         if filters.is_some_and(|filters| filters.count() <= FREE_VERSIONS * filters.current_count()) {

@@ -4,25 +4,21 @@
 //! leader proposes each will when it is *due*.
 
 use crate::context::Context;
-use crate::op::{MqttOp, MqttUser, MqttWill};
+use crate::op::{MqttConnect, MqttOp, MqttUser, MqttWill};
 use crate::rows::RowKey;
-use crate::vhost::{Queue, VhostState};
+use crate::vhost::Queue;
 use crate::{NewMessage, PublishBatch, Publishes, VhostOp};
 use bytes::Bytes;
 use quorate_types::mqtt::{self, ClientId};
 use quorate_types::{Millis, TopicName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 /// The memory of a will without its message, including the indexes.
 const WILL_BYTES: u64 = 500;
 
 /// The most memory for the wills that wait before the latest will of a client.
 const EARLIER_WILLS_BYTES_MAX: u64 = 8 << 10;
-
-/// The virtual host notices the failure of a node well within this time, even if it must elect a leader first.
-const DETECTION_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// A will that has not been published.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,8 +123,35 @@ impl Wills {
         self.by_due_time.range((now, u64::MAX)..).map(|(at, _)| *at).find(|at| *at > now)
     }
 
+    /// The wills that are due at log time `now`, oldest first.
+    pub(super) fn due(&self, now: Millis) -> impl Iterator<Item = DueWill> {
+        let due = self.by_due_time.iter().take_while(move |(at, _)| *at <= now);
+
+        due.filter_map(move |&(_, number)| {
+            let StoredWill { client_id, user, will, is_restored, .. } = self.get(number)?.clone();
+
+            Some(DueWill { number, client_id, user, will, is_restored })
+        })
+    }
+
+    /// Stores the will of the connection with this number, if it has one.
+    pub(crate) fn add(&mut self, number: u64, connect: &MqttConnect, ctx: &mut Context) {
+        let Some(will) = &connect.will else { return };
+        let stored = StoredWill {
+            client_id: connect.client_id.clone(),
+            user: connect.user.clone(),
+            will: will.clone(),
+            due_at: None,
+            is_lost_with_node: false,
+            is_restored: false,
+        };
+
+        self.insert(number, stored);
+        ctx.touch(RowKey::Will(number));
+    }
+
     /// The caller must mark the row as changed.
-    pub(crate) fn insert(&mut self, number: u64, stored: StoredWill) {
+    pub(super) fn insert(&mut self, number: u64, stored: StoredWill) {
         self.memory_bytes += stored.will.memory_bytes();
 
         self.by_client.insert((stored.client_id.clone(), number));
@@ -151,7 +174,7 @@ impl Wills {
     }
 
     /// Makes a will due no later than `time`.
-    pub(super) fn make_due(&mut self, number: u64, time: Millis, ctx: &mut Context) {
+    pub(crate) fn make_due(&mut self, number: u64, time: Millis, ctx: &mut Context) {
         if let Some(stored) = self.remove(number, ctx) {
             let due_at = Some(stored.due_at.map_or(time, |at| at.min(time)));
             self.insert(number, StoredWill { due_at, ..stored });
@@ -159,7 +182,7 @@ impl Wills {
     }
 
     /// Makes a will due in a backup.
-    pub(super) fn end_with_backup(&mut self, number: u64, ctx: &mut Context) {
+    pub(crate) fn end_with_backup(&mut self, number: u64, ctx: &mut Context) {
         if let Some(stored) = self.by_number.get_mut(&number) {
             stored.is_restored = stored.due_at.is_none();
         }
@@ -174,38 +197,6 @@ impl Wills {
         stored.is_lost_with_node |= is_lost_with_node;
         let due_at = ctx.now.after(stored.will.delay);
         self.make_due(number, due_at, ctx);
-    }
-}
-
-impl VhostState {
-    /// The wills that are due at log time `now`, oldest first. A virtual host that is closed or being restored has none.
-    pub fn due_wills(&self, now: Millis) -> impl Iterator<Item = DueWill> {
-        let wills = &self.mqtt.wills;
-        let is_open = !self.is_closed() && !self.is_restoring();
-
-        let due = wills.by_due_time.iter().take_while(move |(at, _)| is_open && *at <= now);
-        due.filter_map(move |&(_, number)| {
-            let StoredWill { client_id, user, will, is_restored, .. } = wills.get(number)?.clone();
-
-            Some(DueWill { number, client_id, user, will, is_restored })
-        })
-    }
-
-    /// Whether a newer connection has written the retained message of a will's name since the will should have been published.
-    pub(crate) fn is_will_outdated(&self, number: u64, stored: &StoredWill) -> bool {
-        let retained = &self.mqtt.retained;
-        let is_newer =
-            retained.find(&stored.will.topic).is_some_and(|message| message.author.connection > number);
-        let view = retained.offset_of(&stored.will.topic).and_then(|offset| self.view_retained(offset));
-        let lateness =
-            if stored.is_lost_with_node { DETECTION_TIME_MAX + stored.will.delay } else { Duration::ZERO };
-
-        is_newer && view.is_some_and(|view| Some(view.stored_at.after(lateness)) > stored.due_at)
-    }
-
-    /// Whether a will of this client is due at log time `now`. It must precede the messages of the client's next connection.
-    pub fn has_due_will(&self, client_id: &ClientId, now: Millis) -> bool {
-        self.mqtt.wills.first_due_of(client_id, now).is_some()
     }
 }
 

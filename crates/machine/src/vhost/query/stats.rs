@@ -3,8 +3,9 @@
 
 use crate::message::cause::Removals;
 use crate::message::counters::MessageCounters;
-use crate::vhost::MoveState;
-use crate::vhost::{DeadLettersView, Pause, Queue, QueueActivity, QueueHealth, Topic, VhostState};
+use crate::vhost::{
+    DeadLettersView, Pause, Queue, QueueActivity, QueueHealth, QueueLength, QueueSummary, Topic, VhostState,
+};
 use quorate_types::{Millis, QueueName, TopicName};
 
 /// Point-in-time statistics of a virtual host.
@@ -87,10 +88,9 @@ impl VhostState {
             ..VhostStats::default()
         };
         for queue in self.live_queues() {
-            stats.consumers += queue.consumers.len();
+            stats.consumers += queue.consumer_count();
             stats.unsettled += queue.backlog();
-            stats.violations +=
-                usize::from(!queue.counters.is_conserved() || queue.dead_letters.has(MoveState::Withheld));
+            stats.violations += usize::from(queue.shows_violation());
         }
         stats
     }
@@ -102,7 +102,7 @@ impl VhostState {
 
     /// Statistics of the oldest topics, at most `max` of them.
     pub fn oldest_topic_stats(&self, max: usize) -> Vec<TopicStats> {
-        self.live_topics().take(max).map(topic_stats).collect()
+        self.live_topics().take(max).map(Topic::stats).collect()
     }
 
     /// The sum of [`TopicStats::published`] over all topics that are not deleted.
@@ -115,32 +115,43 @@ impl VhostState {
         self.find_queue(name.as_str()).map(|queue| self.stats_of(queue))
     }
 
-    fn stats_of(&self, queue: &Queue) -> QueueStats {
-        let health = self.health_of(queue);
-
-        QueueStats {
-            name: queue.name.clone(),
-            consumers: queue.consumers.len(),
-            counters: queue.counters,
-            backlog_bytes: queue.tracks_bytes().then_some(queue.backlog_bytes()),
-            oldest_due: self.oldest_due(queue, health.purpose),
-            health,
-            activity: queue.activity.clone(),
-            credit: self.total_credit(queue),
-            pause: queue.pause.clone(),
-            dead_letters: self.view_dead_letters(queue),
-        }
+    /// Summaries of all queues, in order of creation.
+    pub fn queue_summaries(&self, now: Millis) -> Vec<QueueSummary> {
+        let mut summaries = Vec::with_capacity(self.queue_names.len());
+        summaries.extend(self.live_queues().map(|queue| self.summarize(queue, now)));
+        summaries
     }
-}
 
-fn topic_stats(topic: &Topic) -> TopicStats {
-    TopicStats {
-        name: topic.name.clone(),
-        published: topic.published(),
-        messages: topic.messages(),
-        bytes: topic.bytes(),
-        unrouted: topic.unrouted,
-        compacted: topic.config.compacted.then(|| (topic.key_index.count(), topic.newest_bytes())),
-        message_ids: topic.message_ids.count(),
+    /// The summary of one queue.
+    pub fn queue_summary(&self, name: &str, now: Millis) -> Option<QueueSummary> {
+        self.find_queue(name).map(|queue| self.summarize(queue, now))
+    }
+
+    /// The counts of all queues except the internal ones, in order of creation.
+    pub fn queue_lengths(&self) -> impl Iterator<Item = QueueLength<'_>> {
+        self.live_queues().filter(|queue| !queue.config().queue_type.is_internal()).map(Queue::length)
+    }
+
+    /// Number of queues that were ever created, including internal ones.
+    pub fn queues_created(&self) -> u64 {
+        self.last_queue_id
+    }
+
+    /// Number of queues that were ever deleted, including internal ones.
+    pub fn queues_deleted(&self) -> u64 {
+        self.last_queue_id.saturating_sub(self.queue_names.len() as u64)
+    }
+
+    fn stats_of(&self, queue: &Queue) -> QueueStats {
+        queue.stats(
+            self.health_of(queue),
+            queue.view_dead_letters(&self.queues),
+            &self.topics,
+            &self.consumers,
+        )
+    }
+
+    fn summarize(&self, queue: &Queue, now: Millis) -> QueueSummary {
+        queue.summary(self.health_of(queue), now, &self.topics, &self.consumers)
     }
 }

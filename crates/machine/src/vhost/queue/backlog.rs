@@ -8,16 +8,13 @@
 //! The messages that *count* towards the limit are all unsettled ones, or only the waiting ones.
 
 use super::packed_runs::BYTES;
-use super::search::{PENDING_RUNS_MAX, clip};
-use crate::PendingRun;
+use super::search::PENDING_RUNS_MAX;
 use crate::context::Context;
-use crate::message::options::Label;
 use crate::message::provenance::DeathReason;
-use crate::vhost::Removed;
-use crate::vhost::sets::wrapping_after;
-use crate::vhost::{Queue, QueuedRun, ReadyRun, VhostState};
+use crate::vhost::routing::admission::TTL_MIN;
+use crate::vhost::{Consumers, Queue, QueuedRun, ReadyRun, Removed, Tables, Topics};
 use quorate_topology::QueueType;
-use quorate_types::{QueueId, QueueName, simulation};
+use quorate_types::{Millis, QueueName, simulation};
 
 /// Due delayed messages enter a full queue. Once it is this many messages over its limit, the topics that lead to it refuse new
 /// delays, so that the limit still reaches the publishers.
@@ -25,15 +22,6 @@ const OVERSHOOT_MAX: u64 = 100_000;
 
 /// The size of a backlog is estimated at this many of its positions.
 const SAMPLES_MAX: u64 = 7;
-
-/// Messages whose sizes the leader must read and propose in [`crate::VhostOp::Measure`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unmeasured {
-    /// The queue, which has a limit in bytes.
-    pub queue: QueueId,
-    /// The messages. Their numbers are their positions. Even an empty list needs a proposal.
-    pub runs: Vec<PendingRun>,
-}
 
 /// The unsettled messages of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +32,18 @@ pub struct Backlog {
     pub messages: u64,
     /// Their stored size, estimated from a sample.
     pub bytes: u64,
+}
+
+impl Backlog {
+    /// The backlog that takes the most space among these queues.
+    pub(crate) fn largest<'a>(queues: impl Iterator<Item = &'a Queue>, topics: &Topics) -> Option<Self> {
+        let estimates = queues
+            .filter(|queue| queue.backlog() > 0)
+            .map(|queue| (queue.estimate_backlog_bytes(SAMPLES_MAX, topics), queue));
+
+        let (bytes, queue) = estimates.max_by_key(|(bytes, _)| *bytes)?;
+        Some(Self { queue: queue.name.clone(), messages: queue.backlog(), bytes })
+    }
 }
 
 impl Queue {
@@ -77,7 +77,7 @@ impl Queue {
     }
 
     /// Remembers the length at which the queue became full. Only so can a limit in bytes be exceeded by a number of messages.
-    pub(crate) fn track_overshoot(&mut self) {
+    pub(super) fn track_overshoot(&mut self) {
         let length = self.counted_messages();
 
         self.full_at_length =
@@ -120,7 +120,7 @@ impl Queue {
     }
 
     /// Size of the payloads of the unsettled messages that were measured.
-    pub(crate) fn backlog_bytes(&self) -> u64 {
+    pub(super) fn backlog_bytes(&self) -> u64 {
         self.ready.total(BYTES).saturating_add(self.delayed.total(BYTES)).saturating_add(self.leased_bytes)
     }
 
@@ -146,17 +146,6 @@ impl Queue {
         self.config.backlog.tracks_bytes()
     }
 
-    /// Has the leader measure the waiting messages at `position`, if the limit needs their size.
-    pub(super) fn request_measurement(&mut self, position: u64, label: Label, ctx: &mut Context) {
-        if self.tracks_bytes()
-            && label.payload_bytes.is_none()
-            && self.unmeasured_from.is_none_or(|from| position < from)
-        {
-            self.unmeasured_from = Some(position);
-            ctx.touch_queue(self.id);
-        }
-    }
-
     /// The number of messages and bytes that must be evicted. `None` if the backlog is within its limit, if the
     /// queue rejects publishes instead, or if it is deleted and drops all messages anyway.
     pub(crate) fn excess(&self) -> Option<(u64, u64)> {
@@ -180,95 +169,82 @@ impl Queue {
         let excess = self.config.backlog.exceeded_by(self.counted_messages(), self.counted_bytes());
         excess.filter(|_| self.mqtt.is_none() || self.next_to_evict().is_some())
     }
-}
 
-impl VhostState {
-    /// The queue or MQTT session whose messages take the most space. Takes time for each queue.
-    pub fn largest_backlog(&self) -> Option<Backlog> {
-        let estimates = self
-            .live_queues()
-            .filter(|queue| queue.backlog() > 0)
-            .map(|queue| (self.estimate_backlog_bytes(queue, SAMPLES_MAX), queue));
-
-        let (bytes, queue) = estimates.max_by_key(|(bytes, _)| *bytes)?;
-        Some(Backlog { queue: queue.name.clone(), messages: queue.backlog(), bytes })
-    }
-
-    /// The stored size of a backlog, from the sizes at `samples` of its positions.
-    pub(crate) fn estimate_backlog_bytes(&self, queue: &Queue, samples: u64) -> u64 {
-        let first = queue.first_run().map_or(queue.next_position, |(position, _)| position);
-        let step = (queue.next_position - first).div_ceil(samples.clamp(1, SAMPLES_MAX)).max(1);
-        let positions = (first..queue.next_position).step_by(usize::try_from(step).unwrap_or(usize::MAX));
+    /// The stored size of the backlog, from the sizes at up to `samples` of its positions.
+    pub(crate) fn estimate_backlog_bytes(&self, samples: u64, topics: &Topics) -> u64 {
+        let first = self.first_run().map_or(self.next_position, |(position, _)| position);
+        let step = (self.next_position - first).div_ceil(samples.clamp(1, SAMPLES_MAX)).max(1);
+        let positions = (first..self.next_position).step_by(usize::try_from(step).unwrap_or(usize::MAX));
 
         let mut bytes = 0;
         let mut count = 0;
-        for (_, queued) in positions.filter_map(|position| queue.runs_ending_after(position).next()) {
-            bytes += self.stored_bytes(&queued.messages());
+        for (_, queued) in positions.filter_map(|position| self.runs_ending_after(position).next()) {
+            bytes += queued.messages().stored_bytes(topics);
             count += queued.messages().count;
         }
-        (bytes / count.max(1)).saturating_mul(queue.backlog())
+        (bytes / count.max(1)).saturating_mul(self.backlog())
     }
 
     /// Removes up to `count` messages from the start of the run at `position`. If they were leased, their consumer gets
     /// its credit back.
     pub(crate) fn take_first(
         &mut self,
-        (id, position): (QueueId, u64),
+        position: u64,
         count: u64,
+        consumers: &mut Consumers,
         ctx: &mut Context,
     ) -> Option<Removed<'static>> {
-        let queue = self.queues.get_mut(&id)?;
-        ctx.touch_queue(id);
-        if let Some(run) = queue.take_from_run(position, (0, count), ctx) {
+        ctx.touch_queue(self.id);
+        if let Some(run) = self.take_from_run(position, (0, count), ctx) {
             return Some(Removed::Unleased(position, run));
         }
+
         let last = position.saturating_add(count - 1);
-        let part = queue.take_lease_part(position, (position, last), ctx)?;
-        self.restore_credit(id, &part, ctx);
+        let part = self.take_lease_part(position, (position, last), ctx)?;
+        self.restore_credit(&part, consumers, ctx);
 
         Some(Removed::Leased(position, part.lease))
     }
 
-    /// Whether the leader has messages to measure.
-    pub fn has_unmeasured(&self) -> bool {
-        !self.with_unmeasured.is_empty()
+    /// Lets the earlier messages leave, if the limit counts only waiting messages. Returns whether any has left.
+    pub(crate) fn make_room(&mut self, tables: &mut Tables<'_>, ctx: &mut Context) -> bool {
+        if !self.config.backlog.excludes_leased {
+            return false;
+        }
+        let before = self.counted_messages();
+
+        ctx.touch_queue(self.id);
+        self.update(tables, ctx);
+        if !ctx.grant_budget.is_exhausted() {
+            self.expire_messages(ctx.now.after(TTL_MIN), tables, ctx);
+        }
+        self.counted_messages() < before
     }
 
-    /// The unmeasured messages among the next `messages_max` of one queue. Starts with the first queue after `after`
-    /// and wraps around, so that none starves.
-    pub fn unmeasured(&self, after: Option<QueueId>, messages_max: u64) -> Option<Unmeasured> {
-        let queue = wrapping_after(&self.with_unmeasured, after).next()?;
-        let state = self.queues.get(&queue)?;
-        let from = state.unmeasured_from?;
-
-        let mut runs = Vec::new();
-        let mut messages_left = messages_max;
-        for (number, queued) in state.unleased_ending_after(from).map(|run| clip(run, from)) {
-            let ReadyRun { topic, offset, count, label, .. } = queued.messages();
-            let count = count.min(messages_left);
-            if count == 0 {
-                break;
-            }
-
-            if label.payload_bytes.is_none() {
-                runs.push(PendingRun { number, topic, offset, count, death: None });
-            }
-            messages_left -= count;
+    /// Adds messages beyond the limit, which then evicts others.
+    pub(crate) fn overfill(
+        &mut self,
+        run: ReadyRun,
+        due: Millis,
+        tables: &mut Tables<'_>,
+        ctx: &mut Context,
+    ) {
+        self.enqueue(run, due, ctx);
+        if self.config.backlog.excludes_leased {
+            self.update(tables, ctx);
         }
-        Some(Unmeasured { queue, runs })
     }
 
     /// Evicts the oldest messages until the backlog is within its limit, or the entry's eviction budget is exhausted.
-    pub(crate) fn enforce_backlog_limit(&mut self, id: QueueId, ctx: &mut Context) {
-        while let Some(queue) = self.queues.get_mut(&id) {
-            let Some((excess_messages, excess_bytes)) = queue.excess() else { return };
+    pub(crate) fn enforce_backlog_limit(&mut self, tables: &mut Tables<'_>, ctx: &mut Context) {
+        while let Some((excess_messages, excess_bytes)) = self.excess() {
             if simulation::bug_enabled("a full backlog does not evict") || !ctx.eviction_budget.spend() {
                 return;
             }
 
-            let Some((position, oldest)) = queue.next_to_evict() else { return };
+            let Some((position, oldest)) = self.next_to_evict() else { return };
             let ReadyRun { topic, offset, count, label, .. } = oldest.messages();
-            let block = self.topics.get(&topic).and_then(|topic| topic.block_at(offset));
+            let block = tables.topics.get(&topic).and_then(|topic| topic.block_at(offset));
             let Some((first, block)) = block else { return };
 
             let skipped = offset - first;
@@ -276,27 +252,27 @@ impl VhostState {
             let mut count = count.min(u64::from(block.count) - skipped).min(excess_count);
 
             // Messages that a purge covers count as purged, so stop at the end of the purge.
-            let purged_count = queue.purge_end(oldest.is_leased()).saturating_sub(position);
+            let purged_count = self.purge_end(oldest.is_leased()).saturating_sub(position);
             if purged_count > 0 {
                 count = count.min(purged_count);
             }
 
-            let count = queue.take_turns(position, count, ctx);
-            let is_kept = queue.makes_dead_letter(DeathReason::BacklogFull);
-            let Some(removed) = self.take_first((id, position), count, ctx) else { return };
+            let count = self.take_turns(position, count, ctx);
+            let is_kept = self.makes_dead_letter(DeathReason::BacklogFull);
+            let Some(removed) = self.take_first(position, count, tables.consumers, ctx) else { return };
             if oldest.is_leased() {
                 simulation::reached("leased message evicted");
             }
 
             if purged_count > 0 {
-                self.purge_run(id, removed, ctx);
+                self.purge_run(removed, tables, ctx);
             } else {
                 simulation::reached(if is_kept {
                     "oldest message dead-lettered"
                 } else {
                     "oldest message dropped"
                 });
-                self.dead_letter_or_drop(id, removed, DeathReason::BacklogFull.into(), ctx);
+                self.dead_letter_or_drop(removed, DeathReason::BacklogFull.into(), tables, ctx);
             }
         }
     }

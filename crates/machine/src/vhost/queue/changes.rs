@@ -7,6 +7,7 @@
 use super::Queue;
 use super::run::{Lease, QueuedRun, ReadyRun};
 use crate::context::Context;
+use crate::vhost::Removed;
 use crate::vhost::sets::set_member;
 use std::collections::btree_map::Entry;
 use std::ops::Range;
@@ -40,7 +41,7 @@ impl Queue {
     }
 
     /// Adds ready messages at their positions, and merges them with adjacent runs where possible.
-    pub(crate) fn put_ready(&mut self, position: u64, mut run: ReadyRun, ctx: &mut Context) {
+    pub(super) fn put_ready(&mut self, position: u64, mut run: ReadyRun, ctx: &mut Context) {
         let next_start = position + run.count;
         if next_start < self.next_position
             && let Some(next) = self.ready.get(next_start).map(|next| *next)
@@ -63,14 +64,14 @@ impl Queue {
     }
 
     /// Adds a lease without marking its row as changed.
-    pub(crate) fn load_lease(&mut self, position: u64, lease: Lease) {
+    pub(super) fn load_lease(&mut self, position: u64, lease: Lease) {
         self.leases.insert(position, lease);
         self.account_for(position, QueuedRun::Leased(lease), true);
     }
 
     /// Removes and returns up to `count` messages that follow the first `skipped` of the ready or delayed run at
     /// `position`. The run must have more than `skipped` messages.
-    pub(crate) fn take_from_run(
+    pub(super) fn take_from_run(
         &mut self,
         position: u64,
         (skipped, count): (u64, u64),
@@ -88,8 +89,22 @@ impl Queue {
         Some(whole.messages().part(skipped, count))
     }
 
+    /// Takes the message at `offset` from the delayed run at `position`, and keeps the messages before and after it.
+    pub(crate) fn take_scheduled(
+        &mut self,
+        position: u64,
+        offset: u64,
+        ctx: &mut Context,
+    ) -> Option<Removed<'static>> {
+        let skipped = offset - self.delayed.get(position)?.run.offset;
+        let run = self.take_from_run(position, (skipped, 1), ctx)?;
+
+        ctx.touch_queue(self.id);
+        Some(Removed::Unleased(position + skipped, run))
+    }
+
     /// Removes `count` messages starting at `position`. They must all belong to one ready or delayed run.
-    pub(crate) fn take_unleased(&mut self, (position, count): (u64, u64), ctx: &mut Context) {
+    pub(super) fn take_unleased(&mut self, (position, count): (u64, u64), ctx: &mut Context) {
         let ready = self.ready.containing(position).map(|(start, _)| start);
         let start = ready.or_else(|| self.delayed.containing(position).map(|(start, _)| start));
 
@@ -104,7 +119,7 @@ impl Queue {
     }
 
     /// Removes the positions `first..=last` from the lease that starts at `position`. Its other messages stay leased.
-    pub(crate) fn take_lease_part(
+    pub(super) fn take_lease_part(
         &mut self,
         position: u64,
         (first, last): (u64, u64),

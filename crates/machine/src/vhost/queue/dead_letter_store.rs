@@ -128,7 +128,7 @@ pub(crate) struct Amount {
 }
 
 impl MoveState {
-    pub(crate) fn awaits_move(self) -> bool {
+    pub(super) fn awaits_move(self) -> bool {
         self >= Self::Pending
     }
 }
@@ -189,7 +189,7 @@ impl DeadLetters {
 
     /// The first consecutive dead letters among the offsets `from..end` of a topic, as their first number and their
     /// count.
-    pub(crate) fn next_from_topic(&self, topic: TopicId, (from, end): (u64, u64)) -> Option<(u64, u64)> {
+    pub(super) fn next_from_topic(&self, topic: TopicId, (from, end): (u64, u64)) -> Option<(u64, u64)> {
         let class_from = |class_min| {
             let later = Bucket::of(topic, class_min, 0)..=Bucket::of(topic, u64::BITS, 0);
             self.by_offset.keys(later).next().map(|bucket| bucket.class)
@@ -235,16 +235,16 @@ impl DeadLetters {
     }
 
     /// The runs that await their move and start at one of these numbers.
-    pub(crate) fn moving_in(&self, numbers: Range<u64>) -> impl Iterator<Item = Keyed<'_, DeadRun>> {
+    pub(super) fn moving_in(&self, numbers: Range<u64>) -> impl Iterator<Item = Keyed<'_, DeadRun>> {
         self.runs_at(self.moving.numbers((), numbers.start).take_while(move |number| *number < numbers.end))
     }
 
-    pub(crate) fn has(&self, state: MoveState) -> bool {
+    pub(super) fn has(&self, state: MoveState) -> bool {
         !self.runs.is_empty() && self.by_state.numbers(state, 0).next().is_some()
     }
 
     /// The queues in which dead letters wait for room.
-    pub(crate) fn awaited_queues(&self) -> impl Iterator<Item = QueueId> {
+    pub(super) fn awaited_queues(&self) -> impl Iterator<Item = QueueId> {
         let states = self.by_state.keys(MoveState::Unrouted..=MoveState::Blocked(QueueId::new(u64::MAX)));
 
         states.filter_map(|state| match state {
@@ -271,7 +271,7 @@ impl DeadLetters {
         self.pending.messages + self.waiting.messages
     }
 
-    pub(crate) fn amount_mut(&mut self, state: MoveState) -> &mut Amount {
+    pub(super) fn amount_mut(&mut self, state: MoveState) -> &mut Amount {
         match state {
             MoveState::Kept => &mut self.kept,
             MoveState::Withheld => &mut self.withheld,

@@ -3,8 +3,8 @@
 //! All statistics, metrics and pages take the answer from here. It follows from the reasons of deaths, because a dead-letter
 //! topic also carries delayed and ordinary messages.
 
-use crate::vhost::{Queue, QueuePurpose, Topic, VhostState};
-use crate::{Death, DeathReason};
+use crate::Death;
+use crate::vhost::{Queue, QueuePurpose, Topics};
 use quorate_types::Millis;
 
 /// The most blocks of a queue that are examined for dead letters. It bounds the cost of a summary.
@@ -40,28 +40,33 @@ impl QueueHealth {
     }
 }
 
-impl VhostState {
-    pub(crate) fn health_of(&self, queue: &Queue) -> QueueHealth {
-        let counters = &queue.counters;
-        let purpose = self.purpose_of(queue);
+impl Queue {
+    /// The health of a queue with this purpose. A work queue that holds only failed messages gets another purpose.
+    pub(crate) fn health(
+        &self,
+        purpose: QueuePurpose,
+        topics: &Topics,
+        is_failure: impl Fn(&Death) -> bool,
+    ) -> QueueHealth {
+        let counters = &self.counters;
         let health = QueueHealth {
             purpose,
-            kept_dead_letters: counters.dead.saturating_sub(queue.dead_letters.pending.messages),
-            failed: queue.event_totals().failed(purpose),
+            kept_dead_letters: counters.dead.saturating_sub(self.dead_letters.pending.messages),
+            failed: self.event_totals().failed(purpose),
             ..QueueHealth::default()
         };
 
         match purpose {
             QueuePurpose::Work => {
-                let queued_dead_letters = self.queued_dead_letters(queue);
+                let queued_dead_letters = self.queued_dead_letters(topics, is_failure);
                 let has_no_others =
                     queued_dead_letters > 0 && queued_dead_letters == counters.ready + counters.delayed;
                 let purpose = if has_no_others { QueuePurpose::DeadLetters } else { purpose };
 
-                QueueHealth { purpose, queued_dead_letters, parked_from: queue.parked_from(), ..health }
+                QueueHealth { purpose, queued_dead_letters, parked_from: self.parked_from(), ..health }
             }
             QueuePurpose::Delay => {
-                QueueHealth { next_release: queue.next_expiry().map(|expiry| expiry.at), ..health }
+                QueueHealth { next_release: self.next_expiry().map(|expiry| expiry.at), ..health }
             }
             QueuePurpose::DeadLetters
             | QueuePurpose::StreamReader
@@ -70,44 +75,15 @@ impl VhostState {
         }
     }
 
-    /// Whether a death was a failure. `holder` has the message now, and is `None` if only a topic retains it.
-    ///
-    /// A message that expires has failed only if a consumer should have taken it. If its queue no longer exists, that was
-    /// probably a temporary delay queue.
-    pub(crate) fn is_failure(&self, death: &Death, holder: Option<&Queue>) -> bool {
-        if death.reason != DeathReason::Expired {
-            return true;
-        }
-
-        let origin = self.find_queue(death.queue.as_str());
-        origin.is_some_and(|origin| {
-            origin.was_consumed() || holder.is_none_or(Queue::only_collects_dead_letters)
-        })
-    }
-
-    /// Number of failed messages that a topic retains although it has no binding. No queue counts them.
-    pub(crate) fn dead_letters_in_topic(&self, topic: &Topic) -> u64 {
-        let is_last_stop = topic.has_retention()
-            && !topic.has_bindings()
-            && self.config_counts.dead_letter_users.is_used(&topic.name);
-        let starts_with_failure =
-            is_last_stop
-                && topic.blocks.iter().next().is_some_and(|(_, block)| {
-                    block.death().is_some_and(|death| self.is_failure(death, None))
-                });
-
-        if starts_with_failure { topic.messages() } else { 0 }
-    }
-
     /// Counts the failed messages up to the first other one. If all examined messages have failed, the rest counts too.
-    fn queued_dead_letters(&self, queue: &Queue) -> u64 {
-        if !queue.consumers.is_empty() {
+    fn queued_dead_letters(&self, topics: &Topics, is_failure: impl Fn(&Death) -> bool) -> u64 {
+        if !self.consumers.is_empty() {
             return 0;
         }
 
-        let parts = queue.unleased_ending_after(0).flat_map(|(_, queued)| {
+        let parts = self.unleased_ending_after(0).flat_map(|(_, queued)| {
             let run = queued.messages();
-            self.topics
+            topics
                 .get(&run.topic)
                 .into_iter()
                 .flat_map(move |topic| topic.split_by_block(run.offset, run.count))
@@ -116,16 +92,12 @@ impl VhostState {
         let mut count = 0;
         for part in parts.take(BLOCKS_EXAMINED_MAX) {
             // A message that is back in the queue in which it failed is no longer a dead letter.
-            if !part
-                .block
-                .death()
-                .is_some_and(|death| death.queue != queue.name && self.is_failure(death, Some(queue)))
-            {
+            if !part.block.death().is_some_and(|death| death.queue != self.name && is_failure(death)) {
                 return count;
             }
             count += part.count;
         }
 
-        queue.counters.ready + queue.counters.delayed
+        self.counters.ready + self.counters.delayed
     }
 }

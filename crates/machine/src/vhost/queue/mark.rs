@@ -7,8 +7,10 @@
 //! backfill or a redrive), so every run below [`Queue::last_rewind_position`] is scanned.
 
 use crate::context::Context;
-use crate::vhost::{Queue, Topic, VhostState};
-use quorate_types::{Millis, TopicId};
+use crate::op_error::{Limit, OpError, refuse_if};
+use crate::rows::RowKey;
+use crate::vhost::{Queue, Topic, Topics};
+use quorate_types::{MarkName, Millis, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -52,42 +54,62 @@ impl Mark {
 }
 
 impl Queue {
+    /// Saves the offsets of the oldest unsettled messages under a name. Replaces an earlier mark with that name.
+    pub(crate) fn save_mark(
+        &mut self,
+        name: &MarkName,
+        topics: &Topics,
+        ctx: &mut Context,
+    ) -> Result<(), OpError> {
+        let existing = self.marks.get(name);
+        let max = ctx.limits.marks_max;
+        let is_full = existing.is_none() && self.marks.len() >= max as usize;
+        refuse_if!(is_full, Limit::Marks { queue: self.name.clone(), max });
+
+        let number = existing.map_or_else(|| self.free_mark_number(), |mark| mark.number);
+        let offsets = self.oldest_offsets(topics, ctx);
+        self.marks.insert(name.clone(), Mark { number, at: ctx.now, offsets });
+        ctx.touch(RowKey::Mark(self.id, number));
+        Ok(())
+    }
+
+    pub(crate) fn delete_mark(&mut self, name: &MarkName, ctx: &mut Context) -> Result<(), OpError> {
+        let mark = self.marks.remove(name).ok_or_else(|| self.mark_not_found(name))?;
+        ctx.touch(RowKey::Mark(self.id, mark.number));
+        Ok(())
+    }
+
+    /// The mark that an operation names.
+    pub(crate) fn named_mark(&self, name: &MarkName) -> Result<&Mark, OpError> {
+        self.marks.get(name).ok_or_else(|| self.mark_not_found(name))
+    }
+
+    fn mark_not_found(&self, name: &MarkName) -> OpError {
+        OpError::MarkNotFound { queue: self.name.clone(), mark: name.clone() }
+    }
+
     /// The lowest number that no mark has.
-    pub(crate) fn free_mark_number(&self) -> u64 {
+    fn free_mark_number(&self) -> u64 {
         let mut used: Vec<u64> = self.marks.values().map(|mark| mark.number).collect();
         used.sort_unstable();
         (0u64..).zip(&used).find(|(free, used)| free != *used).map_or(used.len() as u64, |(free, _)| free)
     }
 
-    /// The position below which a purge or deletion in progress removes messages; 0 if it removes none. Only a seek or
-    /// a deletion removes leased messages.
-    pub(crate) fn purge_end(&self, is_leased: bool) -> u64 {
-        if self.deleting {
-            u64::MAX
-        } else if is_leased && !self.leases_revoked {
-            0
-        } else {
-            self.purge_below
-        }
-    }
-}
-
-impl VhostState {
-    /// The topics that are bound to a queue, ordered by ID.
-    pub(crate) fn bound_topics(&self, queue: &Queue) -> Vec<&Topic> {
-        let topics = queue.topics.iter().filter_map(|id| self.topics.get(id));
-        topics.filter(|topic| topic.bindings.contains_key(&queue.id)).collect()
+    /// The topics that are bound to the queue, ordered by ID.
+    pub(crate) fn bound_topics<'a>(&self, topics: &'a Topics) -> Vec<&'a Topic> {
+        let topics = self.topics.iter().filter_map(|id| topics.get(id));
+        topics.filter(|topic| topic.is_bound_to(self.id)).collect()
     }
 
     /// For each bound topic, the oldest offset that the queue has not settled or not received yet. If the budget
     /// runs out before a topic is resolved, uses its oldest retained offset: an offset that is too early loses no
     /// message.
-    pub(crate) fn oldest_offsets(&self, queue: &Queue, ctx: &mut Context) -> Vec<MarkedOffset> {
-        let topics = self.bound_topics(queue);
+    fn oldest_offsets(&self, topics: &Topics, ctx: &mut Context) -> Vec<MarkedOffset> {
+        let topics = self.bound_topics(topics);
         let mut oldest_by_topic: BTreeMap<TopicId, OldestOffset> =
-            topics.iter().map(|topic| (topic.id, OldestOffset::NOT_FOUND)).collect();
+            topics.iter().map(|topic| (topic.id(), OldestOffset::NOT_FOUND)).collect();
         let mut unresolved = oldest_by_topic.len();
-        let mut runs = queue.runs_from(0);
+        let mut runs = self.runs_from(0);
         let mut scanned_all = true;
 
         while unresolved > 0 {
@@ -99,7 +121,7 @@ impl VhostState {
 
             let run = queued.messages();
             let end = position.saturating_add(run.count);
-            let purge_end = queue.purge_end(queued.is_leased());
+            let purge_end = self.purge_end(queued.is_leased());
             if end <= purge_end {
                 continue;
             }
@@ -109,19 +131,19 @@ impl VhostState {
                 && !oldest.is_final
             {
                 oldest.offset = offset.min(oldest.offset);
-                oldest.is_final = end > queue.last_rewind_position;
+                oldest.is_final = end > self.last_rewind_position;
                 unresolved -= usize::from(oldest.is_final);
             }
         }
 
         let mut offsets = Vec::with_capacity(topics.len());
         for topic in topics {
-            let oldest = oldest_by_topic.get(&topic.id).copied().unwrap_or(OldestOffset::NOT_FOUND);
+            let oldest = oldest_by_topic.get(&topic.id()).copied().unwrap_or(OldestOffset::NOT_FOUND);
             let unsettled_from =
                 if scanned_all || oldest.is_final { oldest.offset } else { topic.first_offset() };
-            let cursor = topic.backfills.get(&queue.id).map_or(topic.next_offset, |c| c.cursor);
+            let cursor = topic.backfill(self.id).map_or(topic.next_offset(), |backfill| backfill.cursor);
 
-            offsets.push(MarkedOffset { topic: topic.id, offset: unsettled_from.min(cursor) });
+            offsets.push(MarkedOffset { topic: topic.id(), offset: unsettled_from.min(cursor) });
         }
 
         offsets
@@ -132,7 +154,7 @@ impl VhostState {
 mod tests {
     use super::*;
     use quorate_topology::QueueConfig;
-    use quorate_types::{MarkName, QueueId, QueueName};
+    use quorate_types::{QueueId, QueueName};
 
     fn mark(number: u64) -> Mark {
         let offsets = vec![

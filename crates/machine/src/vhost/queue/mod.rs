@@ -7,25 +7,40 @@
 //! A run's [`Label`] holds its key, priority, due time and expiry time.
 
 pub(super) mod activity;
+mod arrivals;
 pub(super) mod backlog;
 pub(super) mod changes;
+mod check;
 pub(super) mod dead_letter_store;
-mod dead_letter_topics;
 pub(super) mod dead_lettering;
+mod deduplication;
 pub(super) mod delivery;
 mod expiry;
+mod footprint;
 pub(super) mod health;
+pub(super) mod lifetime;
 pub(super) mod mark;
+pub(super) mod measure;
 pub(super) mod moves;
+pub(super) mod mqtt;
 mod number_index;
 pub(super) mod packed_runs;
+mod peek;
+pub(super) mod purge;
 pub(super) mod purpose;
 mod quorum_priorities;
+mod reconfigure;
+mod redrive;
+mod removals;
+mod rows;
 pub(super) mod run;
 pub(super) mod search;
+mod seek;
+mod steps;
+pub(super) mod tables;
+mod upkeep;
+mod view;
 
-use super::lifetime::Abandonment;
-use super::mqtt::Milestones;
 use super::queue::delivery::consumer::Consumer;
 use super::queue::delivery::key_affinity::KeyAffinity;
 use super::queue::delivery::round_robin::{Rank, RoundRobin};
@@ -41,7 +56,9 @@ use crate::rows::queue::{positions_per_page, stored_counters};
 use crate::vhost::{MessageIds, Session};
 use activity::QueueActivity;
 use dead_letter_store::DeadLetters;
+use lifetime::Abandonment;
 use mark::Mark;
+use mqtt::Milestones;
 use purpose::Usage;
 use quorate_topology::{QUORUM_HIGH_PRIORITY, QueueConfig, QueueType};
 use quorate_types::{ConsumerId, MarkName, Millis, QueueId, QueueName, TopicId, UserName, simulation};
@@ -56,106 +73,106 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Queue {
     /// Stored in the key of the row.
     #[serde(skip)]
-    pub(crate) id: QueueId,
-    pub(crate) name: QueueName,
+    id: QueueId,
+    name: QueueName,
     /// The effective settings.
-    pub(crate) config: QueueConfig,
+    config: QueueConfig,
     #[serde(with = "stored_counters")]
-    pub(crate) counters: MessageCounters,
+    counters: MessageCounters,
     /// Waiting messages from this position on may lack the size that the limit in bytes needs.
-    pub(crate) unmeasured_from: Option<u64>,
+    unmeasured_from: Option<u64>,
     /// While the queue [is full](Self::is_full), its lowest length since it became full.
-    pub(crate) full_at_length: Option<u64>,
+    full_at_length: Option<u64>,
     /// The queue holds the delayed messages of an auto-delete topic that has lost its last binding.
-    pub(crate) outlives_bindings: bool,
+    outlives_bindings: bool,
     /// Size of the measured payloads that are leased. Derived.
     #[serde(skip)]
-    pub(crate) leased_bytes: u64,
+    leased_bytes: u64,
     /// IDs of recently published messages, for deduplication.
-    pub(crate) message_ids: MessageIds,
+    message_ids: MessageIds,
     /// The place of the next delivery in the cycle of a quorum queue's priorities.
-    pub(crate) turn: u64,
-    pub(crate) next_position: u64,
+    turn: u64,
+    next_position: u64,
     /// The queue was deleted, but still has messages to drop.
-    pub(crate) deleting: bool,
+    deleting: bool,
     /// A purge is in progress for positions below this one; 0 if there is no purge.
-    pub(crate) purge_below: u64,
+    purge_below: u64,
     /// A seek moved the queue, so the purge also removes leased messages. No lease is granted until the purge
     /// ends, so this one flag makes all remaining leases stale at once.
-    pub(crate) leases_revoked: bool,
+    leases_revoked: bool,
     /// The value of `next_position` when the queue last started a backfill or received redriven messages. Below
     /// this position, a later position may have an earlier offset.
-    pub(crate) last_rewind_position: u64,
+    last_rewind_position: u64,
     /// The value of `next_position` when a binding last ended. Below this position, a message may match no binding.
-    pub(crate) last_unbind_position: u64,
+    last_unbind_position: u64,
     /// Dead letters retained in the queue. They have no position, and are not delivered.
-    pub(crate) dead_letters: DeadLetters,
+    dead_letters: DeadLetters,
     /// The consumer that received the most recent grant.
-    pub(crate) last_served: Option<ConsumerId>,
+    last_served: Option<ConsumerId>,
     /// Number of times that a consumer has attached, unless it was passive. Gives each its place in the attach order.
-    pub(crate) attach_count: u64,
-    pub(crate) usage: Usage,
-    pub(crate) activity: QueueActivity,
+    attach_count: u64,
+    usage: Usage,
+    activity: QueueActivity,
     /// Set while the queue is paused. A paused queue grants no leases.
-    pub(crate) pause: Option<Pause>,
+    pause: Option<Pause>,
     /// An entry used up its grant budget while messages were ready, so the next tick must grant again.
-    pub(crate) has_deferred_grants: bool,
+    has_deferred_grants: bool,
     /// Set if the queue's lifetime has ended, and it waits to be deleted.
-    pub(crate) abandonment: Option<Abandonment>,
+    abandonment: Option<Abandonment>,
     /// When the queue is deleted unless it is used before. `None` while it has a consumer.
-    pub(crate) expires_at: Option<Millis>,
+    expires_at: Option<Millis>,
     /// The broker has lost the last consumer of this auto-delete queue.
-    pub(crate) awaits_consumer: bool,
+    awaits_consumer: bool,
     /// When a client last pulled from the queue. See [`crate::VhostState::must_record_poll`].
-    pub(crate) polled_at: Millis,
+    polled_at: Millis,
     /// In a key-ordered queue, the ready runs that start below this position are in `keys`.
-    pub(crate) keys_indexed_below: u64,
+    keys_indexed_below: u64,
     /// Set in the queue of an MQTT session, until it is deleted.
-    pub(crate) mqtt: Option<Box<Session>>,
+    mqtt: Option<Box<Session>>,
     /// Used only by MQTT sessions and shared subscriptions.
-    pub(crate) milestones: Milestones,
+    milestones: Milestones,
     /// Ready runs, by first position. Only the methods in `changes.rs` may change the three maps of runs.
     #[serde(skip)]
-    pub(crate) ready: PagedMap<ReadyRun>,
+    ready: PagedMap<ReadyRun>,
     /// Leases, by first position.
     #[serde(skip)]
-    pub(crate) leases: BTreeMap<u64, Lease>,
+    leases: BTreeMap<u64, Lease>,
     /// Delayed runs, by first position.
     #[serde(skip)]
-    pub(crate) delayed: PagedMap<DelayedRun>,
+    delayed: PagedMap<DelayedRun>,
     /// Which consumer holds which key, in a key-ordered queue. Derived.
     #[serde(skip)]
-    pub(crate) keys: KeyAffinity,
+    keys: KeyAffinity,
     /// Deadline and first position of each lease that has a deadline. Derived.
     #[serde(skip)]
-    pub(crate) lease_deadlines: BTreeSet<(Millis, u64)>,
+    lease_deadlines: BTreeSet<(Millis, u64)>,
     /// Attached consumers that are not passive. Derived.
     #[serde(skip)]
-    pub(crate) consumers: BTreeSet<ConsumerId>,
+    consumers: BTreeSet<ConsumerId>,
     /// Attached consumers that are passive. Derived.
     #[serde(skip)]
-    pub(crate) passive_consumers: BTreeSet<ConsumerId>,
+    passive_consumers: BTreeSet<ConsumerId>,
     /// Consumers of ended sessions. They are no longer attached, but remain until their leases are requeued. Derived.
     #[serde(skip)]
-    pub(crate) closed_consumers: BTreeSet<ConsumerId>,
+    closed_consumers: BTreeSet<ConsumerId>,
     /// Consumers by identity token, including consumers of ended sessions that still hold leases. Derived.
     #[serde(skip)]
-    pub(crate) identities: BTreeMap<ConsumerToken, ConsumerId>,
+    identities: BTreeMap<ConsumerToken, ConsumerId>,
     /// Attached consumers that have credit left. Derived.
     #[serde(skip)]
-    pub(crate) with_credit: RoundRobin,
+    with_credit: RoundRobin,
     /// All attached consumers by rank, if only one is active at a time. The first is the active one. Derived.
     #[serde(skip)]
-    pub(crate) standby_order: BTreeSet<Rank>,
+    standby_order: BTreeSet<Rank>,
     /// Each mark is stored in a row of its own.
     #[serde(skip)]
-    pub(crate) marks: BTreeMap<MarkName, Mark>,
+    marks: BTreeMap<MarkName, Mark>,
     /// Topics that are bound to the queue, or that it has a backfill from. Derived.
     #[serde(skip)]
-    pub(crate) topics: BTreeSet<TopicId>,
+    topics: BTreeSet<TopicId>,
     /// Total number of bindings from all topics, including removed ones that a backfill still needs. Derived.
     #[serde(skip)]
-    pub(crate) binding_count: u32,
+    binding_count: u32,
 }
 
 /// Records who paused a queue, and when.
@@ -217,6 +234,74 @@ impl Queue {
         }
     }
 
+    /// A queue that is created at `now`, and whose first message gets `first_position`.
+    pub(crate) fn created(
+        id: QueueId,
+        name: QueueName,
+        config: QueueConfig,
+        first_position: u64,
+        now: Millis,
+    ) -> Self {
+        let mut queue = Self { next_position: first_position, ..Self::new(id, name, config) };
+        queue.restart_expiry(now);
+        queue
+    }
+
+    pub(crate) fn id(&self) -> QueueId {
+        self.id
+    }
+
+    pub(crate) fn name(&self) -> &QueueName {
+        &self.name
+    }
+
+    /// The effective settings.
+    pub(crate) fn config(&self) -> &QueueConfig {
+        &self.config
+    }
+
+    /// The topics that are bound to the queue, or that it has a backfill from.
+    pub(crate) fn topic_ids(&self) -> impl Iterator<Item = TopicId> {
+        self.topics.iter().copied()
+    }
+
+    /// Whether a topic has a binding to the queue, or a removed one that a backfill still needs.
+    pub(crate) fn has_bindings(&self) -> bool {
+        self.binding_count > 0
+    }
+
+    /// Position of the next message that is routed to the queue.
+    pub(crate) fn next_position(&self) -> u64 {
+        self.next_position
+    }
+
+    pub(crate) fn counters(&self) -> &MessageCounters {
+        &self.counters
+    }
+
+    pub(crate) fn dead_letters(&self) -> &DeadLetters {
+        &self.dead_letters
+    }
+
+    /// Whether the queue was deleted, but still has messages to drop.
+    pub(crate) fn is_deleting(&self) -> bool {
+        self.deleting
+    }
+
+    /// Whether the purge of a seek is in progress, which makes all leases stale.
+    pub(crate) fn is_seeking(&self) -> bool {
+        self.leases_revoked
+    }
+
+    pub(crate) fn is_stream_reader(&self) -> bool {
+        self.config.queue_type == QueueType::StreamReader
+    }
+
+    /// The lease that starts at `position`.
+    pub(crate) fn lease_at(&self, position: u64) -> Option<&Lease> {
+        self.leases.get(&position)
+    }
+
     /// Whether grants must wait because the queue is paused, is being deleted or purged, or has expired
     /// messages to remove.
     pub(super) fn grants_are_blocked(&self, now: Millis) -> bool {
@@ -229,33 +314,6 @@ impl Queue {
     /// Whether the time to live of a ready or delayed message has ended, and the message is not yet removed.
     pub(super) fn has_expired_messages(&self, now: Millis) -> bool {
         self.next_expiry().is_some_and(|expiry| expiry.at <= now)
-    }
-
-    /// The earliest time at which a lease, a delay, a TTL or a dead letter expires. 0 if work is left from an earlier entry.
-    pub(crate) fn next_timeout(&self) -> Option<Millis> {
-        if self.has_deferred_grants {
-            return Some(Millis::new(0));
-        }
-
-        let queue = [self.next_lease_end(), self.next_delay_end(), self.next_removable_expiry()]
-            .map(|next| Some(next?.at));
-        queue.into_iter().chain([self.dead_letters.next_expiry(&self.config.dead_letters)]).flatten().min()
-    }
-
-    /// Whether a purge or the deletion has work to do. A deleted queue waits for its pending dead letters.
-    pub(crate) fn needs_purge(&self) -> bool {
-        if self.deleting {
-            self.backlog() > 0 || !self.dead_letters.has_pending()
-        } else {
-            self.purge_below > 0
-        }
-    }
-
-    /// Records that a binding routes no more messages.
-    pub(crate) fn forget_binding(&mut self, ctx: &mut Context) {
-        self.binding_count = self.binding_count.saturating_sub(1);
-        self.last_unbind_position = self.next_position;
-        ctx.touch(RowKey::Queue(self.id));
     }
 
     /// Registers an attached consumer.
@@ -297,18 +355,30 @@ impl Queue {
         }
     }
 
-    /// Frees the nodes that empty maps keep, unless a consumer is likely to fill them again. They take over 1 KB.
-    pub(super) fn shrink_if_idle(&mut self) {
-        if self.consumers.is_empty() && self.leases.is_empty() {
-            self.consumers.clear();
-            self.leases.clear();
-            self.lease_deadlines.clear();
-        }
+    /// Forgets the identities of all consumers, so that no returning consumer can claim a lease.
+    pub(crate) fn forget_identities(&mut self) {
+        self.identities.clear();
     }
 
     /// Whether a consumer is attached, in any mode.
     pub(crate) fn is_attached(&self, id: ConsumerId) -> bool {
         self.consumers.contains(&id) || self.passive_consumers.contains(&id)
+    }
+
+    /// Number of attached consumers that are not passive.
+    pub(crate) fn consumer_count(&self) -> usize {
+        self.consumers.len()
+    }
+
+    /// Whether a consumer is attached that is not passive.
+    pub(crate) fn has_consumers(&self) -> bool {
+        !self.consumers.is_empty()
+    }
+
+    /// The attached consumer with this identity token. A consumer that is being detached is ignored, because it has
+    /// lost its leases.
+    pub(crate) fn consumer_by_token(&self, token: &ConsumerToken) -> Option<ConsumerId> {
+        self.identities.get(token).copied().filter(|id| self.is_attached(*id))
     }
 
     /// Number of attached consumers, in any mode.

@@ -21,7 +21,7 @@ impl Queue {
     }
 
     /// Returns how many of `max` messages may leave the run at `position` before the other priority has its turn, and counts them.
-    pub(crate) fn take_turns(&mut self, position: u64, max: u64, ctx: &mut Context) -> u64 {
+    pub(super) fn take_turns(&mut self, position: u64, max: u64, ctx: &mut Context) -> u64 {
         if !self.config.has_quorum_priorities() {
             return max;
         }

@@ -2,7 +2,7 @@
 
 use crate::message::options::Label;
 use crate::message::provenance::DeathReason;
-use crate::vhost::Topic;
+use crate::vhost::{Topic, Topics};
 use quorate_types::{ConsumerId, Millis, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -62,6 +62,11 @@ impl ReadyRun {
         let stored_at = topic.and_then(|topic| topic.stored_at(self.offset)).unwrap_or(now);
         let label = self.label.without_expiry().with_due_time(stored_at, now);
         Self { attempts: 0, label: Label { revocations: 0, redriven: Some(reason), ..label }, ..*self }
+    }
+
+    /// The size of the messages in their topic.
+    pub(crate) fn stored_bytes(&self, topics: &Topics) -> u64 {
+        topics.get(&self.topic).map_or(0, |topic| topic.bytes_in_range(self.offset, self.count))
     }
 
     /// Whether the run has the message at this offset of a topic.

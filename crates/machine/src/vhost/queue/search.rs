@@ -4,6 +4,7 @@ use super::Queue;
 use super::packed_runs::{BY_BACKOFF, BY_DUE_TIME, BY_EXPIRY, BY_PRIORITY, priority_rank};
 use super::run::{QueuedRun, ReadyRun};
 use crate::context::Context;
+use crate::op::RunLocation;
 use crate::paged::Ranked;
 use quorate_types::{Millis, TopicId, simulation};
 use std::ops::Range;
@@ -23,7 +24,7 @@ pub(crate) struct Deadline {
 
 impl Deadline {
     /// The position, if the time is not after `now`.
-    pub(crate) fn if_due(self, now: Millis) -> Option<u64> {
+    pub(super) fn if_due(self, now: Millis) -> Option<u64> {
         (self.at <= now).then_some(self.position)
     }
 }
@@ -54,7 +55,7 @@ impl Queue {
     }
 
     /// Position of the first ready run that a purge may remove.
-    pub(crate) fn first_purgeable(&self) -> Option<u64> {
+    pub(super) fn first_purgeable(&self) -> Option<u64> {
         if self.mqtt.is_none() {
             return self.ready.first_key();
         }
@@ -71,7 +72,7 @@ impl Queue {
 
     /// Like [`Self::next_expiry`], but `None` while too many dead letters wait for the leader. A large backlog would otherwise
     /// expire faster than it can be moved, and a dead letter takes more memory than a waiting message.
-    pub(crate) fn next_removable_expiry(&self) -> Option<Deadline> {
+    pub(super) fn next_removable_expiry(&self) -> Option<Deadline> {
         // Expired messages hold up deliveries and the queue's own expiry, so only a queue without either can wait for long.
         let is_stalled = || {
             self.dead_letters.runs().len() as u64 >= PENDING_RUNS_MAX
@@ -84,19 +85,19 @@ impl Queue {
     }
 
     /// The delayed run that becomes ready first.
-    pub(crate) fn next_delay_end(&self) -> Option<Deadline> {
+    pub(super) fn next_delay_end(&self) -> Option<Deadline> {
         self.delayed.first_by(BY_DUE_TIME).map(Deadline::from)
     }
 
     /// The lease that expires first.
-    pub(crate) fn next_lease_end(&self) -> Option<Deadline> {
+    pub(super) fn next_lease_end(&self) -> Option<Deadline> {
         self.lease_deadlines.first().map(|&(at, position)| Deadline { at, position })
     }
 
     /// Whether the ready messages at `position` have no attempts left. That happens if their last failure could not be
     /// attributed to them, or if there was no room to dead-letter them. Each is then delivered alone, so that its next
     /// failure is certainly its own.
-    pub(crate) fn must_isolate(&self, position: u64) -> bool {
+    pub(super) fn must_isolate(&self, position: u64) -> bool {
         let has_no_attempts_left =
             |run: &ReadyRun| self.config.isolates_after(run.label.attempts_used(run.attempts));
 
@@ -116,8 +117,20 @@ impl Queue {
         scheduled.map(|(position, _)| position).collect()
     }
 
+    /// The runs that begin at `from` or later: first the queued runs, then the dead letters.
+    pub(crate) fn located_runs(&self, from: RunLocation) -> impl Iterator<Item = (RunLocation, ReadyRun)> {
+        let (position, number) = match from {
+            RunLocation::Queued(position) => (Some(position), 0),
+            RunLocation::Dead(number) => (None, number),
+        };
+        let queued = position.into_iter().flat_map(|position| self.runs_from(position));
+        let queued = queued.map(|(position, run)| (RunLocation::Queued(position), run.messages()));
+        let dead = self.dead_letters.runs().starting_from(number);
+        queued.chain(dead.map(|(number, dead_run)| (RunLocation::Dead(number), dead_run.run)))
+    }
+
     /// The runs that may contain a message with this offset, in order of position.
-    pub(crate) fn runs_near_offset(&self, offset: u64) -> impl Iterator<Item = PlacedRun> {
+    pub(super) fn runs_near_offset(&self, offset: u64) -> impl Iterator<Item = PlacedRun> {
         let offsets = offset..offset.saturating_add(1);
         let ready =
             self.ready.candidates(offsets.clone()).map(|(start, run)| (start, QueuedRun::Ready(*run)));
@@ -134,22 +147,22 @@ impl Queue {
     }
 
     /// For each ready or delayed run that overlaps `positions`, the number of its messages in that range.
-    pub(crate) fn unleased_counts(&self, positions: Range<u64>) -> impl Iterator<Item = u64> {
+    pub(super) fn unleased_counts(&self, positions: Range<u64>) -> impl Iterator<Item = u64> {
         counts_in(self.unleased_ending_after(positions.start), positions)
     }
 
     /// Number of ready messages at these positions.
-    pub(crate) fn ready_count_in(&self, positions: Range<u64>) -> u64 {
+    pub(super) fn ready_count_in(&self, positions: Range<u64>) -> u64 {
         counts_in(self.ready_ending_after(positions.start), positions).sum()
     }
 
     /// Whether an unsettled message has one of these positions.
-    pub(crate) fn has_unsettled_in(&self, positions: Range<u64>) -> bool {
+    pub(super) fn has_unsettled_in(&self, positions: Range<u64>) -> bool {
         counts_in(self.runs_ending_after(positions.start), positions).next().is_some()
     }
 
     /// Number of ready messages that no unfinished purge covers.
-    pub(crate) fn ready_after_purge(&self) -> u64 {
+    pub(super) fn ready_after_purge(&self) -> u64 {
         if self.purge_below == 0 {
             return self.counters.ready;
         }
@@ -167,12 +180,12 @@ impl Queue {
     }
 
     /// The run with the lowest position.
-    pub(crate) fn first_run(&self) -> Option<PlacedRun> {
+    pub(super) fn first_run(&self) -> Option<PlacedRun> {
         self.runs_from(0).next()
     }
 
     /// The runs that start at or after `position`, in order of position.
-    pub(crate) fn runs_from(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
+    pub(super) fn runs_from(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
         self.runs_ending_after(position).skip_while(move |(start, _)| *start < position)
     }
 
@@ -182,17 +195,17 @@ impl Queue {
     }
 
     /// The ready run that contains `position`, if there is one, and all later ready runs.
-    pub(crate) fn ready_ending_after(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
+    pub(super) fn ready_ending_after(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
         self.ready.ending_after(position).map(|(start, run)| (start, QueuedRun::Ready(*run)))
     }
 
     /// Like [`Self::ready_ending_after`], for delayed runs.
-    pub(crate) fn delayed_ending_after(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
+    pub(super) fn delayed_ending_after(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
         self.delayed.ending_after(position).map(|(start, run)| (start, QueuedRun::Delayed(*run)))
     }
 
     /// Like [`Self::ready_ending_after`], for leases.
-    pub(crate) fn leases_ending_after(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
+    pub(super) fn leases_ending_after(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
         let previous = self.leases.range(..position).next_back();
         let containing = previous.filter(|(start, lease)| *start + lease.count > position);
         let leases = containing.into_iter().chain(self.leases.range(position..));
@@ -201,7 +214,7 @@ impl Queue {
     }
 
     /// Like [`Self::ready_ending_after`], for all runs.
-    pub(crate) fn runs_ending_after(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
+    pub(super) fn runs_ending_after(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
         merge(self.unleased_ending_after(position), self.leases_ending_after(position))
     }
 

@@ -4,22 +4,22 @@
 //! The result is that of one message at a time: a message must fit, and then a consumer may take it or it may expire, before the
 //! next one arrives. An all-or-nothing operation first asks every queue, in a [`Projection`].
 
-use crate::message::cause::Cause;
-use crate::vhost::{Guarantee, Removed, Topic};
-use quorate_topology::QueueType;
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-use quorate_types::{ConsumerId, Millis, QueueId, simulation};
-
 use super::RoutingPlan;
-use super::arrivals::Arrivals;
+use super::arrivals::{Arrival, Arrivals};
+use super::range_set::{MessageRange, discarded_ranges, union};
+use super::room::Room;
 use crate::context::Context;
 use crate::expected::Expected;
+use crate::message::cause::Cause;
+use crate::op::applied::Discarded;
 use crate::op_error::refuse_if;
-use crate::vhost::{Queue, ReadyRun};
+use crate::vhost::topic::StoredRoute;
+use crate::vhost::{Guarantee, MessageIdRecord, Queue, ReadyRun, Removed, Target, Topic};
 use crate::{DeathReason, OpError, PublishView, Settlement, Verdict, VhostState};
-use quorate_topology::BacklogLimit;
+use quorate_topology::QueueType;
+use quorate_types::{ConsumerId, Millis, QueueId, simulation};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The shortest time to live, which stands for AMQP's 0: the message expires unless a consumer takes it at once.
 pub(crate) const TTL_MIN: Duration = Duration::from_millis(1);
@@ -46,22 +46,14 @@ impl Admission {
             Self::Partial => true,
             // As in RabbitMQ, a full quorum queue refuses only publishers. It would lose its own retries otherwise.
             Self::Move(Guarantee::AtMostOnce) => {
-                queue.config.backlog.rejects_publishes() && queue.config.queue_type != QueueType::Quorum
+                queue.config().backlog.rejects_publishes() && queue.config().queue_type != QueueType::Quorum
             }
             Self::Move(Guarantee::KeptIfUnrouted | Guarantee::AtLeastOnce) => {
-                queue.mqtt.is_some() && queue.is_full()
+                queue.mqtt_session().is_some() && queue.is_full()
             }
             Self::Move(Guarantee::Due) | Self::Checked => false,
         }
     }
-}
-
-/// The messages that count towards a backlog limit.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Room {
-    limit: BacklogLimit,
-    messages: u64,
-    bytes: u64,
 }
 
 /// The state that the queues which can refuse publishes would have after the parts of an operation so far.
@@ -76,70 +68,102 @@ pub(crate) struct Projection {
     pub(crate) forbids_eviction: bool,
 }
 
-impl Room {
-    pub(crate) fn of(queue: &Queue) -> Self {
-        Self { limit: queue.config.backlog, messages: queue.counted_messages(), bytes: queue.counted_bytes() }
-    }
-
-    /// Also counts the dead letters that must still arrive, so that they slow down the publishers.
-    fn for_publishes(queue: &Queue) -> Self {
-        let mut room = Self::of(queue);
-
-        if room.limit.rejects_publishes() && queue.config.dead_letter_at_least_once {
-            room.messages += queue.dead_letters.owed;
-            room.bytes = room.bytes.saturating_add(queue.dead_letters.owed_bytes);
-        }
-        room
-    }
-
-    /// Adds as many of `count` messages as fit, and returns their number.
-    pub(crate) fn take(&mut self, count: u64, payload_bytes: Option<u32>) -> u64 {
-        let size = u64::from(payload_bytes.unwrap_or(0));
-        let by_count = self.limit.messages_max.map_or(count, |max| max.saturating_sub(self.messages));
-        let free_bytes = self.limit.bytes_max.unwrap_or(u64::MAX).checked_sub(self.bytes);
-        let by_size = free_bytes.map_or(0, |free| free.checked_div(size).unwrap_or(count));
-
-        let fitting = count.min(by_count).min(by_size);
-        self.messages += fitting;
-        self.bytes += fitting * size;
-        fitting
-    }
-
-    /// Like [`Self::take`], for messages that were not measured. Their stored sizes count instead, which are a little larger.
-    pub(crate) fn take_stored(&mut self, topic: &Topic, run: &ReadyRun) -> u64 {
-        let Some(max) = self.limit.bytes_max else { return self.take(run.count, None) };
-
-        let fitting =
-            self.take(topic.count_within(run.offset, run.count, max.saturating_sub(self.bytes)), None);
-        self.bytes += topic.bytes_in_range(run.offset, fitting);
-        fitting
-    }
-
-    /// The error for `count` further messages with `bytes` in total, which do not fit.
-    fn refusal(self, state: &Queue, count: u64, bytes: u64) -> OpError {
-        let queue = state.name.clone();
-        let before = Self::for_publishes(state);
-
-        match self.limit.messages_max.filter(|max| self.messages + count > *max) {
-            Some(max) => OpError::BacklogMessagesFull {
-                queue,
-                before: before.messages,
-                after: self.messages + count,
-                max,
-            },
-            None => OpError::BacklogBytesFull {
-                queue,
-                before: before.bytes,
-                after: self.bytes.saturating_add(bytes),
-                max: self.limit.bytes_max.unwrap_or(u64::MAX),
-            },
-        }
-    }
-}
-
 impl VhostState {
+    /// Offers newly stored messages to their queues, in the order of `routes`. Returns the messages that any has refused.
+    pub(super) fn enqueue_routes(
+        &mut self,
+        routes: &[StoredRoute],
+        mut arrivals: Arrivals<'_>,
+        admission: Admission,
+        ctx: &mut Context,
+    ) -> Vec<Discarded> {
+        let mut refused = Vec::new();
+        let mut refusing = Vec::new();
+
+        for &StoredRoute { route, topic, offset, bytes, ttl, is_cycle } in routes {
+            let queue_id = route.queue;
+            let Some(queue) = self.queues.get_mut(&queue_id).expected() else { continue };
+            if !admission.is_move() {
+                queue.record_publish(ctx);
+            }
+
+            let routed_before = queue.counters().routed;
+
+            let is_mqtt = queue.config().queue_type.is_mqtt();
+            let start = start_of_reader(queue, || self.topics.get(&topic));
+
+            // A full session misses the messages, and the publisher does not learn of it.
+            let is_session = queue.mqtt_session().is_some();
+            let admission = if is_session && !admission.is_move() { Admission::Partial } else { admission };
+
+            for arrival in arrivals.of(route.messages, queue, ttl, &self.mqtt) {
+                let Arrival { messages, label, due, id, .. } = *arrival;
+                let offset = offset + (messages.start - route.messages.start);
+                let run = ReadyRun { topic, offset, count: messages.count, attempts: 0, label };
+                let queue = arrival.may_be_skipped().then(|| self.queues.get(&queue_id)).flatten();
+                let cause = is_cycle.then_some(Cause::Cycle).or_else(|| queue?.skips(arrival, ctx.now));
+
+                let skipped =
+                    if cause.is_some() { run.count } else { start.saturating_sub(offset).min(run.count) };
+                if skipped > 0
+                    && let Some((queue, mut tables)) = self.queue_with_tables(queue_id).expected()
+                {
+                    let removed = Removed::Arriving(run.part(0, skipped), admission);
+                    queue.remove(removed, cause.unwrap_or(Cause::Skipped), &mut tables, ctx);
+                }
+                if skipped == run.count {
+                    continue;
+                }
+
+                let admitted = skipped
+                    + self.admit(queue_id, run.part(skipped, run.count - skipped), due, admission, ctx);
+                if let Some(rest) = MessageRange::between(messages.start + admitted, messages.end())
+                    && !is_session
+                {
+                    refused.push(rest);
+                    refusing.push(queue_id);
+                }
+                if id.is_some() && admitted > 0 {
+                    self.remember_message_id(
+                        Target::Queue(queue_id),
+                        MessageIdRecord::new(id, offset, ctx),
+                        ctx,
+                    );
+                }
+            }
+
+            if admission.is_move() || is_mqtt {
+                self.record_taken(queue_id, routed_before, bytes, admission, ctx);
+            }
+        }
+
+        for (receiver, record) in arrivals.routing.records_of_receivers(refusing, ctx) {
+            self.remember_message_id(receiver, record, ctx);
+        }
+        discarded_ranges(&union(refused))
+    }
+
+    fn record_taken(
+        &mut self,
+        id: QueueId,
+        routed_before: u64,
+        bytes: u64,
+        admission: Admission,
+        ctx: &mut Context,
+    ) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        let taken = queue.counters().routed - routed_before;
+
+        if admission.is_move() {
+            ctx.receipt.record_taken(taken);
+        }
+        if taken > 0 && queue.config().queue_type.is_mqtt() {
+            queue.record_arrival(bytes);
+        }
+    }
+
     /// Offers stored messages to a queue, and returns how many of the first it has taken. It refuses the rest.
-    pub(super) fn admit(
+    fn admit(
         &mut self,
         id: QueueId,
         run: ReadyRun,
@@ -150,11 +174,11 @@ impl VhostState {
         let is_overfull = admission == Admission::Partial && self.overfull_behind(id).is_some();
         let mut admitted = 0;
 
-        while let Some(queue) = self.queues.get_mut(&id).expected() {
+        while let Some((queue, mut tables)) = self.queue_with_tables(id).expected() {
             let rest = run.part(admitted, run.count - admitted);
-            let limit = queue.config.backlog;
+            let limit = queue.config().backlog;
             if is_overfull || (admission == Admission::Partial && queue.dead_letters_block_publishes()) {
-                self.remove(id, Removed::Arriving(rest, admission), Cause::Refused, ctx);
+                queue.remove(Removed::Arriving(rest, admission), Cause::Refused, &mut tables, ctx);
                 break;
             }
 
@@ -168,17 +192,13 @@ impl VhostState {
             if fitting > 0 {
                 queue.enqueue(rest.part(0, fitting), due, ctx);
                 admitted += fitting;
-            } else if !self.make_room(id, ctx) {
+            } else if !queue.make_room(&mut tables, ctx) {
                 if limit.rejects_publishes() && may_refuse {
-                    self.dead_letter_or_drop(
-                        id,
-                        Removed::Arriving(rest, admission),
-                        DeathReason::BacklogFull.into(),
-                        ctx,
-                    );
+                    let removed = Removed::Arriving(rest, admission);
+                    queue.dead_letter_or_drop(removed, DeathReason::BacklogFull.into(), &mut tables, ctx);
                     break;
                 }
-                self.overfill(id, rest, due, ctx);
+                queue.overfill(rest, due, &mut tables, ctx);
                 admitted = run.count;
             }
 
@@ -189,38 +209,15 @@ impl VhostState {
         admitted
     }
 
-    /// Lets the earlier messages leave a queue whose limit counts only waiting messages. Returns whether any has left.
-    pub(crate) fn make_room(&mut self, id: QueueId, ctx: &mut Context) -> bool {
-        let queue = self.queues.get(&id).filter(|queue| queue.config.backlog.excludes_leased);
-        let Some(before) = queue.map(Queue::counted_messages) else { return false };
-
-        ctx.touch_queue(id);
-        self.update_queue(id, ctx);
-        if !ctx.grant_budget.is_exhausted() {
-            self.expire_messages_until(id, ctx.now.after(TTL_MIN), ctx);
-        }
-        self.queues.get(&id).is_some_and(|queue| queue.counted_messages() < before)
-    }
-
-    /// Adds messages beyond the limit, which then evicts others.
-    fn overfill(&mut self, id: QueueId, run: ReadyRun, due: Millis, ctx: &mut Context) {
-        let Some(queue) = self.queues.get_mut(&id).expected() else { return };
-
-        queue.enqueue(run, due, ctx);
-        if queue.config.backlog.excludes_leased {
-            self.update_queue(id, ctx);
-        }
-    }
-
     /// If `id` holds the delayed messages of a topic, a destination of that topic which [is overfull](Queue::is_overfull).
     fn overfull_behind(&self, id: QueueId) -> Option<&Queue> {
         if self.overfull.is_empty() || self.queue_config(id)?.queue_type != QueueType::Delay {
             return None;
         }
 
-        let mut topics = self.reachable_topics(self.dead_letter_topic(id)?);
+        let mut topics = self.router().reachable_topics(self.dead_letter_topic(id)?);
         let found = topics.find_map(|topic| {
-            self.overfull.iter().find(|id| topic.routes_by_name() || topic.bindings.contains_key(id))
+            self.overfull.iter().find(|id| topic.routes_by_name() || topic.is_bound_to(**id))
         });
         self.queues.get(found?)
     }
@@ -242,23 +239,24 @@ impl VhostState {
         for route in routing.topics.iter().flat_map(|reached| &reached.routes) {
             let Some(queue) = self.queues.get(&route.queue).expected() else { continue };
             // One device must not stop a topic for all others.
-            if queue.mqtt.is_some() {
+            if queue.mqtt_session().is_some() {
                 continue;
             }
-            refuse_if!(queue.dead_letters_block_publishes(), OpError::DeadLettersFull(queue.name.clone()));
-            if let Some(overfull) = self.overfull_behind(queue.id) {
+            refuse_if!(queue.dead_letters_block_publishes(), OpError::DeadLettersFull(queue.name().clone()));
+            if let Some(overfull) = self.overfull_behind(queue.id()) {
                 return Err(Room::of(overfull).refusal(overfull, route.messages.count, 0));
             }
 
-            let limit = queue.config.backlog;
+            let limit = queue.config().backlog;
             let can_refuse = limit.rejects_publishes() || projection.forbids_eviction;
             if !can_refuse || simulation::bug_enabled("a full backlog accepts publishes") {
                 continue;
             }
 
-            let room = projection.rooms.entry(queue.id).or_insert_with(|| Room::for_publishes(queue));
-            let delivered = projection.delivered.entry(queue.id).or_default();
-            let credit = self.free_credit(queue, *delivered + route.messages.count, projection.bytes, now);
+            let room = projection.rooms.entry(queue.id()).or_insert_with(|| Room::for_publishes(queue));
+            let delivered = projection.delivered.entry(queue.id()).or_default();
+            let credit =
+                queue.free_credit(&self.consumers, *delivered + route.messages.count, projection.bytes, now);
 
             let parts = arrivals.of(route.messages, queue, None, &self.mqtt);
             for arrival in parts.iter().filter(|arrival| queue.skips(arrival, now).is_none()) {
@@ -292,27 +290,28 @@ impl VhostState {
     ) {
         let queue = self.consumers.get(&consumer).and_then(|c| self.queues.get(&c.queue));
         let Some(queue) =
-            queue.filter(|s| s.config.backlog.rejects_publishes() && settlement.verdict != Verdict::Extend)
+            queue.filter(|s| s.config().backlog.rejects_publishes() && settlement.verdict != Verdict::Extend)
         else {
             return;
         };
-        let room = projection.rooms.entry(queue.id).or_insert_with(|| Room::for_publishes(queue));
+        let room = projection.rooms.entry(queue.id()).or_insert_with(|| Room::for_publishes(queue));
 
-        for position in self.candidate_leases(consumer, settlement.first, settlement.last) {
-            let Some(lease) = queue.leases.get(&position) else { continue };
+        let Some(consumer) = self.consumers.get(&consumer) else { return };
+        for position in consumer.candidate_leases(settlement.first, settlement.last) {
+            let Some(lease) = queue.lease_at(position) else { continue };
             let end = settlement.last.saturating_add(1).min(position + lease.count);
             let count = end.saturating_sub(settlement.first.max(position));
 
             let is_requeued =
-                settlement.verdict.keeps_message(&queue.config, lease.label.attempts_used(lease.attempt));
-
-            let change = match (room.limit.excludes_leased, is_requeued) {
-                (true, true) => u64::saturating_add,
-                (false, false) => u64::saturating_sub,
-                _ => continue,
-            };
-            room.messages = change(room.messages, count);
-            room.bytes = change(room.bytes, lease.label.bytes_of(count));
+                settlement.verdict.keeps_message(queue.config(), lease.label.attempts_used(lease.attempt));
+            room.end_leases(count, lease.label, is_requeued);
         }
     }
+}
+
+/// The first offset that a queue wants. A reader of a stream can start at one that is not published yet.
+fn start_of_reader<'a>(queue: &Queue, topic: impl FnOnce() -> Option<&'a Topic>) -> u64 {
+    let stream = queue.is_stream_reader().then(topic).flatten();
+
+    stream.and_then(|stream| stream.selections(queue.id()).next()).map_or(0, |(_, offsets)| offsets.start)
 }

@@ -47,8 +47,8 @@ impl RoutingPlan {
     /// Whether each message can arrive at the queue as a run of its own, even if all have the same options.
     pub(super) fn splits_for(&self, queue: &Queue) -> bool {
         (queue.tracks_bytes() && self.has_mixed_sizes)
-            || queue.config.message_id_window.is_some()
-            || queue.config.queue_type == QueueType::Delay
+            || queue.config().message_id_window.is_some()
+            || queue.config().queue_type == QueueType::Delay
     }
 }
 
@@ -59,8 +59,8 @@ impl Queue {
             return Some(Cause::Skipped);
         }
 
-        let window = self.config.message_id_window.filter(|_| arrival.id.is_some())?;
-        self.message_ids.find(arrival.id, window, now).map(|_| Cause::Duplicate)
+        let window = self.config().message_id_window.filter(|_| arrival.id.is_some())?;
+        self.message_ids().find(arrival.id, window, now).map(|_| Cause::Duplicate)
     }
 }
 
@@ -78,9 +78,9 @@ impl<'a> Arrivals<'a> {
         mqtt: &MqttState,
     ) -> &[Arrival] {
         let Self { routing, now, .. } = *self;
-        let ttl = queue.config.ttl_with(topic_ttl);
+        let ttl = queue.config().ttl_with(topic_ttl);
         let arrival = |messages: MessageRange, options: MessageOptions| {
-            if queue.config.queue_type == QueueType::Delay {
+            if queue.config().queue_type == QueueType::Delay {
                 let due = now.after(routing.delay(messages.start));
                 return Arrival {
                     messages,
@@ -93,7 +93,7 @@ impl<'a> Arrivals<'a> {
 
             let label =
                 Label { payload_bytes: routing.payload_bytes(messages.start), ..options.label(now, ttl) };
-            let deduplicates = queue.config.message_id_window.is_some() && !routing.ignores_ids;
+            let deduplicates = queue.config().message_id_window.is_some() && !routing.ignores_ids;
             let id = if deduplicates { options.message_id } else { KeyHash::NONE };
             Arrival {
                 messages,
@@ -155,6 +155,6 @@ impl UsedOptions {
 
     /// Whether the runs of the publish can be treated differently in a queue.
     pub(super) fn matter_to(self, queue: &Queue) -> bool {
-        self.has_timing || (self.has_any && queue.config.routes_by_options()) || queue.skips_qos_0()
+        self.has_timing || (self.has_any && queue.config().routes_by_options()) || queue.skips_qos_0()
     }
 }

@@ -1,11 +1,11 @@
 //! The cost of bindings, in memory and for each message. One user chooses the bindings, and the publishes of others pay for them.
 
+use super::Router;
 use super::routing_key_index::path;
 use super::shapes::has_fixed_shape;
 use crate::codec;
 use crate::context::Context;
 use crate::op_error::Limit;
-use crate::vhost::VhostState;
 
 use quorate_types::Selector;
 
@@ -82,12 +82,7 @@ impl BindingCost {
     }
 }
 
-impl VhostState {
-    /// A number that grows by at least one with each new binding. Estimates of routing are outdated when it has grown.
-    pub fn bindings_added(&self) -> u64 {
-        self.last_binding
-    }
-
+impl Router<'_> {
     /// Refuses new bindings that could make a single message too expensive to route.
     pub(crate) fn check_binding_cost<'a>(
         &self,
@@ -100,7 +95,7 @@ impl VhostState {
         }
 
         ctx.count_steps(self.topics.len() as u64);
-        let existing: u64 = self.topics.values().map(|topic| topic.index.cost.complex_words).sum();
+        let existing: u64 = self.topics.values().map(|topic| topic.binding_index().cost.complex_words).sum();
         if existing + added > COMPLEX_WORDS_MAX {
             Err(Limit::ComplexPatterns { max: COMPLEX_WORDS_MAX })
         } else {

@@ -53,8 +53,23 @@ impl BindingIndex {
         &self.root.routing_keys
     }
 
-    pub(super) fn header_count(&self) -> u64 {
+    pub(crate) fn header_count(&self) -> u64 {
         self.header_count
+    }
+
+    /// The most bindings that match a message with one routing key.
+    pub(crate) fn matches_max(&self) -> u64 {
+        self.without_headers().matches_max() + self.header_count
+    }
+
+    /// The words of patterns that a search visits at most once.
+    pub(crate) fn fixed_words(&self) -> u64 {
+        self.cost.fixed_words + self.without_headers().shapes().fixed_words
+    }
+
+    /// The words of patterns that a search can visit for each word of the routing key.
+    pub(crate) fn floating_words(&self) -> u64 {
+        self.cost.floating_words + self.without_headers().shapes().floating_words
     }
 
     /// The other bindings whose conditions these headers meet. `None` if `steps_left` does not suffice.

@@ -7,36 +7,18 @@
 //! may end the backfill first. So a direct route always wins, and the backfill remembers to skip
 //! the message. Among several backfills, the first that routes the message tells the others to skip it.
 //!
-//! Only a publish records these [`Copies`]. A seek, or a binding that starts in the past, replays each topic separately.
+//! Only a publish records these [copies](crate::vhost::topic::copies). A seek, or a binding that starts in the past, replays
+//! each topic separately.
 
 use super::range_set::{MessageRange, difference, intersection, union};
-use super::{Route, STEPS_PER_ROUTE, TopicRouting, take_steps};
+use super::{Route, Router, STEPS_PER_ROUTE, TopicRouting, take_steps};
 use crate::context::Context;
 use crate::expected::Expected;
-use crate::rows::RowKey;
-use crate::vhost::VhostState;
-use crate::vhost::{RoutingPlan, Target};
+use crate::vhost::topic::copies::SharedCopy;
+use crate::vhost::{RoutingPlan, Target, Topic};
 use quorate_types::{QueueId, TopicId};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
-
-/// The copies in other topics of the messages that a backfill's cursor has not passed yet.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Copies {
-    /// Ranges of offsets that the queue has received through another topic: the end of each, by its start.
-    pub(crate) received: BTreeMap<u64, u64>,
-    /// Messages that a backfill from another topic may route too, by their first offset here and that topic.
-    pub(crate) shared: BTreeMap<(u64, TopicId), SharedCopy>,
-}
-
-/// Consecutive messages that are also stored in another topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SharedCopy {
-    pub(crate) count: u64,
-    /// Offset of the first message in the other topic.
-    pub(crate) other_offset: u64,
-}
 
 /// Messages of a publish that the backfills of two topics may route to one queue.
 #[derive(Clone, Copy, Debug)]
@@ -47,62 +29,7 @@ pub(super) struct SharedRoute {
     other: usize,
 }
 
-/// The first part of a range of offsets, which a backfill either routes or skips as a whole.
-pub(super) struct LeadingPart {
-    pub(super) count: u64,
-    pub(super) is_received: bool,
-}
-
-impl Copies {
-    /// Splits off the first part of a range that is not empty.
-    pub(super) fn leading_part(&self, offsets: Range<u64>) -> LeadingPart {
-        let previous_end = self.received.range(..=offsets.start).next_back().map_or(0, |(_, end)| *end);
-        let is_received = previous_end > offsets.start;
-
-        let end = if is_received {
-            previous_end
-        } else {
-            let later = self.received.range(offsets.start + 1..).next();
-            later.map_or(u64::MAX, |(start, _)| *start)
-        };
-        LeadingPart { count: end.min(offsets.end) - offsets.start, is_received }
-    }
-
-    /// Removes the records that end at or before `cursor`.
-    pub(super) fn forget_before(&mut self, cursor: u64) {
-        self.received.extract_if(..cursor, |_, end| *end <= cursor).for_each(drop);
-        self.shared
-            .extract_if(..(cursor, TopicId::new(0)), |(start, _), copy| {
-                start.saturating_add(copy.count) <= cursor
-            })
-            .for_each(drop);
-    }
-
-    /// Records offsets that are not recorded yet. Extends the previous range if they continue it.
-    fn add_received(&mut self, offsets: Range<u64>) {
-        match self.received.range_mut(..offsets.start).next_back() {
-            Some((_, end)) if *end == offsets.start => *end = offsets.end,
-            _ => _ = self.received.insert(offsets.start, offsets.end),
-        }
-    }
-
-    /// The offsets in other topics of the shared messages among `offsets`.
-    fn offsets_elsewhere(&self, offsets: &Range<u64>) -> Vec<(TopicId, Range<u64>)> {
-        let mut elsewhere = Vec::new();
-
-        for (&(first, topic), copy) in self.shared.range(..(offsets.end, TopicId::new(0))) {
-            let skipped = offsets.start.saturating_sub(first);
-            let end = copy.count.min(offsets.end - first);
-            if skipped < end {
-                let range = copy.other_offset.saturating_add(skipped)..copy.other_offset.saturating_add(end);
-                elsewhere.push((topic, range));
-            }
-        }
-        elsewhere
-    }
-}
-
-impl VhostState {
+impl Router<'_> {
     /// Removes the routes that would give a queue a second copy. Returns `None` if `steps_left` does not suffice.
     pub(super) fn remove_second_copies(
         &self,
@@ -136,7 +63,7 @@ impl VhostState {
         steps_left: &mut u64,
     ) -> Option<()> {
         let (with_backfill, direct): (Vec<usize>, Vec<usize>) = indexes.into_iter().partition(|index| {
-            self.topics.get(&topics[*index].topic).is_some_and(|t| t.backfills.contains_key(&queue))
+            self.topics.get(&topics[*index].topic).is_some_and(|t| t.has_backfill_for(queue))
         });
 
         let mut received = Vec::new();
@@ -162,68 +89,6 @@ impl VhostState {
         }
         Some(())
     }
-
-    /// Tells the backfills about the other copies of a publish. Call this before the topics store the messages.
-    pub(super) fn record_copies(&mut self, topics: &[TopicRouting], ctx: &mut Context) {
-        if topics.iter().all(|reached| reached.second_copies.is_empty() && reached.shared.is_empty()) {
-            return;
-        }
-        let offsets: Vec<Offsets<'_>> = topics.iter().map(|reached| self.offsets_of(reached)).collect();
-
-        for (reached, here) in topics.iter().zip(&offsets) {
-            let Some(topic) = self.topics.get_mut(&reached.topic).expected() else { continue };
-
-            for &Route { queue, messages } in &reached.second_copies {
-                let Some(backfill) = topic.backfills.get_mut(&queue) else { continue };
-                backfill.copies.add_received(here.of(messages));
-                ctx.touch(RowKey::Backfill(topic.id, queue));
-            }
-
-            for &SharedRoute { queue, messages, other } in &reached.shared {
-                let Some(backfill) = topic.backfills.get_mut(&queue) else { continue };
-                let own = here.of(messages);
-                let copy = SharedCopy {
-                    count: own.end - own.start,
-                    other_offset: offsets[other].of(messages).start,
-                };
-                backfill.copies.shared.insert((own.start, topics[other].topic), copy);
-                ctx.touch(RowKey::Backfill(topic.id, queue));
-            }
-        }
-    }
-
-    /// Tells a queue's other backfills to skip the messages that its backfill from `topic` has just routed.
-    pub(super) fn skip_other_copies(
-        &mut self,
-        topic: TopicId,
-        queue: QueueId,
-        offsets: Range<u64>,
-        ctx: &mut Context,
-    ) {
-        let backfill = self.topics.get_mut(&topic).and_then(|topic| topic.backfills.get_mut(&queue));
-        let Some(backfill) = backfill else { return };
-        backfill.copies.forget_before(offsets.start);
-
-        for (other, offsets) in backfill.copies.offsets_elsewhere(&offsets) {
-            let backfill = self.topics.get_mut(&other).and_then(|topic| topic.backfills.get_mut(&queue));
-            if let Some(backfill) = backfill.filter(|backfill| backfill.cursor < offsets.end) {
-                backfill.copies.add_received(offsets);
-                ctx.spend();
-                ctx.touch(RowKey::Backfill(other, queue));
-            }
-        }
-    }
-
-    fn offsets_of<'a>(&self, reached: &'a TopicRouting) -> Offsets<'a> {
-        let mut next = self.topics.get(&reached.topic).map_or(0, |topic| topic.next_offset);
-        let mut firsts = Vec::with_capacity(reached.received.len());
-
-        for range in &reached.received {
-            firsts.push(next);
-            next += range.count;
-        }
-        Offsets { received: &reached.received, firsts }
-    }
 }
 
 /// The offsets that the messages of a publish will have in one topic.
@@ -233,7 +98,18 @@ struct Offsets<'a> {
     firsts: Vec<u64>,
 }
 
-impl Offsets<'_> {
+impl<'a> Offsets<'a> {
+    fn new(reached: &'a TopicRouting, topics: &BTreeMap<TopicId, Topic>) -> Self {
+        let mut next = topics.get(&reached.topic).map_or(0, Topic::next_offset);
+        let mut firsts = Vec::with_capacity(reached.received.len());
+
+        for range in &reached.received {
+            firsts.push(next);
+            next += range.count;
+        }
+        Self { received: &reached.received, firsts }
+    }
+
     /// `messages` must be within one received range, as every route is.
     fn of(&self, messages: MessageRange) -> Range<u64> {
         let index = self.received.partition_point(|range| range.start <= messages.start) - 1;
@@ -244,6 +120,28 @@ impl Offsets<'_> {
 }
 
 impl RoutingPlan {
+    /// Tells the backfills about the other copies of a publish. Call this before the topics store the messages.
+    pub(super) fn record_copies(&self, topics: &mut BTreeMap<TopicId, Topic>, ctx: &mut Context) {
+        if self.topics.iter().all(|reached| reached.second_copies.is_empty() && reached.shared.is_empty()) {
+            return;
+        }
+        let offsets = Vec::from_iter(self.topics.iter().map(|reached| Offsets::new(reached, topics)));
+
+        for (reached, here) in self.topics.iter().zip(&offsets) {
+            let Some(topic) = topics.get_mut(&reached.topic).expected() else { continue };
+
+            for &Route { queue, messages } in &reached.second_copies {
+                topic.record_received(queue, here.of(messages), ctx);
+            }
+
+            for &SharedRoute { queue, messages, other } in &reached.shared {
+                let other_offset = offsets[other].of(messages).start;
+                let copy = SharedCopy { count: messages.count, other_offset };
+                topic.record_shared(queue, here.of(messages).start, self.topics[other].topic, copy, ctx);
+            }
+        }
+    }
+
     /// Removes queues from the routing of messages that are all routed alike. Also removes the listed topics, unless they
     /// still route the messages to a queue. `targets` must be sorted.
     pub(crate) fn leave_out(&mut self, targets: &[Target]) {

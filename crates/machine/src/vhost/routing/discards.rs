@@ -2,17 +2,16 @@
 //!
 //! A deduplication window must not remember the ID of such a message. It would otherwise drop a second attempt that has a route.
 
-use super::append::keyed_ranges;
 use super::messages::NewIds;
-use super::range_set::{MessageRange, NumberedRuns, difference, intersection, union};
-use super::{RoutingPlan, TopicRouting, take_steps};
+use super::range_set::{MessageRange, NumberedRuns, difference, intersection, keyed_ranges, union};
+use super::{Router, RoutingPlan, TopicRouting, take_steps};
 use crate::op::publishes::{PublishView, Runs};
 use crate::op_error::{Invalid, OpError};
-use crate::vhost::{Topic, VhostState};
+use crate::vhost::Topic;
 use quorate_types::TopicId;
 use std::collections::BTreeMap;
 
-impl VhostState {
+impl Router<'_> {
     /// Sets [`TopicRouting::discarded`] if a window needs it. Returns `None` if `steps_left` does not suffice.
     pub(super) fn find_discarded(
         &self,
@@ -116,7 +115,7 @@ impl VhostState {
 
             if let Some(topic) = self.topics.get(&topic).filter(|_| is_lost) {
                 let count = u32::try_from(publish.count()).unwrap_or(u32::MAX);
-                return Err(Invalid::MessageIdInBatch { topic: topic.name.to_string(), count }.into());
+                return Err(Invalid::MessageIdInBatch { topic: topic.name().to_string(), count }.into());
             }
         }
         Ok(())

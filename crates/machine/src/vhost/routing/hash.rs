@@ -12,7 +12,7 @@ use super::routing_key_index::Target;
 use super::select::Selection;
 use super::take_steps;
 use crate::vhost::Topic;
-use quorate_topology::{HashInput, Routing};
+use quorate_topology::HashInput;
 use quorate_types::message::{amqp_properties, message_id};
 use quorate_types::{Filter, FilterKind};
 use xxhash_rust::xxh3::xxh3_64;
@@ -37,13 +37,6 @@ struct Buckets {
     ends: Vec<(u64, Target)>,
 }
 
-impl Topic {
-    /// Whether a hash selects the destination of a message.
-    pub(crate) fn routes_by_hash(&self) -> bool {
-        self.config.routing == Routing::Hash
-    }
-}
-
 /// Selects one destination for each received message. `None` if `steps_left` does not suffice.
 pub(super) fn select(
     topic: &Topic,
@@ -51,13 +44,13 @@ pub(super) fn select(
     received: &[MessageRange],
     steps_left: &mut u64,
 ) -> Option<Selection> {
-    let buckets = topic.index.buckets.0.get_or_init(|| Buckets::of(topic));
+    let buckets = topic.binding_index().buckets.0.get_or_init(|| Buckets::of(topic));
 
     let mut selected = Vec::new();
     for &range in received {
         if topic.reads_content() {
             for message in messages.read(range, steps_left)? {
-                let hash = hash_of(message, &topic.config.hash_input, steps_left)?;
+                let hash = hash_of(message, &topic.config().hash_input, steps_left)?;
                 selected.extend(buckets.select(hash).map(|target| (target, message.range)));
             }
         } else {
@@ -87,17 +80,10 @@ fn hash_of(message: &Message<'_>, input: &HashInput, steps_left: &mut u64) -> Op
 
 impl Buckets {
     fn of(topic: &Topic) -> Self {
-        let mut bindings = Vec::new();
-        for (id, selectors) in &topic.bindings {
-            for (selector, binding) in selectors {
-                bindings.push((binding.number, weight(&selector.filter), Target::Queue(*id)));
-            }
-        }
-        for (id, selectors) in &topic.topic_bindings {
-            for (selector, number) in selectors {
-                bindings.push((*number, weight(&selector.filter), Target::Topic(*id)));
-            }
-        }
+        let selectors = topic.numbered_selectors();
+        let mut bindings = Vec::from_iter(
+            selectors.map(|(target, number, selector)| (number, weight(&selector.filter), target)),
+        );
         bindings.sort_unstable();
 
         // As in RabbitMQ, only the first binding with a weight counts for its destination.

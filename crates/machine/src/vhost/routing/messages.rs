@@ -99,7 +99,8 @@ impl<'a> Messages<'a> {
         arrived: Vec<MessageRange>,
         steps_left: &mut u64,
     ) -> Option<Vec<MessageRange>> {
-        let Some((window, (new_ids, now))) = topic.config.message_id_window.zip(self.deduplication.as_mut())
+        let Some((window, (new_ids, now))) =
+            topic.config().message_id_window.zip(self.deduplication.as_mut())
         else {
             return Some(arrived);
         };
@@ -112,12 +113,12 @@ impl<'a> Messages<'a> {
             let id = options.message_id;
             if id.is_some() {
                 let is_new =
-                    topic.message_ids.find(id, window, *now).is_none() && new_ids.insert((topic.id, id));
+                    topic.message_ids().find(id, window, *now).is_none() && new_ids.insert((topic.id(), id));
                 duplicates.extend(MessageRange::between(start + u64::from(is_new), start + u64::from(count)));
             }
         }
 
-        self.duplicates.extend(duplicates.iter().map(|range| (topic.id, *range)));
+        self.duplicates.extend(duplicates.iter().map(|range| (topic.id(), *range)));
         Some(difference(&arrived, &union(duplicates)))
     }
 

@@ -11,32 +11,33 @@
 //! machine.
 
 pub(super) mod admission;
-mod append;
 mod arrivals;
-pub(super) mod backfill;
 pub(super) mod binding_cost;
 pub(super) mod binding_index;
-pub(super) mod copies;
+mod copies;
 mod discards;
 pub(super) mod estimate;
 mod forwarding;
+mod guarantees;
 mod hash;
 pub(super) mod messages;
 pub(super) mod range_set;
 mod receivers;
+pub(super) mod room;
 pub(super) mod routing_key_index;
 mod select;
 mod shapes;
 
-use super::Queue;
-use super::{Topic, VhostState};
+use super::topic::names::TopicNames;
+use super::{Queue, Topic, VhostState};
+use crate::boxed_map::BoxedMap;
 use crate::expected::Expected;
 use crate::op::publishes::Runs;
 use arrivals::UsedOptions;
 use copies::SharedRoute;
 use messages::Messages;
-use quorate_topology::{HashInput, Routing};
-use quorate_types::{QueueId, TopicId, simulation};
+use quorate_topology::TopicConfig;
+use quorate_types::{QueueId, QueueName, TopicId, simulation};
 use range_set::{MessageRange, difference, run_starts, union, union_by_target};
 use receivers::Receivers;
 use routing_key_index::Target;
@@ -50,6 +51,16 @@ pub(crate) const STEPS_PER_ROUTE: u64 = 10;
 
 /// Cost in steps of creating or removing one binding.
 pub(crate) const STEPS_PER_BINDING: u64 = 20;
+
+/// Computes routes from the topics and queues of a virtual host, which it only reads.
+#[derive(Clone, Copy)]
+pub(crate) struct Router<'a> {
+    topics: &'a BTreeMap<TopicId, Topic>,
+    topic_names: &'a TopicNames,
+    queues: &'a BoxedMap<QueueId, Queue>,
+    queue_names: &'a BTreeMap<QueueName, QueueId>,
+    any_queue_tracks_bytes: bool,
+}
 
 /// Consecutive messages of a publish that go to one queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -179,6 +190,39 @@ impl RoutingPlan {
 }
 
 impl VhostState {
+    pub(crate) fn router(&self) -> Router<'_> {
+        Router {
+            topics: &self.topics,
+            topic_names: &self.topic_names,
+            queues: &self.queues,
+            queue_names: &self.queue_names,
+            any_queue_tracks_bytes: self.config_counts.tracking_bytes > 0,
+        }
+    }
+
+    /// The most steps that one more message can add to a publish to this topic. A caller that combines messages into one
+    /// publish stays within [`quorate_types::Limits::steps_max`] by adding up these bounds.
+    ///
+    /// Takes time for each topic to which this one forwards, but not for bindings to queues. A message can take more steps
+    /// if it has very many headers. Add [`Self::publish_steps_per_word_bound`] for each word of its routing keys.
+    pub fn publish_steps_per_message_bound(&self, topic: &str) -> u64 {
+        self.topic_names.get(topic).map_or(STEPS_PER_ROUTE, |id| self.router().routing_steps_bound(id, 1))
+    }
+
+    /// The most steps that each word of a routing key can add to a publish to this topic.
+    pub fn publish_steps_per_word_bound(&self, topic: &str) -> u64 {
+        self.topic_names
+            .get(topic)
+            .map_or(0, |id| self.router().reachable_topics(id).map(Topic::steps_per_word_bound).sum())
+    }
+
+    /// A number that grows by at least one with each new binding. Estimates of routing are outdated when it has grown.
+    pub fn bindings_added(&self) -> u64 {
+        self.last_binding
+    }
+}
+
+impl Router<'_> {
     /// Computes the routing of a publish to the topic `source`, and subtracts the steps for computing it and storing the
     /// messages from `steps_left`. If they do not suffice, returns `None` and sets `steps_left` to 0.
     pub(crate) fn route_within(
@@ -204,7 +248,7 @@ impl VhostState {
         };
 
         let mut routes = topics.iter().flat_map(|reached| &reached.routes);
-        let needs_sizes = self.config_counts.tracking_bytes > 0
+        let needs_sizes = self.any_queue_tracks_bytes
             && routes.any(|route| self.queues.get(&route.queue).is_some_and(Queue::tracks_bytes));
         let sizes = if needs_sizes { messages.payload_sizes() } else { Vec::new() };
 
@@ -224,6 +268,18 @@ impl VhostState {
         self.find_discarded(&mut routing, runs, steps_left)?;
         self.count_storage_steps(&routing, runs, steps_left)?;
         Some(routing)
+    }
+
+    /// Whether a topic can forward messages to other topics.
+    pub(crate) fn forwards(&self, topic: &Topic) -> bool {
+        topic.bound_topics().len() > 0
+            || topic.config().alternate_topic.is_some()
+            || (topic.routes_by_name() && !self.topic_names.streams().is_empty())
+    }
+
+    /// The alternate topic, if one is configured and exists.
+    fn alternate_topic_id(&self, config: &TopicConfig) -> Option<TopicId> {
+        config.alternate_topic.as_ref().and_then(|name| self.topic_names.get(name.as_str()))
     }
 
     /// Routes messages in `source`, and in each topic that they reach from there.
@@ -291,7 +347,7 @@ impl VhostState {
             }
         }
 
-        if let Some(alternate) = self.alternate_topic_id(&topic.config) {
+        if let Some(alternate) = self.alternate_topic_id(topic.config()) {
             let matched = union(selected.iter().map(|(_, range)| *range).collect());
             forwarded.extend(difference(received, &matched).into_iter().map(|range| (alternate, range)));
         }
@@ -318,32 +374,6 @@ impl VhostState {
             take_steps(steps_left, pieces * STEPS_PER_ROUTE)?;
         }
         Some(())
-    }
-}
-
-impl Topic {
-    /// Whether the routing key of a message names the queue that receives it.
-    pub(crate) fn routes_by_name(&self) -> bool {
-        self.config.routing == Routing::Name
-    }
-
-    /// Whether the topic has a deduplication window.
-    pub(crate) fn deduplicates(&self) -> bool {
-        self.config.message_id_window.is_some()
-    }
-
-    /// Whether the topic needs the headers or properties of a message in order to route it.
-    pub(crate) fn needs_content(&self) -> bool {
-        self.reads_content() || self.config.has_delays
-    }
-
-    /// Whether the bindings need the headers or properties of a message.
-    fn reads_content(&self) -> bool {
-        if self.routes_by_hash() {
-            self.config.hash_input != HashInput::RoutingKey
-        } else {
-            self.index.header_count() > 0
-        }
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! The messages of a publish are numbered from 0. Compaction and backfills use offsets in a topic as the numbers.
 
+use crate::op::applied::Discarded;
 use crate::op::publishes::{RunView, Runs};
 use std::ops::Range;
 
@@ -113,6 +114,28 @@ pub(super) fn run_starts(runs: Runs<'_>) -> Vec<u64> {
         Some(start)
     });
     starts.collect()
+}
+
+/// The ranges of messages that have a key.
+pub(crate) fn keyed_ranges(runs: Runs<'_>) -> Vec<MessageRange> {
+    let mut keyed = Vec::new();
+    let mut start = 0;
+
+    for run in runs {
+        let messages = MessageRange { start, count: run.count.into() };
+        if run.options.key.is_some() {
+            keyed.push(messages);
+        }
+        start = messages.end();
+    }
+    keyed
+}
+
+/// Converts ranges of messages to the form in which an answer reports them as discarded.
+pub(crate) fn discarded_ranges(ranges: &[MessageRange]) -> Vec<Discarded> {
+    // The message count of a publish fits in a `u32`.
+    let to_u32 = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
+    ranges.iter().map(|range| Discarded { first: to_u32(range.start), count: to_u32(range.count) }).collect()
 }
 
 /// The runs of a publish (consecutive messages with the same routing key and options), indexed by message number.

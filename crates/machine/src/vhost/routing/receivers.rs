@@ -7,10 +7,10 @@ use crate::{Cause, EventKind, MessageRef, Place};
 use quorate_types::{Millis, QueueId};
 
 use super::range_set::MessageRange;
-use super::{RoutingPlan, TopicRouting};
+use super::{Router, RoutingPlan, TopicRouting};
 use crate::KeyHash;
 use crate::context::Context;
-use crate::vhost::{MessageIdRecord, MessageIds, Target, VhostState};
+use crate::vhost::{MessageIdRecord, MessageIds, Target};
 
 /// The destinations of one message behind topics that deduplicate.
 #[derive(Clone, Debug, Default)]
@@ -23,7 +23,7 @@ pub(super) struct Receivers {
     ttl_ms: u32,
 }
 
-impl VhostState {
+impl Router<'_> {
     /// Removes the receivers of earlier attempts from the routing of a single message.
     pub(crate) fn leave_out_receivers(
         &self,
@@ -37,8 +37,8 @@ impl VhostState {
 
         for (index, reached) in routing.topics.iter().enumerate() {
             let Some(topic) = reached.deduplicated_by.and_then(|id| self.topics.get(&id)) else { continue };
-            let Some(window) = topic.config.message_id_window else { continue };
-            let id = message_id.in_topic(topic.id);
+            let Some(window) = topic.config().message_id_window else { continue };
+            let id = message_id.in_topic(topic.id());
 
             for (target, known) in self.possible_receivers(reached, index > 0) {
                 if known.find(id, window, now).is_none() {
@@ -49,8 +49,9 @@ impl VhostState {
                 earlier.push(target);
                 if target == Target::Topic(reached.topic) {
                     // A reader that is newer than the first attempt must not make its stream store the message again.
-                    let readers = reached.routes.iter().filter(|route| self.is_stream_reader(route.queue));
-                    earlier.extend(readers.map(|route| Target::Queue(route.queue)));
+                    let queues = reached.routes.iter().filter_map(|route| self.queues.get(&route.queue));
+                    let readers = queues.filter(|queue| queue.is_stream_reader());
+                    earlier.extend(readers.map(|reader| Target::Queue(reader.id())));
                 }
             }
         }
@@ -58,31 +59,6 @@ impl VhostState {
         if !earlier.is_empty() {
             earlier.sort_unstable();
             routing.treat_as_retry(&earlier);
-        }
-    }
-
-    /// Records the ID in each new receiver, unless all destinations have taken the message at the first attempt.
-    pub(super) fn remember_receivers(
-        &mut self,
-        routing: &RoutingPlan,
-        mut refusing: Vec<QueueId>,
-        ctx: &mut Context,
-    ) {
-        if refusing.is_empty() && routing.retried().is_none() {
-            return;
-        }
-        refusing.sort_unstable();
-
-        for &(target, id) in &routing.receivers.new {
-            let has_refused =
-                matches!(target, Target::Queue(queue) if refusing.binary_search(&queue).is_ok());
-            if !has_refused {
-                self.remember_message_id(
-                    target,
-                    MessageIdRecord { ttl_ms: routing.receivers.ttl_ms, ..MessageIdRecord::new(id, 0, ctx) },
-                    ctx,
-                );
-            }
         }
     }
 
@@ -94,8 +70,8 @@ impl VhostState {
         ctx: &mut Context,
     ) {
         let places = routing.receivers.earlier.iter().filter_map(|target| match *target {
-            Target::Queue(id) => Some(Place::Queue(id, self.queues.get(&id)?.name.clone())),
-            Target::Topic(id) => Some(Place::Topic(id, self.topics.get(&id)?.name.clone())),
+            Target::Queue(id) => Some(Place::Queue(id, self.queues.get(&id)?.name().clone())),
+            Target::Topic(id) => Some(Place::Topic(id, self.topics.get(&id)?.name().clone())),
         });
 
         places.for_each(|place| ctx.report(place, message, 1, EventKind::Declined(Cause::Duplicate)));
@@ -111,13 +87,32 @@ impl VhostState {
         let topic = self.topics.get(&reached.topic).filter(|topic| is_forwarded && topic.retains_settled());
 
         queues
-            .filter(|queue| queue.config.message_id_window.is_none())
-            .map(|queue| (Target::Queue(queue.id), &queue.message_ids))
-            .chain(topic.map(|topic| (Target::Topic(topic.id), &topic.message_ids)))
+            .filter(|queue| queue.config().message_id_window.is_none())
+            .map(|queue| (Target::Queue(queue.id()), queue.message_ids()))
+            .chain(topic.map(|topic| (Target::Topic(topic.id()), topic.message_ids())))
     }
 }
 
 impl RoutingPlan {
+    /// The record that each new receiver must remember. Empty if all destinations have taken the message at the first attempt.
+    pub(super) fn records_of_receivers<'a>(
+        &'a self,
+        mut refusing: Vec<QueueId>,
+        ctx: &Context,
+    ) -> impl Iterator<Item = (Target, MessageIdRecord)> + use<'a> {
+        let is_complete = refusing.is_empty() && self.retried().is_none();
+        let receivers = if is_complete { &[] } else { self.receivers.new.as_slice() };
+        let record =
+            MessageIdRecord { ttl_ms: self.receivers.ttl_ms, ..MessageIdRecord::new(KeyHash::NONE, 0, ctx) };
+
+        refusing.sort_unstable();
+        receivers.iter().filter_map(move |&(target, id)| {
+            let has_refused =
+                matches!(target, Target::Queue(queue) if refusing.binary_search(&queue).is_ok());
+            (!has_refused).then_some((target, MessageIdRecord { id, ..record }))
+        })
+    }
+
     /// Leaves out the `earlier` receivers, which must be sorted. Their backfills skip the message too, and it does not count as unrouted.
     fn treat_as_retry(&mut self, earlier: &[Target]) {
         for reached in &mut self.topics {

@@ -5,15 +5,15 @@ use super::messages::Messages;
 use super::range_set::difference;
 use super::range_set::{MessageRange, union_by_target};
 use super::routing_key_index::{SearchBuffers, Target};
-use super::take_steps;
-use crate::vhost::{Topic, VhostState};
+use super::{Router, take_steps};
+use crate::vhost::Topic;
 use quorate_topology::QueueType;
 use quorate_types::{routing_keys, simulation};
 
 /// Destinations, each with messages that go there.
 pub(super) type Selection = Vec<(Target, MessageRange)>;
 
-impl VhostState {
+impl Router<'_> {
     /// Matches messages against the bindings of a topic, and against the names of the queues if the topic routes by name.
     /// The result is sorted by target, with adjacent ranges joined. `None` if `steps_left` does not suffice.
     pub(super) fn select(
@@ -45,7 +45,7 @@ impl VhostState {
             return hash::select(topic, messages, received, steps_left).map(union_by_target);
         }
 
-        let index = topic.index.without_headers();
+        let index = topic.binding_index().without_headers();
         let match_all = index.match_all_targets();
         take_steps(steps_left, match_all.len() as u64 * received.len() as u64)?;
         let mut selected: Selection =
@@ -66,13 +66,13 @@ impl VhostState {
 
     /// The queue or stream that a routing key names.
     fn target_named(&self, name: &str) -> Option<Target> {
-        let Some(queue) = self.find_queue(name) else {
+        let Some(queue) = self.queue_names.get(name).and_then(|id| self.queues.get(id)) else {
             return self.topic_names.streams().get(name).copied().map(Target::Topic);
         };
 
-        let has_own_topic = matches!(queue.config.queue_type, QueueType::Delay | QueueType::StreamReader)
-            || queue.config.queue_type.is_mqtt();
-        (!has_own_topic).then_some(Target::Queue(queue.id))
+        let has_own_topic = matches!(queue.config().queue_type, QueueType::Delay | QueueType::StreamReader)
+            || queue.config().queue_type.is_mqtt();
+        (!has_own_topic).then_some(Target::Queue(queue.id()))
     }
 
     fn select_by_routing_key(
@@ -88,7 +88,7 @@ impl VhostState {
 
         for (routing_key_list, part) in messages.by_routing_key(range) {
             for routing_key in routing_keys(routing_key_list) {
-                let steps = topic.index.without_headers().search(
+                let steps = topic.binding_index().without_headers().search(
                     routing_key,
                     *steps_left,
                     &mut buffers,
@@ -118,7 +118,7 @@ fn select_by_headers(
     let mut buffers = SearchBuffers::default();
 
     for message in messages.read(range, steps_left)? {
-        for index in topic.index.with_headers(&message.headers, steps_left)? {
+        for index in topic.binding_index().with_headers(&message.headers, steps_left)? {
             take_steps(steps_left, index.match_all_targets().len() as u64)?;
             matches.extend(index.match_all_targets());
 

@@ -3,23 +3,182 @@
 //! Only this module adds and removes bindings, so that the topic's indexes stay consistent with the
 //! bindings. A binding's [`Selector`] is its routing key filter plus an optional condition on headers.
 
+use crate::context::Context;
+use crate::rows::RowKey;
 use crate::rows::topic::BindingRow;
 use crate::vhost::routing::routing_key_index::Target;
-use crate::vhost::{Binding, RemovedBinding, Topic};
-use quorate_types::{QueueId, Selector, TopicId};
+use crate::vhost::{Binding, Queue, RemovedBinding, STEPS_PER_BINDING, Topic};
+use quorate_types::{QueueId, Selector, TopicId, simulation};
+use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 impl Topic {
+    /// Whether the topic has a binding to this queue.
+    pub(crate) fn is_bound_to(&self, queue: QueueId) -> bool {
+        self.bindings.contains_key(&queue)
+    }
+
+    /// The selectors of the bindings to a queue.
+    pub(crate) fn selectors_for(&self, queue: QueueId) -> impl Iterator<Item = &Selector> {
+        self.bindings.get(&queue).into_iter().flat_map(|bound| bound.keys()).map(Arc::as_ref)
+    }
+
+    /// Whether the topic has a binding with this selector to a queue or to another topic.
+    pub(crate) fn has_binding(&self, target: Target, selector: &Selector) -> bool {
+        match target {
+            Target::Queue(id) => self.bindings.get(&id).is_some_and(|bound| bound.contains_key(selector)),
+            Target::Topic(id) => {
+                self.topic_bindings.get(&id).is_some_and(|bound| bound.contains_key(selector))
+            }
+        }
+    }
+
+    /// The queues to which the topic has a binding, in order of creation.
+    pub(crate) fn bound_queues(&self) -> impl ExactSizeIterator<Item = QueueId> {
+        self.bindings.keys().copied()
+    }
+
+    /// The topics to which this one has a binding, in order of creation.
+    pub(crate) fn bound_topics(&self) -> impl ExactSizeIterator<Item = TopicId> {
+        self.topic_bindings.keys().copied()
+    }
+
+    /// Whether the topic has a binding to this other topic.
+    pub(crate) fn is_bound_to_topic(&self, to: TopicId) -> bool {
+        self.topic_bindings.contains_key(&to)
+    }
+
+    /// The topics that have a binding to this one, in order of creation.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = TopicId> {
+        self.sources.iter().copied()
+    }
+
+    /// Whether another topic has a binding to this one.
+    pub(crate) fn has_sources(&self) -> bool {
+        !self.sources.is_empty()
+    }
+
+    /// The target, number and selector of every binding.
+    pub(crate) fn numbered_selectors(&self) -> impl Iterator<Item = (Target, u64, &Selector)> {
+        self.selectors_by_row.iter().map(|(&(target, number), selector)| (target, number, selector.as_ref()))
+    }
+
+    /// Binds a queue by a selector that does not bind it yet.
+    pub(crate) fn add_binding(
+        &mut self,
+        queue: &mut Queue,
+        selector: Selector,
+        binding: Binding,
+        ctx: &mut Context,
+    ) {
+        self.bind(queue.id(), selector, binding);
+        queue.record_binding(self.id);
+
+        ctx.touch(RowKey::Binding(self.id, queue.id(), binding.number));
+        ctx.rerouted_topics.insert((self.id, Some(queue.id())));
+    }
+
+    /// Removes a binding to a queue. Returns whether it existed.
+    pub(crate) fn remove_binding(
+        &mut self,
+        queue: &mut Queue,
+        selector: &Selector,
+        ctx: &mut Context,
+    ) -> bool {
+        let Some(binding) = self.unbind(queue.id(), selector) else { return false };
+
+        self.end_binding(queue, selector.clone(), binding, ctx);
+        true
+    }
+
+    /// Removes all bindings to a queue. Returns whether there were any.
+    pub(crate) fn remove_bindings(&mut self, queue: &mut Queue, ctx: &mut Context) -> bool {
+        let Some(bindings) = self.bindings.remove(&queue.id()) else { return false };
+        ctx.count_steps(bindings.len() as u64 * STEPS_PER_BINDING);
+
+        for (selector, binding) in bindings {
+            self.remove_from_indexes(Target::Queue(queue.id()), binding.number, &selector);
+            self.end_binding(queue, Arc::unwrap_or_clone(selector), binding, ctx);
+        }
+        true
+    }
+
+    /// Ends a binding that was just taken from the indexes. It is kept if the backfill still needs it.
+    fn end_binding(&mut self, queue: &mut Queue, selector: Selector, binding: Binding, ctx: &mut Context) {
+        let id = queue.id();
+        let cursor = self.backfills.get(&id).map_or(self.next_offset, |backfill| backfill.cursor);
+        let offsets = binding.from.max(cursor)..self.next_offset;
+
+        if offsets.is_empty() || simulation::bug_enabled("a removed binding ends at once") {
+            queue.forget_binding(ctx);
+        } else {
+            self.removed_bindings.insert((id, binding.number), RemovedBinding { selector, offsets });
+        }
+        ctx.touch(RowKey::Binding(self.id, id, binding.number));
+        ctx.rerouted_topics.insert((self.id, Some(id)));
+    }
+
+    /// Adds a binding to another topic, which must then [record its source](Self::add_source).
+    pub(crate) fn add_topic_binding(
+        &mut self,
+        to: TopicId,
+        selector: Selector,
+        number: u64,
+        ctx: &mut Context,
+    ) {
+        self.bind_topic(to, selector, number);
+        self.touch_topic_binding(to, number, ctx);
+    }
+
+    /// Removes a binding to another topic. Returns whether it existed.
+    pub(crate) fn remove_topic_binding(
+        &mut self,
+        to: TopicId,
+        selector: &Selector,
+        ctx: &mut Context,
+    ) -> bool {
+        let Some(number) = self.unbind_topic(to, selector) else { return false };
+
+        self.touch_topic_binding(to, number, ctx);
+        true
+    }
+
+    /// Removes all bindings to another topic.
+    pub(crate) fn remove_topic_bindings(&mut self, to: TopicId, ctx: &mut Context) {
+        let selectors = self.topic_bindings.remove(&to).unwrap_or_default();
+        ctx.count_steps(selectors.len() as u64 * STEPS_PER_BINDING);
+
+        for (selector, number) in selectors {
+            self.remove_from_indexes(Target::Topic(to), number, &selector);
+            self.touch_topic_binding(to, number, ctx);
+        }
+    }
+
+    fn touch_topic_binding(&self, to: TopicId, number: u64, ctx: &mut Context) {
+        ctx.touch(RowKey::TopicBinding(self.id, to, number));
+        ctx.rerouted_topics.insert((self.id, None));
+    }
+
+    /// Records that another topic has a binding to this one.
+    pub(crate) fn add_source(&mut self, from: TopicId) {
+        self.sources.insert(from);
+    }
+
+    /// Records that another topic no longer has a binding to this one.
+    pub(crate) fn remove_source(&mut self, from: TopicId) {
+        self.sources.remove(&from);
+    }
+
     /// Binds a queue by a selector, or replaces the binding if the selector is bound already.
-    pub(crate) fn bind(&mut self, queue: QueueId, selector: Selector, binding: Binding) {
+    pub(super) fn bind(&mut self, queue: QueueId, selector: Selector, binding: Binding) {
         self.unbind(queue, &selector);
 
         let selector = self.add_to_indexes(Target::Queue(queue), binding.number, selector);
         self.bindings.entry(queue).or_default().insert(selector, binding);
     }
 
-    pub(crate) fn unbind(&mut self, queue: QueueId, selector: &Selector) -> Option<Binding> {
+    fn unbind(&mut self, queue: QueueId, selector: &Selector) -> Option<Binding> {
         let selectors = self.bindings.get_mut(&queue)?;
         let binding = selectors.remove(selector)?;
         if selectors.is_empty() {
@@ -28,17 +187,6 @@ impl Topic {
 
         self.remove_from_indexes(Target::Queue(queue), binding.number, selector);
         Some(binding)
-    }
-
-    /// Removes and returns all bindings to a queue.
-    pub(crate) fn unbind_all(&mut self, queue: QueueId) -> Vec<(Selector, Binding)> {
-        let mut removed = Vec::new();
-
-        for (selector, binding) in self.bindings.remove(&queue).unwrap_or_default() {
-            self.remove_from_indexes(Target::Queue(queue), binding.number, &selector);
-            removed.push((Arc::unwrap_or_clone(selector), binding));
-        }
-        removed
     }
 
     /// The selectors of a queue's current and removed bindings, each with the offsets that it selects.
@@ -50,20 +198,34 @@ impl Topic {
         current.chain(removed.map(|(_, binding)| (&binding.selector, binding.offsets.clone())))
     }
 
-    /// The removed bindings of a queue, with their numbers.
-    pub(crate) fn removed_bindings_mut(
-        &mut self,
-        queue: QueueId,
-    ) -> impl Iterator<Item = (u64, &mut RemovedBinding)> {
-        let bindings = self.removed_bindings.range_mut(binding_keys(queue));
-        bindings.map(|((_, number), binding)| (*number, binding))
+    /// Makes the bindings of a queue select from `from` on, including those that started later.
+    pub(crate) fn move_binding_starts(&mut self, queue: QueueId, from: u64, ctx: &mut Context) {
+        let bindings = self.bindings.get_mut(&queue).into_iter().flat_map(BTreeMap::values_mut);
+
+        for binding in bindings.filter(|binding| binding.from != from) {
+            ctx.spend();
+            binding.from = from;
+            ctx.touch(RowKey::Binding(self.id, queue, binding.number));
+        }
     }
 
-    /// Forgets the removed bindings of a queue that select nothing from `offset` on, and returns their numbers.
-    pub(crate) fn forget_removed_bindings(&mut self, queue: QueueId, offset: u64) -> Vec<u64> {
-        let keys = binding_keys(queue);
+    /// Makes the removed bindings of a queue select nothing below `offset`.
+    pub(super) fn limit_removed_bindings(&mut self, queue: QueueId, offset: u64, ctx: &mut Context) {
+        for ((_, number), binding) in self.removed_bindings.range_mut(binding_keys(queue)) {
+            binding.offsets.start = binding.offsets.start.max(offset);
+            ctx.touch(RowKey::Binding(self.id, queue, *number));
+        }
+    }
+
+    /// Forgets the removed bindings of a queue that select nothing from `offset` on.
+    pub(super) fn forget_removed_bindings(&mut self, queue: &mut Queue, offset: u64, ctx: &mut Context) {
+        let keys = binding_keys(queue.id());
         let passed = self.removed_bindings.extract_if(keys, |_, binding| binding.offsets.end <= offset);
-        passed.map(|((_, number), _)| number).collect()
+
+        for ((id, number), _) in passed {
+            queue.forget_binding(ctx);
+            ctx.touch(RowKey::Binding(self.id, id, number));
+        }
     }
 
     /// The row of a current or removed binding.
@@ -105,7 +267,7 @@ impl Topic {
     }
 
     /// Removes a binding to another topic and returns its row number.
-    pub(crate) fn unbind_topic(&mut self, to: TopicId, selector: &Selector) -> Option<u64> {
+    fn unbind_topic(&mut self, to: TopicId, selector: &Selector) -> Option<u64> {
         let selectors = self.topic_bindings.get_mut(&to)?;
         let number = selectors.remove(selector)?;
         if selectors.is_empty() {
@@ -114,16 +276,6 @@ impl Topic {
 
         self.remove_from_indexes(Target::Topic(to), number, selector);
         Some(number)
-    }
-
-    /// Removes all bindings to another topic, and returns their row numbers.
-    pub(crate) fn unbind_topic_all(&mut self, to: TopicId) -> Vec<u64> {
-        let selectors = self.topic_bindings.remove(&to).unwrap_or_default();
-
-        for (selector, number) in &selectors {
-            self.remove_from_indexes(Target::Topic(to), *number, selector);
-        }
-        selectors.into_values().collect()
     }
 
     /// The row of a binding to another topic.

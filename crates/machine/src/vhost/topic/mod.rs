@@ -6,21 +6,34 @@
 //! The payloads are fragments of [entry blocks](crate::block). A [`Block`] refers to the fragments of one
 //! topic, and is identified by its first offset, which is called `first` throughout.
 
+mod append;
+pub(super) mod backfill;
 mod bindings;
 mod block;
+mod cancel;
+mod check;
 pub(super) mod compaction;
+pub(super) mod copies;
+mod deduplication;
 mod delays;
-pub(super) mod message_ids;
+mod footprint;
 pub(super) mod names;
 pub(super) mod origin;
+mod routing;
+pub(super) mod rows;
+mod settings;
 mod sizes;
 mod stream;
 
+mod timeline;
+pub(super) mod unrouted;
 pub(super) mod users;
+mod view;
 
+pub(crate) use append::StoredRoute;
 pub(crate) use block::Block;
 
-use super::routing::backfill::Backfill;
+use super::message_ids::MessageIds;
 use super::routing::binding_index::BindingIndex;
 use super::routing::routing_key_index::Target;
 use super::topic::compaction::key_index::KeyIndex;
@@ -29,9 +42,10 @@ use crate::context::Context;
 use crate::names::RETAINED_TOPIC;
 use crate::paged::{Keyed, PagedMap};
 use crate::rows::RowKey;
-use crate::vhost::gate::{Permit, UnroutedKey};
+use crate::vhost::UnroutedKey;
+use crate::vhost::gate::Permit;
+use backfill::Backfill;
 use block::{BY_SETTLED, BYTES, MESSAGES, NEWEST_BYTES};
-use message_ids::MessageIds;
 use quorate_topology::TopicConfig;
 use std::borrow::Cow;
 
@@ -92,49 +106,49 @@ pub(crate) struct RemovedBinding {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub(crate) struct Topic {
-    pub(crate) next_offset: u64,
+    next_offset: u64,
     /// The offsets that each new timeline has left out, in order.
-    pub(crate) skipped_offsets: Vec<Range<u64>>,
+    skipped_offsets: Vec<Range<u64>>,
     /// Number of messages that matched no queue and were neither retained nor forwarded to another topic.
-    pub(crate) unrouted: u64,
+    unrouted: u64,
     /// Index of the filters in `bindings` and `topic_bindings`. Derived.
-    pub(crate) index: BindingIndex,
+    index: BindingIndex,
     /// Bindings to each queue. Only the methods in `bindings.rs` may add or remove them.
-    pub(crate) bindings: BTreeMap<QueueId, BTreeMap<Arc<Selector>, Binding>>,
+    bindings: BTreeMap<QueueId, BTreeMap<Arc<Selector>, Binding>>,
     /// Selectors for each destination topic, with their row numbers. Only the methods in `bindings.rs` may
     /// change them.
-    pub(crate) topic_bindings: BTreeMap<TopicId, BTreeMap<Arc<Selector>, u64>>,
+    topic_bindings: BTreeMap<TopicId, BTreeMap<Arc<Selector>, u64>>,
     /// Queues that are being backfilled from this topic.
-    pub(crate) backfills: BTreeMap<QueueId, Backfill>,
+    backfills: BTreeMap<QueueId, Backfill>,
     /// The effective settings.
-    pub(crate) config: TopicConfig,
+    config: TopicConfig,
     /// The topic was deleted. It has no bindings and the default settings, and cannot be found by its name. It remains
     /// until the queues have received and settled its messages.
-    pub(crate) is_deleted: bool,
+    is_deleted: bool,
     /// The newest message of each key, in a compacted topic.
-    pub(crate) key_index: KeyIndex,
+    key_index: KeyIndex,
     /// Blocks with superseded messages. Tombstones are retained until these blocks are removed.
-    pub(crate) superseded: SupersededBlocks,
+    superseded: SupersededBlocks,
     /// Offsets of the scheduled messages that were cancelled. No backfill routes them. Each has a row of its own.
-    pub(crate) cancelled: BTreeSet<u64>,
+    cancelled: BTreeSet<u64>,
     /// Blocks by first offset. Removed blocks leave gaps.
-    pub(crate) blocks: PagedMap<Block>,
+    blocks: PagedMap<Block>,
     /// Total bytes ever appended.
-    pub(crate) appended_bytes: u64,
+    appended_bytes: u64,
     /// IDs of recently published messages, for deduplication.
-    pub(crate) message_ids: MessageIds,
+    message_ids: MessageIds,
     /// Topics that have a binding to this one. Derived.
-    pub(crate) sources: BTreeSet<TopicId>,
+    sources: BTreeSet<TopicId>,
     /// The selectors of `bindings` and `topic_bindings`, by the target and number that name their rows. Derived.
-    pub(crate) selectors_by_row: BTreeMap<(Target, u64), Arc<Selector>>,
+    selectors_by_row: BTreeMap<(Target, u64), Arc<Selector>>,
     /// By queue and binding number.
-    pub(crate) removed_bindings: BTreeMap<(QueueId, u64), RemovedBinding>,
+    removed_bindings: BTreeMap<(QueueId, u64), RemovedBinding>,
     /// In a stream, the first offset within the retention. An older message is stored only until its consumer has settled it.
-    pub(crate) retained_from: u64,
-    pub(crate) id: TopicId,
-    pub(crate) name: TopicName,
+    retained_from: u64,
+    id: TopicId,
+    name: TopicName,
     /// The last routing keys of unrouted messages, newest first.
-    pub(crate) unrouted_keys: Vec<UnroutedKey>,
+    unrouted_keys: Vec<UnroutedKey>,
 }
 
 impl Topic {
@@ -165,6 +179,33 @@ impl Topic {
         }
     }
 
+    pub(crate) fn id(&self) -> TopicId {
+        self.id
+    }
+
+    pub(crate) fn name(&self) -> &TopicName {
+        &self.name
+    }
+
+    /// The effective settings.
+    pub(crate) fn config(&self) -> &TopicConfig {
+        &self.config
+    }
+
+    /// The offset that the next message gets.
+    pub(crate) fn next_offset(&self) -> u64 {
+        self.next_offset
+    }
+
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.is_deleted
+    }
+
+    /// The retained blocks, by first offset.
+    pub(crate) fn blocks(&self) -> &PagedMap<Block> {
+        &self.blocks
+    }
+
     /// Whether clients can find the topic by its name.
     pub(crate) fn is_listed(&self) -> bool {
         !self.is_deleted && self.name.as_str() != RETAINED_TOPIC
@@ -189,6 +230,11 @@ impl Topic {
         self.has_retention() || !self.backfills.is_empty() || self.is_compacted()
     }
 
+    /// Whether the topic retains a block.
+    pub(crate) fn holds_messages(&self) -> bool {
+        !self.blocks.is_empty()
+    }
+
     /// Number of messages in all retained blocks.
     pub(crate) fn messages(&self) -> u64 {
         self.blocks.total(MESSAGES)
@@ -211,7 +257,7 @@ impl Topic {
     }
 
     /// Appends a block, or extends the newest block if the new one directly follows it in the same log entry.
-    pub(crate) fn append(&mut self, first: u64, mut block: Block, ctx: &mut Context) {
+    fn append(&mut self, first: u64, mut block: Block, ctx: &mut Context) {
         block.bytes_before = self.appended_bytes;
         self.appended_bytes += u64::from(block.bytes);
 
@@ -224,8 +270,14 @@ impl Topic {
         self.blocks.update(start, ctx, |last| last.extend(&block));
     }
 
+    /// Stores a first block without routing its messages.
+    #[cfg(test)]
+    pub(crate) fn store_first_block(&mut self, block: Block, ctx: &mut Context) {
+        self.append(0, block, ctx);
+    }
+
     /// Adds a block, which must not overlap another one.
-    pub(crate) fn insert_block(&mut self, first: u64, block: Block, ctx: &mut Context) {
+    fn insert_block(&mut self, first: u64, block: Block, ctx: &mut Context) {
         ctx.count_blocks(block.index, 1, block.count.into());
         self.blocks.insert(first, block, ctx);
     }
@@ -323,16 +375,6 @@ impl Topic {
         self.forget_cancelled(first, ctx);
     }
 
-    /// Forgets the cancelled messages that were removed with the block at `first`, or with a part of it.
-    pub(super) fn forget_cancelled(&mut self, first: u64, ctx: &mut Context) {
-        while let Some(offset) = self.cancelled.range(first..).next().copied()
-            && self.block_at(offset).is_none()
-        {
-            self.cancelled.remove(&offset);
-            ctx.touch(RowKey::Cancelled(self.id, offset));
-        }
-    }
-
     /// Whether a block is within the retention limits of `config` at `now`.
     pub(crate) fn retains(&self, config: &TopicConfig, first: u64, block: &Block, now: Millis) -> bool {
         self.retention_end(config, first, block).is_none_or(|end| end > now)
@@ -424,6 +466,11 @@ impl Topic {
         }
 
         self.blocks.ending_after(low).next().map_or(self.next_offset, |(first, _)| first)
+    }
+
+    /// Like [`Self::offset_at`], but never a message that a stream has passed.
+    pub(crate) fn retained_offset_at(&self, time: Millis) -> u64 {
+        self.offset_at(time).max(self.retained_from)
     }
 }
 

@@ -1,14 +1,11 @@
-//! Opens the connection of an MQTT session, and changes what happens after it.
+//! Opens and ends MQTT sessions and their connections.
 
 use crate::context::Context;
 use crate::expected::Expected;
+use crate::op::MqttConnect;
 use crate::op::applied::{Answer, Effect, Reply};
-use crate::op::{MqttConnect, MqttWill};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
-use crate::rows::RowKey;
-use crate::vhost::ObjectId;
-use crate::vhost::commands::NewConsumer;
-use crate::vhost::{Consumer, StoredWill, VhostState};
+use crate::vhost::{Consumer, NewConsumer, ObjectId, Queue, Session, VhostState};
 use quorate_topology::{Declaration, QueueType, Settings};
 use quorate_types::{ConsumerId, QueueId, simulation};
 use std::time::Duration;
@@ -24,7 +21,7 @@ impl VhostState {
         self.check_connect(connect, ctx)?;
 
         let name = connect.client_id.queue_name();
-        let resumed = self.find_queue(name.as_str()).map(|queue| queue.id);
+        let resumed = self.find_queue(name.as_str()).map(|queue| queue.id());
         let resumed = resumed.filter(|id| self.take_over_session(*id, connect, ctx));
 
         if resumed.is_none() {
@@ -36,27 +33,13 @@ impl VhostState {
 
         self.last_binding += 1;
         let number = self.last_binding;
-        let will = connect.will.as_ref().map(|will| self.add_will(number, connect, will, ctx));
+        self.mqtt.wills.add(number, connect, ctx);
 
         let queue = self.named_queue_mut(&name)?;
-        let id = queue.id;
-
-        let session = queue.mqtt.get_or_insert_default();
-
-        session.user = connect.user.clone().or(session.user.take());
-        session.since = ctx.now;
-        session.connection = number;
-        session.withheld_below = 0;
-        // While authentication is on, only the leader ends the screening.
-        session.unscreened = session
-            .unscreened
-            .filter(|_| connect.user.is_some())
-            .or(connect.is_restricted.then(Default::default));
-        session.will_bytes = session.will_bytes.max(connect.will.as_ref().map_or(0, MqttWill::memory_bytes));
-        session.is_flush_requested = false;
+        let id = queue.id();
 
         // The client has returned within the delay of its will.
-        if let Some(former) = std::mem::replace(&mut session.will, will)
+        if let Some(former) = queue.begin_connection(number, connect, ctx.now)
             && self.mqtt.wills.get(former).is_some_and(|stored| !stored.is_due(ctx.now))
         {
             self.mqtt.wills.remove(former, ctx);
@@ -68,7 +51,6 @@ impl VhostState {
 
         Ok(Answer::Connected {
             is_resumed: resumed.is_some(),
-
             has_due_will: self.has_due_will(&connect.client_id, ctx.now),
             index: ctx.id.index,
         })
@@ -82,11 +64,11 @@ impl VhostState {
         expiry_secs: Option<u32>,
         ctx: &mut Context,
     ) -> Reply {
-        let id = self.queue_of_connection(consumer)?;
+        let queue = self.connected_queue_mut(consumer)?;
+        let id = queue.id();
 
-        if let Some(number) = self.session_of_connection(consumer)?.will.take_if(|_| discards_will) {
+        if discards_will && let Some(number) = queue.discard_will(ctx) {
             self.mqtt.wills.remove(number, ctx);
-            ctx.touch(RowKey::Queue(id));
         }
         if let Some(expiry_secs) = expiry_secs {
             self.set_session_expiry(id, expiry_secs, ctx);
@@ -96,21 +78,58 @@ impl VhostState {
 
     /// Applies [`crate::MqttOp::RequestFlush`].
     pub(crate) fn request_flush(&mut self, former: ConsumerId, ctx: &mut Context) {
-        let Some(&Consumer { node, queue, .. }) = self.consumers.get(&former) else { return };
-        let Ok(session) = self.session_of_connection(former) else { return };
+        let Some(&Consumer { node, .. }) = self.consumers.get(&former) else { return };
+        let Ok(queue) = self.connected_queue_mut(former) else { return };
 
-        session.is_flush_requested = true;
-        ctx.touch(RowKey::Queue(queue));
+        queue.request_flush(ctx);
         ctx.effects.push(Effect::RequestFlush { node, consumer: former });
     }
 
     /// Applies [`crate::MqttOp::ConfirmFlush`].
     pub(crate) fn confirm_flush(&mut self, consumer: ConsumerId, ctx: &mut Context) -> Reply {
-        let id = self.queue_of_connection(consumer)?;
-
-        self.session_of_connection(consumer)?.is_flush_requested = false;
-        ctx.touch(RowKey::Queue(id));
+        self.connected_queue_mut(consumer)?.confirm_flush(ctx);
         Ok(Answer::Done)
+    }
+
+    /// Ends the session of a queue that is being deleted. Its will becomes due, and it leaves its shared subscriptions.
+    pub(crate) fn end_mqtt_session(&mut self, id: QueueId, ctx: &mut Context) {
+        let Some(session) = self.queues.get_mut(&id).and_then(|queue| queue.end_session(ctx)) else { return };
+
+        if let Some(number) = session.will {
+            self.mqtt.wills.make_due(number, ctx.now, ctx);
+        }
+
+        for (_, stored) in session.filters.iter() {
+            self.leave_share(stored, ctx);
+        }
+    }
+
+    /// Ends all connections, because a backup contains none. A restore publishes their wills without a delay.
+    pub(crate) fn end_mqtt_connections(&mut self, ctx: &mut Context) {
+        for queue in self.queues.values_mut() {
+            if let Some(number) = queue.end_connection_for_backup(ctx.now) {
+                self.mqtt.wills.end_with_backup(number, ctx);
+            }
+        }
+    }
+
+    /// The queue of a connection that has not ended.
+    pub(super) fn connected_queue(&self, consumer: ConsumerId) -> Result<&Queue, OpError> {
+        let queue = self.consumers.get(&consumer).and_then(|found| self.queues.get(&found.queue));
+
+        queue.filter(|queue| queue.has_connection(consumer)).ok_or(OpError::ConsumerNotFound(consumer))
+    }
+
+    /// Like [`Self::connected_queue`], for a change.
+    pub(super) fn connected_queue_mut(&mut self, consumer: ConsumerId) -> Result<&mut Queue, OpError> {
+        let queue = self.consumers.get(&consumer).and_then(|found| self.queues.get_mut(&found.queue));
+
+        queue.filter(|queue| queue.has_connection(consumer)).ok_or(OpError::ConsumerNotFound(consumer))
+    }
+
+    /// The session of a connection that has not ended.
+    pub(super) fn session_of_connection(&self, consumer: ConsumerId) -> Result<&Session, OpError> {
+        self.connected_queue(consumer)?.mqtt_session().ok_or(OpError::ConsumerNotFound(consumer))
     }
 
     fn check_connect(&self, connect: &MqttConnect, ctx: &Context) -> Result<(), OpError> {
@@ -138,32 +157,17 @@ impl VhostState {
         let Some(queue) = self.queues.get(&id).expected() else { return false };
 
         // A connection that has ended with its node may still hold leases, which must be sent again first.
-        for former in Vec::from_iter(queue.consumers.union(&queue.closed_consumers).copied()) {
+        for former in Vec::from_iter(queue.connections()) {
             self.take_over(former, connect.consumer, &[], ctx);
         }
 
-        let has_ended =
-            connect.clean_start || self.queues.get(&id).is_none_or(|queue| queue.abandonment.is_some());
+        let has_ended = connect.clean_start || self.queues.get(&id).is_none_or(Queue::is_abandoned);
         if has_ended {
             self.start_queue_deletion(id, ctx);
         } else {
             simulation::reached("MQTT session resumed");
         }
         !has_ended
-    }
-
-    fn add_will(&mut self, number: u64, connect: &MqttConnect, will: &MqttWill, ctx: &mut Context) -> u64 {
-        let stored = StoredWill {
-            client_id: connect.client_id.clone(),
-            user: connect.user.clone(),
-            will: will.clone(),
-            due_at: None,
-            is_lost_with_node: false,
-            is_restored: false,
-        };
-        self.mqtt.wills.insert(number, stored);
-        ctx.touch(RowKey::Will(number));
-        number
     }
 
     fn set_session_expiry(&mut self, id: QueueId, expiry_secs: u32, ctx: &mut Context) {

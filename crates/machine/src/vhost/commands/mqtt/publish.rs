@@ -5,7 +5,6 @@ use crate::message::mqtt_options::{MqttOptions, RetainedChange};
 use crate::op::applied::{Answer, Appended, Effect, Reply};
 use crate::op::publishes::{PublishView, Publishes};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::rows::RowKey;
 use crate::vhost::Source;
 use crate::vhost::commands::publish::{check_size, validate};
 use crate::vhost::mqtt::{Author, name_of};
@@ -25,7 +24,7 @@ impl VhostState {
         mut fragment: u32,
         ctx: &mut Context,
     ) -> Reply {
-        self.queue_of_connection(consumer)?;
+        self.connected_queue(consumer)?;
         check_size(publishes, ctx)?;
 
         let mut outcomes = Vec::new();
@@ -88,18 +87,14 @@ impl VhostState {
         fragment: u32,
         ctx: &mut Context,
     ) -> Result<Appended, OpError> {
-        let id = self.queue_of_connection(consumer)?;
+        let session = self.session_of_connection(consumer)?;
         let can_share =
             publish.runs.into_iter().all(|run| run.options.mqtt.is_none_or(MqttOptions::can_share_publish));
         refuse_if!(publish.count() > 1 && !can_share, Invalid::MqttPublishInBatch);
 
         let MqttOptions { qos, packet_id, checksum, .. } = options_of(publish);
         if qos == Qos::ExactlyOnce
-            && self
-                .session_of_connection(consumer)?
-                .published
-                .get(&packet_id)
-                .is_some_and(|known| checksum == 0 || checksum == *known)
+            && session.published.get(&packet_id).is_some_and(|known| checksum == 0 || checksum == *known)
         {
             simulation::reached("repeated MQTT message recognized");
             // The session does not remember which entry has stored the original.
@@ -119,8 +114,7 @@ impl VhostState {
         if qos == Qos::ExactlyOnce
             && !simulation::bug_enabled("the identifier of a message with QoS 2 is forgotten")
         {
-            self.session_of_connection(consumer)?.published.insert(packet_id, checksum);
-            ctx.touch(RowKey::Queue(id));
+            self.connected_queue_mut(consumer)?.remember_packet_id(packet_id, checksum, ctx);
         }
         Ok(appended)
     }
@@ -135,7 +129,7 @@ impl VhostState {
     fn check_retained_change(&self, publish: &PublishView<'_>) -> Result<(), Limit> {
         match retained_name(publish) {
             Some(name) if options_of(publish).retained == RetainedChange::Replace => {
-                self.check_retained_limit(&name)
+                self.mqtt.retained.check_room_for(&name)
             }
             _ => Ok(()),
         }
@@ -159,7 +153,7 @@ impl VhostState {
         let block = Cow::Owned(Block::new(fragment, 1, publish.fragment_bytes, ctx));
         let part = BlockPart { first: appended.first_offset, block, skipped: 0, count: 1 };
         let Some(topic) = self.find_topic(publish.topic) else { return };
-        let reference = part.reference(&topic.name, ctx.now);
+        let reference = part.reference(topic.name(), ctx.now);
         let source = Source::Topic(topic.message_at(appended.first_offset));
 
         let ttl_ms = publish.runs.into_iter().next().map_or(0, |run| run.options.ttl_ms);

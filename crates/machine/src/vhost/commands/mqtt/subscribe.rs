@@ -4,22 +4,11 @@ use crate::context::Context;
 use crate::expected::Expected;
 use crate::op::Start;
 use crate::op::applied::{Answer, Reply};
-use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::rows::RowKey;
-use crate::vhost::STEPS_PER_BINDING;
+use crate::op_error::{Invalid, OpError};
 use crate::vhost::{SessionFilter, VhostState};
 use quorate_topology::{QueueType, Settings};
 use quorate_types::mqtt::{self, RetainHandling, Subscription, TopicFilter};
 use quorate_types::{ConsumerId, QueueId, QueueName, TopicName};
-
-/// The most shared subscriptions of a session. Each needs a consumer.
-const SHARES_MAX: usize = 100;
-
-/// A session settles almost all of its messages in order. So the search for unneeded filters ends after this many needed ones.
-const NEEDED_FILTERS_MAX: usize = 8;
-
-/// A session has room for this many versions of each filter: the current one, the last one, and one for a message that is stuck.
-const VERSIONS: usize = 3;
 
 impl VhostState {
     /// Applies [`crate::MqttOp::Subscribe`].
@@ -30,31 +19,14 @@ impl VhostState {
         ctx: &mut Context,
     ) -> Reply {
         let Subscription { filter, options, retain_handling } = subscription;
-        let id = self.queue_of_connection(consumer)?;
-        self.forget_settled_filters(id, NEEDED_FILTERS_MAX, ctx);
+        let queue = self.connected_queue_mut(consumer)?;
+        let id = queue.id();
+        queue.make_room_for_filter(filter, ctx);
 
-        // One stuck message needs all filters of its time, so the search from the oldest ends before the later versions.
-        let versions = self.session_of_connection(consumer)?.filters.versions(filter);
-        let ended = versions.filter_map(|(number, stored)| stored.until.map(|_| number));
-        for number in Vec::from_iter(ended.take(VERSIONS)) {
-            self.forget_if_settled(id, number, ctx);
-        }
-
-        let filters = &self.session_of_connection(consumer)?.filters;
-        let former = filters.find(filter).map(|(number, stored)| (number, stored.clone()));
+        let session = self.session_of_connection(consumer)?;
+        session.check_room_for(filter, &ctx.limits)?;
+        let former = session.filters.find(filter).map(|(number, stored)| (number, stored.clone()));
         let is_unchanged = former.as_ref().is_some_and(|(_, stored)| stored.options == *options);
-        let max = ctx.limits.bindings_max;
-        refuse_if!(
-            (former.is_none() && filters.current_count() >= max as usize)
-                || filters.count() >= VERSIONS * max as usize,
-            Limit::MqttFilters { max }
-        );
-
-        let adds_share = former.is_none() && filter.group().is_some();
-        refuse_if!(
-            adds_share && filters.shared().count() >= SHARES_MAX,
-            Limit::MqttShares { max: SHARES_MAX }
-        );
 
         let wants_retained = match retain_handling {
             _ if filter.group().is_some() => false,
@@ -63,19 +35,19 @@ impl VhostState {
             RetainHandling::Never => false,
         };
         if wants_retained {
-            self.check_retained_copies(id, ctx)?;
+            self.connected_queue(consumer)?.check_retained_copies(ctx)?;
         }
         if former.is_none() {
             self.bind_filter(id, filter, ctx)?;
         }
 
-        let from = self.next_position_of(id);
+        let from = self.connected_queue(consumer)?.next_position();
         if wants_retained {
             self.enqueue_retained(id, subscription, ctx);
         }
 
         // Many clients repeat their filters after each reconnect. The former ones would stay until the backlog is settled.
-        let retained_until = self.next_position_of(id);
+        let retained_until = self.connected_queue(consumer)?.next_position();
         if is_unchanged && retained_until == from {
             return Ok(Answer::Done);
         }
@@ -85,14 +57,13 @@ impl VhostState {
             SessionFilter { filter: filter.clone(), options: *options, from, retained_until, until: None };
         self.mqtt.shares.join(&stored);
         if let Some((number, former)) = former {
-            self.end_filter(id, number, from, ctx);
+            self.connected_queue_mut(consumer)?.end_filter(number, from, ctx);
             self.leave_share(&former, ctx);
         }
 
         self.last_binding += 1;
         let number = self.last_binding;
-        self.session_of_connection(consumer)?.filters_mut().insert(number, stored);
-        ctx.touch(RowKey::MqttFilter(id, number));
+        self.connected_queue_mut(consumer)?.add_filter(number, stored, ctx);
 
         // A higher QoS can give waiting dead letters a route without a new binding.
         ctx.rerouted_topics.extend(self.topic_names.get(mqtt::TOPIC).map(|topic| (topic, Some(id))));
@@ -104,16 +75,15 @@ impl VhostState {
         &mut self,
         consumer: ConsumerId,
         filter: &TopicFilter,
-
         ctx: &mut Context,
     ) -> Reply {
-        let id = self.queue_of_connection(consumer)?;
         let found = self.session_of_connection(consumer)?.filters.find(filter);
         let (number, stored) = found.ok_or_else(|| OpError::MqttFilterNotFound(filter.clone()))?;
         let stored = stored.clone();
 
-        let until = self.next_position_of(id);
-        self.end_filter(id, number, until, ctx);
+        let queue = self.connected_queue_mut(consumer)?;
+        let id = queue.id();
+        queue.end_filter(number, queue.next_position(), ctx);
 
         match filter.group() {
             Some(_) => self.leave_share(&stored, ctx),
@@ -125,16 +95,25 @@ impl VhostState {
     /// Prepares the filters of a session for a new connection. An operator or a policy may have deleted the queue of a shared
     /// subscription.
     pub(super) fn resume_filters(&mut self, id: QueueId, ctx: &mut Context) {
-        self.forget_settled_filters(id, usize::MAX, ctx);
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        queue.forget_settled_filters(ctx);
 
-        let session = self.queues.get(&id).and_then(|queue| queue.mqtt.as_ref());
-        for filter in
-            Vec::from_iter(session.into_iter().flat_map(|session| session.filters.shared()).cloned())
-        {
+        let shared = queue.mqtt_session().into_iter().flat_map(|session| session.filters.shared());
+        for filter in Vec::from_iter(shared.cloned()) {
             // If this fails, the connection cannot attach to the queue, and reports that.
             if let Some(share) = filter.share_queue() {
                 self.ensure_share(&share, &filter, ctx).ok();
             }
+        }
+    }
+
+    /// If the filter is shared, counts one member less, and deletes the shared subscription with its last member.
+    pub(super) fn leave_share(&mut self, stored: &SessionFilter, ctx: &mut Context) {
+        let Some(name) = self.mqtt.shares.leave(stored) else { return };
+
+        if let Some(share) = self.find_queue(name.as_str()) {
+            ctx.count_steps(share.deletion_steps());
+            self.start_queue_deletion(share.id(), ctx);
         }
     }
 
@@ -144,7 +123,7 @@ impl VhostState {
             return self.ensure_share(&share, filter, ctx);
         }
 
-        let Some(name) = self.queues.get(&id).expected().map(|queue| queue.name.clone()) else {
+        let Some(name) = self.queues.get(&id).expected().map(|queue| queue.name().clone()) else {
             return Ok(());
         };
         self.bind_to_mqtt_topic(&name, filter, ctx)
@@ -184,7 +163,7 @@ impl VhostState {
     /// Removes the binding of an ended filter, unless another filter needs it. `a/+` and `a/*` have the same binding.
     fn unbind_filter(&mut self, id: QueueId, filter: &TopicFilter, ctx: &mut Context) -> Result<(), OpError> {
         let Some(queue) = self.queues.get(&id).expected() else { return Ok(()) };
-        let Some(session) = queue.mqtt.as_ref().expected() else { return Ok(()) };
+        let Some(session) = queue.mqtt_session().expected() else { return Ok(()) };
 
         if filter.as_str().contains(['+', '*']) {
             ctx.count_steps(session.filters.count() as u64);
@@ -193,55 +172,8 @@ impl VhostState {
             }
         }
 
-        let name = queue.name.clone();
+        let name = queue.name().clone();
         self.unbind(&mqtt_topic()?, &name, &filter.binding().into(), ctx).map(drop)
-    }
-
-    /// Makes a filter apply to no message from `position` on.
-    fn end_filter(&mut self, id: QueueId, number: u64, position: u64, ctx: &mut Context) {
-        if let Some(session) = self.queues.get_mut(&id).and_then(|queue| queue.mqtt.as_mut()) {
-            session.filters_mut().end(number, position);
-            ctx.touch(RowKey::MqttFilter(id, number));
-        }
-
-        self.forget_if_settled(id, number, ctx);
-    }
-
-    /// Removes the ended filters that apply to no unsettled message, oldest first.
-    fn forget_settled_filters(&mut self, id: QueueId, needed_max: usize, ctx: &mut Context) {
-        let Some(queue) = self.queues.get(&id) else { return };
-        let mut settled = Vec::new();
-
-        for (visited, (number, stored)) in
-            queue.mqtt.iter().flat_map(|session| session.filters.ended()).enumerate()
-        {
-            if visited - settled.len() == needed_max {
-                break;
-            }
-            settled.extend((!queue.has_unsettled_in(stored.positions())).then_some(number));
-        }
-
-        for number in settled {
-            self.forget_if_settled(id, number, ctx);
-            ctx.count_steps(STEPS_PER_BINDING);
-        }
-    }
-
-    fn forget_if_settled(&mut self, id: QueueId, number: u64, ctx: &mut Context) {
-        let Some(queue) = self.queues.get_mut(&id).expected() else { return };
-        let stored = queue.mqtt.as_ref().and_then(|session| session.filters.get(number));
-        let is_settled = stored.is_some_and(|stored| {
-            stored.filter.group().is_some() || !queue.has_unsettled_in(stored.positions())
-        });
-
-        if is_settled && let Some(session) = &mut queue.mqtt {
-            session.filters_mut().remove(number);
-            ctx.touch(RowKey::MqttFilter(id, number));
-        }
-    }
-
-    fn next_position_of(&self, id: QueueId) -> u64 {
-        self.queues.get(&id).map_or(0, |queue| queue.next_position)
     }
 }
 

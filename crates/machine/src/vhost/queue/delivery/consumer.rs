@@ -6,6 +6,7 @@ use crate::rows::RowKey;
 use quorate_types::{ConsumerId, NodeId, QueueId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Included};
 
 /// How many messages a consumer has held at once since it last held none.
 ///
@@ -85,6 +86,14 @@ impl Consumer {
     /// Whether the consumer holds a message that must be delivered alone.
     pub(crate) fn is_isolated(&self) -> bool {
         self.holding == Holding::Isolated && self.outstanding > 0
+    }
+
+    /// Start positions of the leases that can overlap `first..=last`. The first lease may end before `first`.
+    pub(crate) fn candidate_leases(&self, first: u64, last: u64) -> Vec<u64> {
+        let preceding = self.lease_starts.range(..=first).next_back();
+        let following = self.lease_starts.range((Excluded(first), Included(last)));
+
+        preceding.into_iter().chain(following).copied().collect()
     }
 
     pub(crate) fn row_key(&self) -> RowKey {

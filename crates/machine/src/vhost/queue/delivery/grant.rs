@@ -1,198 +1,94 @@
-//! Granting: leases a queue's ready messages to consumers that have credit, and returns the credit when a lease
-//! ends.
+//! Granting: leases a queue's ready messages to consumers that have credit.
 //!
 //! A message that has used all its attempts, but could not be blamed for the last failure, is *isolated*: it
 //! is granted once more, alone, to an idle consumer, so that a crash or a timeout can be attributed to it. A
 //! consumer is *idle* if it holds no message.
 
 use super::consumer::{Consumer, Holding};
-use super::grant_by_key::grant_by_key;
-use super::requeue::LeaseEndReason;
+use super::grant_by_key::{can_grant_by_key, grant_by_key};
 use crate::context::Context;
 use crate::op::applied::LeaseRun;
 use crate::rows::RowKey;
-use crate::vhost::{Lease, LeasePart, Queue, QueuedRun, Topic, VhostState};
-use quorate_types::{ConsumerId, Limits, Millis, QueueId, TopicId, simulation};
-use std::collections::BTreeMap;
+use crate::vhost::{Consumers, Lease, Queue, QueuedRun, Topics};
+use quorate_types::{ConsumerId, Limits, Millis, simulation};
 
-pub(super) type Consumers = BTreeMap<ConsumerId, Consumer>;
-pub(super) type Topics = BTreeMap<TopicId, Topic>;
-
-impl VhostState {
+impl Queue {
     /// Leases ready messages within the entry's grant budget. If the budget runs out, a tick continues.
-    pub(crate) fn grant(&mut self, id: QueueId, ctx: &mut Context) {
-        let Some(queue) = self.queues.get_mut(&id) else { return };
-
-        if !queue.config.kind.has_sticky_keys() {
-            grant_in_passes(queue, &mut self.consumers, &self.topics, ctx);
-        } else if turns_in_next_pass(queue, &self.consumers, ctx.now) > 0 {
-            grant_by_key(queue, &mut self.consumers, &self.topics, ctx);
+    pub(crate) fn grant(&mut self, consumers: &mut Consumers, topics: &Topics, ctx: &mut Context) {
+        if !self.config.kind.has_sticky_keys() {
+            grant_in_passes(self, consumers, topics, ctx);
+        } else if turns_in_next_pass(self, consumers, ctx.now) > 0 {
+            grant_by_key(self, consumers, topics, ctx);
         }
 
-        if ctx.grant_budget.is_exhausted() && queue.counters.ready > 0 {
-            queue.has_deferred_grants = true;
-            ctx.touch(RowKey::Queue(id));
+        if ctx.grant_budget.is_exhausted() && self.counters.ready > 0 {
+            self.has_deferred_grants = true;
+            ctx.touch(RowKey::Queue(self.id));
         }
     }
 
     /// If an earlier entry deferred grants, marks the queue as changed, so that this entry grants at its end.
-    pub(crate) fn continue_grants(&mut self, id: QueueId, ctx: &mut Context) {
-        if let Some(queue) = self.queues.get_mut(&id)
-            && queue.has_deferred_grants
-            && ctx.spend()
-        {
-            queue.has_deferred_grants = false;
-            ctx.touch_queue(id);
+    pub(crate) fn continue_grants(&mut self, ctx: &mut Context) {
+        if self.has_deferred_grants && ctx.spend() {
+            self.has_deferred_grants = false;
+            ctx.touch_queue(self.id);
         }
     }
 
     /// Number of new messages that the consumers are certain to take at once, counted up to about `max`. The messages have
     /// `bytes` in total.
-    pub(crate) fn free_credit(&self, queue: &Queue, max: u64, bytes: u64, now: Millis) -> u64 {
-        let kind = queue.config.kind;
-        if queue.counters.ready > 0 || kind.has_sticky_keys() || queue.grants_are_blocked(now) {
+    pub(crate) fn free_credit(&self, consumers: &Consumers, max: u64, bytes: u64, now: Millis) -> u64 {
+        let kind = self.config.kind;
+        if self.counters.ready > 0 || kind.has_sticky_keys() || self.grants_are_blocked(now) {
             return 0;
         }
 
-        let credit_of = |id| self.consumers.get(&id).map_or(0, |consumer| consumer.credit_for(bytes));
+        let credit_of = |id| consumers.get(&id).map_or(0, |consumer| consumer.credit_for(bytes));
         if kind.has_single_active_consumer() {
-            let active = grantable_active_consumer(queue, &self.consumers);
-            return active.filter(|_| queue.delayed.is_empty()).map_or(0, credit_of);
+            let active = grantable_active_consumer(self, consumers);
+            return active.filter(|_| self.delayed.is_empty()).map_or(0, credit_of);
         }
-        (0..max).zip(queue.with_credit.consumers()).map(|(_, id)| credit_of(id)).sum()
-    }
-
-    pub(crate) fn is_idle(&self, consumer: ConsumerId) -> bool {
-        self.consumers.get(&consumer).is_some_and(|consumer| consumer.outstanding == 0)
+        (0..max).zip(self.with_credit.consumers()).map(|(_, id)| credit_of(id)).sum()
     }
 
     /// Whether a consumer could take a ready message. Ignores whether grants are blocked, for example by a pause.
-    pub(crate) fn can_grant(&self, queue: &Queue, limits: &Limits) -> bool {
-        if queue.config.kind.has_sticky_keys() {
-            return self.can_grant_by_key(queue, limits);
+    pub(crate) fn can_grant(&self, consumers: &Consumers, limits: &Limits) -> bool {
+        if self.config.kind.has_sticky_keys() {
+            return can_grant_by_key(self, consumers, limits);
         }
 
-        let Some(front) = queue.front() else { return false };
-        if queue.must_isolate(front) {
-            !idle_consumers(queue, &self.consumers).is_empty()
+        let Some(front) = self.front() else { return false };
+        if self.must_isolate(front) {
+            !idle_consumers(self, consumers).is_empty()
         } else {
-            eligible_consumer_count(queue, &self.consumers) > 0
+            eligible_consumer_count(self, consumers) > 0
         }
     }
 
     /// Leases one message to a passive consumer: the message that a consumer with credit would be granted next. Returns
     /// `None` if there is no such message.
-    pub(crate) fn lease_next_message(&mut self, id: ConsumerId, ctx: &mut Context) -> Option<LeaseRun> {
-        let consumer = self.consumers.get_mut(&id)?;
-        let queue = self.queues.get_mut(&consumer.queue)?;
-        if queue.grants_are_blocked(ctx.now) || consumer.is_isolated() {
+    pub(crate) fn lease_next_message(
+        &mut self,
+        consumer: &mut Consumer,
+        ctx: &mut Context,
+    ) -> Option<LeaseRun> {
+        if self.grants_are_blocked(ctx.now) || consumer.is_isolated() {
             return None;
         }
 
-        let position = if queue.config.kind.has_sticky_keys() {
-            queue.next_grantable_by_key(id, ctx)?
+        let position = if self.config.kind.has_sticky_keys() {
+            self.next_grantable_by_key(consumer.id, ctx)?
         } else {
-            queue.front()?
+            self.front()?
         };
-        if queue.must_isolate(position) && consumer.outstanding > 0 {
+        if self.must_isolate(position) && consumer.outstanding > 0 {
             return None;
         }
 
-        let run = create_lease(queue, consumer, position, 1, ctx);
-
-        let queue = queue.id;
-        ctx.touch_queue(queue);
+        let run = create_lease(self, consumer, position, 1, ctx);
+        ctx.touch_queue(self.id);
 
         run
-    }
-
-    /// Removes a consumer and requeues all its leases. `written` is the number of messages that its node has sent to it
-    /// in total; messages granted after those do not use up a delivery attempt.
-    pub(crate) fn detach(&mut self, id: ConsumerId, written: u64, ctx: &mut Context) {
-        let Some(consumer) = self.consumers.get_mut(&id) else { return };
-        ctx.touch(consumer.row_key());
-        ctx.cancel_deliveries(id);
-
-        let queue = consumer.queue;
-        if let Some(state) = self.queues.get_mut(&queue) {
-            state.remove_consumer(consumer, ctx.now);
-            self.lifetimes.update(state);
-            self.mqtt.wills.start_delay(state, consumer.suspended_after.is_some(), ctx);
-            if let Some(identity) = consumer.identity {
-                state.identities.remove(&identity.token);
-            }
-            ctx.touch_queue(queue);
-        }
-
-        for position in std::mem::take(&mut consumer.lease_starts) {
-            let state = self.queues.get_mut(&queue);
-            let Some(part) = state.and_then(|state| state.take_lease(position, ctx)) else { continue };
-
-            if simulation::bug_enabled("leases of a detached consumer are dropped") {
-                continue;
-            }
-
-            let sent_count = written.saturating_sub(part.lease.granted_before);
-            self.requeue((queue, position), &part.lease, sent_count, LeaseEndReason::Detached, ctx);
-        }
-
-        // Remove the consumer last, because `requeue` checks how many messages it held.
-        self.consumers.remove(&id);
-    }
-
-    /// Removes all consumers, because a backup contains none, and makes their leased messages ready. Each message keeps its
-    /// attempt count, even if that was its last attempt. Does not grant, dead-letter or schedule anything.
-    pub(crate) fn detach_all_consumers(&mut self, ctx: &mut Context) {
-        for queue in self.queues.values_mut() {
-            queue.last_served = None;
-            while let Some(&position) = queue.leases.keys().next()
-                && let Some(LeasePart { lease, .. }) = queue.take_lease(position, ctx)
-            {
-                queue.counters.redelivered += lease.count;
-                queue.put_back(position, lease.to_ready(lease.attempt), ctx);
-            }
-        }
-
-        self.consumers.clear();
-        self.ending_sessions.clear();
-    }
-
-    /// Ends a whole lease and requeues its messages. All of them count as delivery attempts, because they may have been
-    /// sent.
-    pub(crate) fn end_lease(
-        &mut self,
-        id: QueueId,
-        position: u64,
-        reason: LeaseEndReason<'_>,
-        ctx: &mut Context,
-    ) {
-        let Some(queue) = self.queues.get_mut(&id) else { return };
-        let Some(part) = queue.take_lease(position, ctx) else { return };
-
-        self.requeue((id, position), &part.lease, part.lease.count, reason, ctx);
-        self.restore_credit(id, &part, ctx);
-    }
-
-    /// Returns the credit for the removed part of a lease to its consumer.
-    ///
-    /// Does nothing if the consumer has left the queue: its ID may have been reused for another one.
-    pub(crate) fn restore_credit(&mut self, queue: QueueId, part: &LeasePart, ctx: &mut Context) {
-        let consumer = self.consumers.get_mut(&part.lease.consumer);
-        let Some(consumer) = consumer.filter(|c| c.queue == queue) else { return };
-
-        consumer.lease_starts.remove(&part.position);
-        consumer.lease_starts.extend(part.remainder_start);
-        consumer.outstanding = consumer.outstanding.saturating_sub(part.lease.count);
-        if consumer.send_window.record_sent(part.lease.granted_before + part.lease.count) {
-            ctx.touch(consumer.row_key());
-        }
-
-        if consumer.available_credit() > 0
-            && let Some(queue) = self.queues.get_mut(&queue)
-            && queue.consumers.contains(&consumer.id)
-        {
-            queue.with_credit.insert(consumer);
-        }
     }
 }
 

@@ -3,9 +3,9 @@
 //! key.
 
 use super::consumer::Consumer;
-use super::grant::{Consumers, Topics, lease_run};
+use super::grant::lease_run;
 use crate::context::Context;
-use crate::vhost::{Queue, VhostState};
+use crate::vhost::{Consumers, Queue, Topics};
 use quorate_types::Limits;
 
 /// Leases ready messages to the consumers that have credit and are eligible for them. Higher priorities are served
@@ -59,14 +59,13 @@ fn grant_run(
     max > 0 && lease_run(queue, consumer, topics, position, max, ctx) > 0 && consumer.available_credit() > 0
 }
 
-impl VhostState {
-    /// Whether a consumer with credit could be granted a message now, or the key window could be extended to find one.
-    pub(crate) fn can_grant_by_key(&self, queue: &Queue, limits: &Limits) -> bool {
-        let can_extend = queue.has_runs_beyond_key_window() && !queue.is_key_window_full(limits);
+/// Whether a consumer with credit could be granted a message now, or the key window could be extended to find one.
+pub(super) fn can_grant_by_key(queue: &Queue, consumers: &Consumers, limits: &Limits) -> bool {
+    let can_extend = queue.has_runs_beyond_key_window() && !queue.is_key_window_full(limits);
+    let is_idle = |id| consumers.get(&id).is_some_and(|consumer| consumer.outstanding == 0);
 
-        queue.with_credit.priority_groups(None).into_iter().flatten().any(|consumer| {
-            let position = queue.keys.next_grantable(consumer);
-            position.map_or(can_extend, |next| !queue.must_isolate(next) || self.is_idle(consumer))
-        })
-    }
+    queue.with_credit.priority_groups(None).into_iter().flatten().any(|consumer| {
+        let position = queue.keys.next_grantable(consumer);
+        position.map_or(can_extend, |next| !queue.must_isolate(next) || is_idle(consumer))
+    })
 }

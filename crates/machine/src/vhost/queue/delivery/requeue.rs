@@ -2,15 +2,11 @@
 //! dead-lettered after their last attempt.
 
 use crate::context::Context;
-use crate::expected::Expected;
 use crate::message::event::EventKind;
 use crate::message::provenance::{DeathCause, DeathReason};
-use crate::vhost::Removed;
+use crate::vhost::{Consumer, DelayedRun, Holding, Lease, LeasePart, Queue, QueuedRun, Removed, Tables};
 use quorate_topology::QueueConfig;
-
-use crate::op::ConsumerMode;
-use crate::vhost::{DelayedRun, Holding, Lease, QueuedRun, VhostState};
-use quorate_types::{ConsumerId, FailureText, QueueId, simulation};
+use quorate_types::{FailureText, simulation};
 use std::time::Duration;
 
 /// Why a lease ended.
@@ -33,6 +29,13 @@ pub(crate) enum LeaseEndReason<'a> {
 impl LeaseEndReason<'_> {
     fn is_requested(self) -> bool {
         matches!(self, Self::Nacked { .. } | Self::Returned { .. })
+    }
+
+    /// Whether a lease that the consumer has not answered began after its node had failed. The node may still have sent the
+    /// messages, so their next delivery must have a new number.
+    fn is_lost_with_node(self, lease: &Lease, consumer: &Consumer) -> bool {
+        matches!(self, Self::Detached | Self::TimedOut)
+            && consumer.suspended_after.is_some_and(|index| lease.granted_in > index)
     }
 
     /// Whether the delivery counts towards the queue's limit on attempts.
@@ -65,7 +68,7 @@ impl LeaseEndReason<'_> {
     }
 }
 
-impl VhostState {
+impl Queue {
     /// Returns the messages of an ended lease to their positions. Only the first `sent_count` of them use up a delivery
     /// attempt.
     ///
@@ -74,110 +77,99 @@ impl VhostState {
     /// `isolate_last_attempt`, every message that the consumer held is blamed.
     pub(crate) fn requeue(
         &mut self,
-        (id, position): (QueueId, u64),
-        lease: &Lease,
+        part: &LeasePart,
         sent_count: u64,
         reason: LeaseEndReason<'_>,
+        tables: &mut Tables<'_>,
         ctx: &mut Context,
     ) {
-        let only_forwards =
-            self.consumers.get(&lease.consumer).is_some_and(|consumer| consumer.mode.only_forwards());
-        let is_free = only_forwards || self.is_lost_with_node(lease, reason);
+        let &LeasePart { position, ref lease, .. } = part;
+        let consumer = tables.consumers.get(&lease.consumer);
+        let is_free = consumer.is_some_and(|c| c.mode.only_forwards() || reason.is_lost_with_node(lease, c));
         let reason = if is_free { LeaseEndReason::Revoked } else { reason };
+
         let sent_count = sent_count.min(lease.count);
-        let (failed, unsent) = (lease.part(0, sent_count), lease.part(sent_count, lease.count - sent_count));
-        let Some(queue) = self.queues.get_mut(&id).expected() else { return };
+        let failed = lease.part(0, sent_count);
+        let unsent = lease.part(sent_count, lease.count - sent_count);
+
         // Leases from before a seek are about to be purged and must not be dead-lettered.
-        let will_be_purged = queue.leases_revoked;
-        let consumer = self.consumers.get(&lease.consumer);
+        let will_be_purged = self.leases_revoked;
         let has_node_failed = consumer.is_some_and(|c| c.suspended_after.is_some())
-            || self.ending_sessions.contains(&lease.consumer.session);
-        let is_counted = reason.is_counted(&queue.config, has_node_failed);
+            || tables.ending_sessions.contains(&lease.consumer.session);
+        let is_counted = reason.is_counted(&self.config, has_node_failed);
         let is_blamed = reason.is_requested()
-            || !queue.config.isolate_last_attempt
+            || !self.config.isolate_last_attempt
             || consumer.is_some_and(|c| c.holding != Holding::Several);
 
         let attempts = lease.label.attempts_used(lease.attempt);
-        let is_last = queue.config.is_last_attempt(attempts) && is_counted && is_blamed && !will_be_purged;
-        if queue.config.kind.has_sticky_keys() && (sent_count == 0 || !is_last) {
-            queue.keys.record_requeue(lease.label.key, position);
+        let is_last = self.config.is_last_attempt(attempts) && is_counted && is_blamed && !will_be_purged;
+        if self.config.kind.has_sticky_keys() && (sent_count == 0 || !is_last) {
+            self.keys.record_requeue(lease.label.key, position);
         }
+
         if sent_count > 0 && !is_last {
-            queue.counters.redelivered += sent_count;
+            self.counters.redelivered += sent_count;
             let uncounted = u32::from(simulation::bug_enabled("an attempt is not counted"));
             let mut run = failed.to_ready(lease.attempt.saturating_sub(uncounted));
-            queue.report(&run, EventKind::Requeued(Removed::Leased(position, failed).attempt()), ctx);
+            self.report(&run, EventKind::Requeued(Removed::Leased(position, failed).attempt()), ctx);
             if !is_counted {
                 run.label.revocations = run.label.revocations.saturating_add(1);
             }
 
-            let delay = reason.delay(&queue.config, is_counted, run.label.attempts_used(lease.attempt));
+            let delay = reason.delay(&self.config, is_counted, run.label.attempts_used(lease.attempt));
             if delay.is_zero() {
                 let goes_to_end =
-                    reason.is_requested() && queue.config.requeues_at_end() && position >= queue.purge_below;
-                let position = if goes_to_end { queue.positions_at_end(run.count) } else { position };
-                queue.put_back(position, run, ctx);
+                    reason.is_requested() && self.config.requeues_at_end() && position >= self.purge_below;
+                let position = if goes_to_end { self.positions_at_end(run.count) } else { position };
+                self.put_back(position, run, ctx);
             } else {
                 simulation::reached("message delayed");
                 let due = ctx.now.after(delay);
-                queue.put(position, QueuedRun::Delayed(DelayedRun { run, due }), ctx);
+                self.put(position, QueuedRun::Delayed(DelayedRun { run, due }), ctx);
             }
         }
+
         if sent_count < lease.count {
             simulation::reached("unsent grant requeued");
             let run = unsent.to_ready(lease.attempt.saturating_sub(1));
-            queue.put_back(position + sent_count, run, ctx);
+            self.put_back(position + sent_count, run, ctx);
         }
-        ctx.touch_queue(id);
+        ctx.touch_queue(self.id);
+
         if sent_count > 0 && is_last {
             simulation::reached("last attempt failed");
             let cause = DeathCause { reason: DeathReason::MaxAttempts, failure: reason.failure() };
-            self.dead_letter_or_drop(id, Removed::Leased(position, failed), cause, ctx);
+            self.dead_letter_or_drop(Removed::Leased(position, failed), cause, tables, ctx);
         }
-    }
-
-    pub(crate) fn is_mover(&self, id: ConsumerId) -> bool {
-        self.consumers.get(&id).is_some_and(|consumer| consumer.mode == ConsumerMode::Mover)
-    }
-
-    /// Whether a lease that the consumer has not answered began after its node had failed. The node may still have sent the
-    /// messages, so their next delivery must have a new number.
-    fn is_lost_with_node(&self, lease: &Lease, reason: LeaseEndReason<'_>) -> bool {
-        let last_received = self.consumers.get(&lease.consumer).and_then(|consumer| consumer.suspended_after);
-
-        matches!(reason, LeaseEndReason::Detached | LeaseEndReason::TimedOut)
-            && last_received.is_some_and(|index| lease.granted_in > index)
     }
 
     /// For each message that was requeued since the last call, revokes and requeues the leases of later messages with
     /// the same key, to preserve per-key order. Only key-ordered queues do this. Their holder finds out when its
     /// settlement is reported as stale.
-    pub(crate) fn revoke_out_of_order_leases(&mut self, id: QueueId, ctx: &mut Context) {
-        let Some(queue) = self.queues.get_mut(&id) else { return };
-        if !queue.config.kind.has_sticky_keys() {
+    pub(crate) fn revoke_out_of_order_leases(&mut self, tables: &mut Tables<'_>, ctx: &mut Context) {
+        if !self.config.kind.has_sticky_keys() {
             return;
         }
-        for position in queue.keys.take_out_of_order() {
+
+        for position in self.keys.take_out_of_order() {
             simulation::reached("out-of-order lease revoked");
-            self.end_lease(id, position, LeaseEndReason::Revoked, ctx);
+            self.end_lease(position, LeaseEndReason::Revoked, tables, ctx);
         }
+
         // Requeuing the revoked leases recorded them too, but all later leases of their keys are already revoked.
-        if let Some(queue) = self.queues.get_mut(&id) {
-            queue.keys.take_out_of_order();
-        }
+        self.keys.take_out_of_order();
     }
 
     /// Makes messages ready whose delay has ended, within the entry's budget.
-    pub(crate) fn end_delays(&mut self, id: QueueId, ctx: &mut Context) {
-        let Some(queue) = self.queues.get_mut(&id) else { return };
-        while let Some(position) = queue.next_delay_end().and_then(|end| end.if_due(ctx.now))
+    pub(crate) fn end_delays(&mut self, ctx: &mut Context) {
+        while let Some(position) = self.next_delay_end().and_then(|end| end.if_due(ctx.now))
             && ctx.spend()
         {
-            if let Some(run) = queue.take_from_run(position, (0, u64::MAX), ctx) {
-                let position = queue.position_after_delay(position, run.count);
-                queue.put_ready(position, run, ctx);
+            if let Some(run) = self.take_from_run(position, (0, u64::MAX), ctx) {
+                let position = self.position_after_delay(position, run.count);
+                self.put_ready(position, run, ctx);
             }
-            ctx.touch_queue(id);
+            ctx.touch_queue(self.id);
         }
     }
 }

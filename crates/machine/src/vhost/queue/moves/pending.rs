@@ -1,11 +1,10 @@
 //! Lists the messages that the leader must read for its next move.
 
+use super::MoveIndex;
 use crate::message::provenance::{Address, Death};
 use crate::paged::Keyed;
-use crate::vhost::{DeadRun, MoveState, Queue, Room, VhostState};
-use quorate_topology::QueueType;
+use crate::vhost::{Consumers, DeadRun, MoveState, Queue, Queues, Room, Topics};
 use quorate_types::{Millis, QueueId, TopicId};
-use std::collections::BTreeSet;
 
 /// The leader reads this many messages more than their destination has room for. Its consumers make room in the meantime.
 const READ_AHEAD: u64 = 32;
@@ -44,81 +43,45 @@ pub struct PendingRun {
     pub death: Option<Box<Death>>,
 }
 
-impl VhostState {
-    /// Up to `messages_max` dead letters of one queue that can move now. Starts with the first queue after `after` and
-    /// wraps around, so that none starves.
-    pub fn pending_dead_letters(
-        &self,
-        after: Option<QueueId>,
-        messages_max: u64,
-    ) -> Option<PendingDeadLetters> {
-        let queue = self.queues.get(&self.moves.next_source(after)?)?;
-        let chosen = self.movable_runs(queue, messages_max);
-
-        // A dead letter without a route can take the queue's present address instead of its own.
-        let present = queue.destination();
-        let destinations = chosen.iter().filter_map(|(_, dead)| dead.destination.as_ref()).chain(&present);
-        let addresses = BTreeSet::from_iter(destinations.map(|destination| &destination.address));
-        let mut topics = addresses.iter().filter_map(|address| self.topic_names.get(address.topic.as_str()));
-
-        let needs_content = topics.any(|topic| self.may_route_by_content(topic));
-        let were_delayed = queue.config.queue_type == QueueType::Delay;
-        let runs = Vec::from_iter(chosen.iter().map(|(number, dead)| {
-            let destination = dead.destination.as_ref().filter(|_| needs_content && !were_delayed);
-            let death = destination.and_then(|destination| self.death_of(queue, dead, &destination.address));
-            PendingRun {
-                number: *number,
-                topic: dead.run.topic,
-                offset: dead.run.offset,
-                count: dead.run.count,
-                death: death.map(Box::new),
-            }
-        }));
-
-        let blocks_consumers = queue.attached_count() > 0
-            && queue.next_expiry().is_some()
-            && queue.next_removable_expiry().is_none();
-        Some(PendingDeadLetters {
-            queue: queue.id,
-            needs_content,
-            needs_sizes: self.config_counts.tracking_bytes > 0,
-            were_delayed,
-            may_multiply: addresses.iter().any(|address| self.may_multiply(address)),
-            blocks_consumers_since: runs
-                .first()
-                .filter(|_| blocks_consumers)
-                .and_then(|run| self.topics.get(&run.topic)?.stored_at(run.offset)),
-            runs,
-        })
+impl Queue {
+    /// Whether the consumers receive nothing until pending dead letters have left.
+    pub(crate) fn moves_block_consumers(&self) -> bool {
+        self.attached_count() > 0 && self.next_expiry().is_some() && self.next_removable_expiry().is_none()
     }
 
     /// The death that a move to `address` adds to the messages.
-    pub(crate) fn death_of(&self, queue: &Queue, dead: &DeadRun, address: &Address) -> Option<Death> {
-        let source = self.topic_name(dead.run.topic)?.clone();
+    pub(crate) fn death_of(&self, dead: &DeadRun, address: &Address, topics: &Topics) -> Option<Death> {
+        let source = topics.get(&dead.run.topic)?.name().clone();
 
         Some(Death {
             attempts: dead.run.attempts,
             at: dead.dead_lettered_at,
             failure: dead.failure.clone(),
             next_address: address.clone(),
-            ..Death::new(queue.name.clone(), dead.reason, source, address.topic.clone())
+            ..Death::new(self.name.clone(), dead.reason, source, address.topic.clone())
         })
     }
 
     /// The next runs of a retry. Without one, the runs whose destination has room again, and then the pending runs.
-    fn movable_runs(&self, queue: &Queue, mut messages_left: u64) -> Vec<(u64, DeadRun)> {
-        let dead_letters = &queue.dead_letters;
+    pub(crate) fn movable_runs(
+        &self,
+        mut messages_left: u64,
+        moves: &MoveIndex,
+        queues: &Queues,
+        consumers: &Consumers,
+        topics: &Topics,
+    ) -> Vec<(u64, DeadRun)> {
+        let dead_letters = &self.dead_letters;
         let mut chosen = first_messages(dead_letters.untried_runs(), &mut messages_left);
         if !chosen.is_empty() {
             return chosen;
         }
 
-        for awaited in dead_letters.awaited_queues().filter(|id| self.moves.with_room.contains(id)) {
+        for awaited in dead_letters.awaited_queues().filter(|id| moves.with_room.contains(id)) {
             let blocked = || dead_letters.in_state(MoveState::Blocked(awaited));
-            let mut wanted = self
-                .queues
-                .get(&awaited)
-                .map_or(messages_left, |awaited| self.count_to_read(awaited, blocked(), messages_left));
+            let mut wanted = queues.get(&awaited).map_or(messages_left, |awaited| {
+                awaited.count_to_read(blocked(), messages_left, consumers, topics)
+            });
 
             messages_left -= wanted;
             chosen.extend(first_messages(blocked(), &mut wanted));
@@ -129,22 +92,23 @@ impl VhostState {
         chosen
     }
 
-    /// About how many of the blocked messages their destination can take, up to `max`.
+    /// About how many of the messages that wait for this queue it can take, up to `max`.
     fn count_to_read<'a>(
         &self,
-        awaited: &Queue,
         blocked: impl Iterator<Item = Keyed<'a, DeadRun>>,
         max: u64,
+        consumers: &Consumers,
+        topics: &Topics,
     ) -> u64 {
-        if !awaited.config.backlog.rejects_publishes() {
+        if !self.config.backlog.rejects_publishes() {
             return max;
         }
 
-        let mut room = Room::of(awaited);
-        let mut count = READ_AHEAD + self.free_credit(awaited, max, 0, Millis::default());
+        let mut room = Room::of(self);
+        let mut count = READ_AHEAD + self.free_credit(consumers, max, 0, Millis::default());
         for (_, dead) in blocked {
             let run = &dead.run;
-            let fitting = self.topics.get(&run.topic).map_or(0, |topic| room.take_stored(topic, run));
+            let fitting = topics.get(&run.topic).map_or(0, |topic| room.take_stored(topic, run));
             count += fitting;
             if fitting < run.count || count >= max {
                 break;

@@ -3,19 +3,15 @@
 use crate::context::Context;
 use crate::message::provenance::Address;
 use crate::paged::Keyed;
-use crate::vhost::{DeadLetters, DeadRun, MoveState, VhostState};
-use quorate_topology::Routing;
-use quorate_types::{QueueId, QueueName, TopicId};
+use crate::vhost::{DeadLetters, DeadRun, MoveState, Queue};
+use quorate_types::QueueId;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// A change restarts the pass, so that no message overtakes an older one. After this many restarts the pass is finished first,
 /// because constant changes would otherwise block the newer messages forever.
 const RESTARTS_MAX: u8 = 16;
-
-/// The steps of finding out whether a change concerns one queue or topic.
-const STEPS_PER_VISIT: u64 = 5;
 
 /// The retries of one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,17 +46,22 @@ impl DeadLetters {
     }
 
     /// Records an attempt to move the next dead letters, up to the number `end`.
-    pub(crate) fn record_attempt(&mut self, end: u64) {
+    pub(super) fn record_attempt(&mut self, end: u64) {
         self.retry.untried.start = end.min(self.retry.untried.end);
     }
 
     /// Asks for a retry when the routes of this address change.
-    pub(crate) fn watch(&mut self, address: &Address) {
+    pub(super) fn watch(&mut self, address: &Address) {
         self.retry.addresses.insert(address.clone());
     }
 
+    /// The addresses whose routes decide whether a retry can succeed.
+    pub(crate) fn watched_addresses(&self) -> impl Iterator<Item = &Address> {
+        self.retry.addresses.iter()
+    }
+
     /// Whether a change to the bindings of these queues can end a wait.
-    fn depend_on(&self, rebound: &BTreeSet<QueueId>) -> bool {
+    pub(crate) fn depend_on(&self, rebound: &BTreeSet<QueueId>) -> bool {
         self.has(MoveState::Unrouted) || self.awaited_queues().any(|id| rebound.contains(&id))
     }
 
@@ -75,72 +76,10 @@ impl DeadLetters {
     }
 }
 
-impl VhostState {
-    /// Starts a pass in each queue whose waiting dead letters this entry may have given other routes.
-    pub(crate) fn retry_rerouted(&mut self, ctx: &mut Context) {
-        let changes = std::mem::take(&mut ctx.rerouted_topics);
-        let names = std::mem::take(&mut ctx.new_queues);
-        if changes.is_empty() && names.is_empty() {
-            return;
-        }
-
-        let topics = BTreeSet::from_iter(changes.iter().map(|(topic, _)| *topic));
-        let rebound = self.rebound_queues(&changes).filter(|_| names.is_empty());
-        let sources = self.moves.stalled.iter().chain(&ctx.changed_queues).chain(&ctx.changed_earlier);
-
-        let mut steps = self.moves.stalled.len() as u64 * STEPS_PER_VISIT;
-        let mut known: BTreeMap<&Address, bool> = BTreeMap::new();
-        let mut affected = Vec::new();
-        for queue in sources.filter_map(|id| self.queues.get(id)) {
-            if rebound.as_ref().is_some_and(|rebound| !queue.dead_letters.depend_on(rebound)) {
-                continue;
-            }
-
-            let mut addresses = queue.dead_letters.retry.addresses.iter();
-            if addresses.any(|address| {
-                *known
-                    .entry(address)
-                    .or_insert_with(|| self.is_rerouted(address, &topics, &names, &mut steps))
-            }) {
-                affected.push(queue.id);
-            }
-        }
-
-        ctx.count_steps(steps);
-        for id in affected {
-            if let Some(queue) = self.queues.get_mut(&id) {
-                queue.dead_letters.start_retry();
-                ctx.touch_queue(id);
-            }
-        }
-    }
-
-    /// The only queues that these changes add to routes or take from them. `None` if others can be affected too.
-    fn rebound_queues(&self, changes: &BTreeSet<(TopicId, Option<QueueId>)>) -> Option<BTreeSet<QueueId>> {
-        let queues = changes.iter().map(|(topic, queue)| {
-            let config = &self.topics.get(topic)?.config;
-            queue.filter(|_| config.routing != Routing::Hash && config.alternate_topic.is_none())
-        });
-
-        queues.collect()
-    }
-
-    fn is_rerouted(
-        &self,
-        address: &Address,
-        topics: &BTreeSet<TopicId>,
-        new_queues: &[QueueName],
-        steps: &mut u64,
-    ) -> bool {
-        let Some(first) = self.topic_names.get(address.topic.as_str()) else {
-            return topics.iter().any(|id| self.topic_name(*id) == Some(&address.topic));
-        };
-        let may_be_named = new_queues
-            .iter()
-            .any(|name| address.routing_key.as_ref().is_none_or(|key| key.as_str() == name.as_str()));
-
-        self.reachable_topics(first)
-            .inspect(|_| *steps += STEPS_PER_VISIT)
-            .any(|topic| topics.contains(&topic.id) || (may_be_named && topic.routes_by_name()))
+impl Queue {
+    /// Starts a pass, because the routes of the waiting dead letters may have changed.
+    pub(crate) fn retry_moves(&mut self, ctx: &mut Context) {
+        self.dead_letters.start_retry();
+        ctx.touch_queue(self.id);
     }
 }

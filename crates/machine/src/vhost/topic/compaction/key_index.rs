@@ -8,11 +8,11 @@
 use crate::context::Context;
 use crate::message::options::{KeyHash, MessageOptions};
 use crate::op::publishes::Runs;
-use crate::op_error::{Limit, OpError};
+use crate::op_error::Limit;
+use crate::paged::Keyed;
 use crate::rows::RowKey;
 use crate::rows::topic::offsets_per_page;
 use crate::vhost::topic::{Block, Topic};
-use crate::vhost::{NumberedRuns, RoutingPlan, TopicRouting, VhostState};
 use quorate_types::{Limits, Millis, TopicId, simulation};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -122,7 +122,12 @@ impl Topic {
 
     /// Updates the key index for messages that were stored from `first_offset` on. A topic that is no longer compacted
     /// adds no keys, but still removes superseded entries until its index is empty.
-    pub(crate) fn index_keys(&mut self, first_offset: u64, runs: Runs<'_>, ctx: &mut Context) {
+    pub(in crate::vhost::topic) fn index_keys(
+        &mut self,
+        first_offset: u64,
+        runs: Runs<'_>,
+        ctx: &mut Context,
+    ) {
         if !self.is_compacted() && self.key_index.is_empty() {
             return;
         }
@@ -199,7 +204,12 @@ impl Topic {
     }
 
     /// If `since` is set, records that the block has had superseded messages since that offset.
-    pub(crate) fn mark_block_superseded(&mut self, first: u64, since: Option<u64>, ctx: &mut Context) {
+    pub(in crate::vhost::topic) fn mark_block_superseded(
+        &mut self,
+        first: u64,
+        since: Option<u64>,
+        ctx: &mut Context,
+    ) {
         if since.is_some_and(|since| self.superseded.insert(first, since)) {
             ctx.touch(RowKey::Superseded(self.id, first));
         }
@@ -232,6 +242,47 @@ impl Topic {
         self.block_at(offset).map(|(_, block)| (offset, block.timestamp.after(self.tombstone_retention())))
     }
 
+    /// Removes expired tombstones from the index, or all keys if the topic is deleted or no longer compacted. Stops
+    /// when the entry's budget is exhausted.
+    pub(crate) fn expire_keys(&mut self, ctx: &mut Context) {
+        while let Some((offset, expiry)) = self.next_expiring_key()
+            && expiry <= ctx.now
+            && ctx.spend()
+        {
+            self.forget_key(offset, ctx);
+        }
+    }
+
+    /// Checks that `keys`, together with those in `claimed`, fit the key limit, and adds the new keys to `claimed`.
+    pub(crate) fn claim_keys(
+        &self,
+        keys: impl Iterator<Item = KeyHash>,
+        claimed: &mut ClaimedKeys,
+        limits: &Limits,
+    ) -> Result<(), Limit> {
+        let claimed = claimed.entry(self.id).or_default();
+
+        for key in keys.filter(|key| key.is_some()) {
+            let is_new = !self.key_index.by_key.contains_key(&key) && claimed.insert(key);
+            if is_new && self.key_index.count() + claimed.len() as u64 > u64::from(limits.keys_max) {
+                return Err(Limit::Keys { topic: self.name.clone(), max: limits.keys_max });
+            }
+        }
+        Ok(())
+    }
+
+    /// The offsets of a block's messages that are the newest of their key.
+    pub(crate) fn newest_offsets(&self, first: u64, block: &Block) -> impl Iterator<Item = u64> {
+        self.key_index.range(first, first + u64::from(block.count)).map(|(offset, _)| offset)
+    }
+
+    /// The [key-only](Block::is_key_only) blocks. Visits every block, unless the topic has no keys.
+    pub(crate) fn key_only_blocks(&self) -> impl Iterator<Item = Keyed<'_, Block>> {
+        let blocks = (!self.key_index.is_empty()).then(|| self.blocks.iter());
+
+        blocks.into_iter().flatten().filter(|(_, block)| block.is_key_only())
+    }
+
     /// Whether the newest message of each key is retained, and each block has the right count of them.
     pub(crate) fn key_index_matches_blocks(&self) -> bool {
         let mut keys = 0;
@@ -255,47 +306,6 @@ impl Topic {
             }
         }
         true
-    }
-}
-
-impl VhostState {
-    /// Removes expired tombstones from the index, or all keys if the topic is deleted or no longer compacted. Stops
-    /// when the entry's budget is exhausted.
-    pub(crate) fn expire_keys(&mut self, id: TopicId, ctx: &mut Context) {
-        let Some(topic) = self.topics.get_mut(&id) else { return };
-        while let Some((offset, expiry)) = topic.next_expiring_key()
-            && expiry <= ctx.now
-            && ctx.spend()
-        {
-            topic.forget_key(offset, ctx);
-        }
-    }
-
-    /// Checks that the keys of a publish, together with those in `claimed`, fit the key limit of every compacted topic
-    /// that it reaches, and adds the new keys to `claimed`. `routing` is `None` if the topic does not exist yet.
-    pub(crate) fn check_key_limits(
-        &self,
-        runs: Runs<'_>,
-        routing: Option<&RoutingPlan>,
-        claimed: &mut ClaimedKeys,
-        limits: &Limits,
-    ) -> Result<(), OpError> {
-        let Some(routing) = routing.filter(|_| !self.compacted_topics.is_empty()) else { return Ok(()) };
-        let mut runs_by_number = None;
-        for TopicRouting { topic, received, .. } in &routing.topics {
-            let Some(topic) = self.topics.get(topic).filter(|topic| topic.is_compacted()) else { continue };
-            let runs = runs_by_number.get_or_insert_with(|| NumberedRuns::new(runs));
-            let claimed = claimed.entry(topic.id).or_default();
-            let keys =
-                received.iter().flat_map(|range| runs.in_range(*range)).map(|(_, run)| run.options.key);
-            for key in keys.filter(|key| key.is_some()) {
-                let is_new = !topic.key_index.by_key.contains_key(&key) && claimed.insert(key);
-                if is_new && topic.key_index.count() + claimed.len() as u64 > u64::from(limits.keys_max) {
-                    return Err(Limit::Keys { topic: topic.name.clone(), max: limits.keys_max }.into());
-                }
-            }
-        }
-        Ok(())
     }
 }
 

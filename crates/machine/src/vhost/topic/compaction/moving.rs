@@ -5,70 +5,14 @@
 //! copy. Offsets, times, sizes and origins stay the same, so every block can move.
 
 use crate::context::Context;
-use crate::op::{MovedBlock, MovedFragments};
-use crate::source_entry::SourceEntry;
-use crate::vhost::Block;
-use crate::vhost::entries::BY_MOVABLE;
-use crate::vhost::{Topic, VhostState};
+use crate::op::{CompactedBlock, MovedBlock, MovedFragments, RetainedRun};
+use crate::vhost::{Block, Topic};
 use quorate_types::simulation;
 
-impl VhostState {
-    /// The oldest log entries from index `from` on that are worth moving, with their blocks. Stops once they reach
-    /// `bytes_max` or `blocks_max`, but returns at least two entries, or none. The copy of a single entry would be just as
-    /// small, so the leader would copy it forever.
-    pub fn entries_to_move(&self, from: u64, bytes_max: u64, blocks_max: u64) -> Vec<SourceEntry> {
-        let mut indexes = Vec::new();
-        let mut bytes = 0;
-        let mut blocks = 0;
-
-        for (index, entry) in self.entries.ranked_in(BY_MOVABLE, from) {
-            if indexes.len() >= 2 && (bytes >= bytes_max || blocks >= blocks_max) {
-                break;
-            }
-            indexes.push(index);
-            bytes += u64::from(entry.bytes);
-            blocks += entry.blocks;
-        }
-
-        let entries = self.source_entries(&indexes);
-        if entries.len() >= 2 { entries } else { Vec::new() }
-    }
-
-    /// Finds the blocks in these log entries, whose indexes must be ascending. Leaves out entries without blocks.
-    pub(crate) fn source_entries(&self, indexes: &[u64]) -> Vec<SourceEntry> {
-        let Some((first, last)) = indexes.first().zip(indexes.last()) else { return Vec::new() };
-        let mut entries: Vec<SourceEntry> = indexes.iter().map(|index| SourceEntry::new(*index)).collect();
-
-        for topic in self.topics.values() {
-            for (offset, block) in topic.blocks.candidates(*first..last.saturating_add(1)) {
-                if (*first..=*last).contains(&block.index)
-                    && let Ok(found) = indexes.binary_search(&block.index)
-                {
-                    entries[found].add(topic.id, offset, block.into_owned());
-                }
-            }
-        }
-
-        entries.retain(|entry| !entry.is_empty());
-        entries
-    }
-
-    /// Points blocks to the copy of their fragments, which starts at byte `position` of this entry's payloads.
-    pub(crate) fn move_blocks(&mut self, moved: &MovedFragments, position: u32, ctx: &mut Context) {
-        for block in &moved.blocks {
-            if !ctx.spend() {
-                return;
-            }
-            if let Some(topic) = self.topics.get_mut(&block.topic) {
-                topic.move_block(block, moved, position, ctx);
-            }
-        }
-    }
-}
-
 impl Topic {
-    /// Does nothing if the block has changed since the leader read it.
-    fn move_block(
+    /// Points a block to the copy of its fragments, which starts at byte `position` of this entry's payloads. Does nothing
+    /// if the block has changed since the leader read it.
+    pub(crate) fn move_block(
         &mut self,
         expected: &MovedBlock,
         moved: &MovedFragments,
@@ -89,8 +33,25 @@ impl Topic {
         self.point_to_copy(first, position.saturating_add(skipped), ctx);
     }
 
+    /// Points a block to its copy at the byte position `start`, if retention or a backfill needs all of its messages and
+    /// the copy has them all. Returns whether it did.
+    pub(crate) fn move_if_retained(&mut self, copy: &CompactedBlock, start: u32, ctx: &mut Context) -> bool {
+        let first = copy.first;
+        let is_complete = self.blocks.get(first).is_some_and(|stored| {
+            stored.index == copy.index
+                && self.must_retain_all(first, &stored, ctx.now)
+                && copy.runs
+                    == [RetainedRun { offset: first, count: stored.count, fragment_bytes: stored.bytes }]
+        });
+
+        if is_complete {
+            self.point_to_copy(first, start, ctx);
+        }
+        is_complete
+    }
+
     /// Makes a block refer to a copy of all its messages, at the byte position `start` of this entry's payloads.
-    pub(crate) fn point_to_copy(&mut self, first: u64, start: u32, ctx: &mut Context) {
+    fn point_to_copy(&mut self, first: u64, start: u32, ctx: &mut Context) {
         let Some(&Block { index: old_index, count, newest_count, .. }) = self.blocks.get(first).as_deref()
         else {
             return;

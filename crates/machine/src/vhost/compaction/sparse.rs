@@ -5,14 +5,12 @@
 //! blocks and the queues' runs, and names the runs that it found in its proposal. Replicas check that
 //! the named runs still add up to the block's count.
 
+use super::BlockId;
 use crate::op::{RunLocation, RunRef};
 use crate::paged::Keyed;
-use crate::vhost::{Block, CompactableBlock, MessageRange, Queue, ReadyRun, Topic, VhostState};
+use crate::vhost::{Block, CompactableBlock, ReadyRun, Topic, VhostState};
 use quorate_types::{Millis, QueueId, TopicId};
 use std::collections::BTreeMap;
-
-/// A block's topic and first offset.
-type BlockId = (TopicId, u64);
 
 /// One search collects at most about this many blocks, to bound its memory. The next search finds the others.
 const BLOCKS_MAX: u64 = 100_000;
@@ -149,9 +147,9 @@ impl SparseSearch {
     }
 
     fn measure(&mut self, vhost: &VhostState, from: BlockId, visits_max: usize, now: Millis) -> Phase {
-        for (visits, (topic, (first, block))) in vhost.blocks_from(from).enumerate() {
+        for (visits, (topic, (first, block))) in blocks_from(&vhost.topics, from).enumerate() {
             if visits == visits_max {
-                return Phase::Measure((topic.id, first));
+                return Phase::Measure((topic.id(), first));
             }
             let Some(candidate) = self.candidates.get_mut(&block.index) else { continue };
 
@@ -205,15 +203,15 @@ impl SparseSearch {
     }
 
     fn collect(&mut self, vhost: &VhostState, from: BlockId, visits_max: usize) -> Phase {
-        for (visits, (topic, (first, block))) in vhost.blocks_from(from).enumerate() {
+        for (visits, (topic, (first, block))) in blocks_from(&vhost.topics, from).enumerate() {
             if visits == visits_max {
-                return Phase::Collect((topic.id, first));
+                return Phase::Collect((topic.id(), first));
             }
 
             if let Some(candidate) = self.candidates.get_mut(&block.index) {
-                candidate.blocks.push((topic.id, first));
+                candidate.blocks.push((topic.id(), first));
                 self.runs.insert(
-                    (topic.id, first),
+                    (topic.id(), first),
                     FoundRuns { block_end: first + u64::from(block.count), runs: Vec::new() },
                 );
             }
@@ -247,47 +245,13 @@ impl SparseSearch {
     }
 }
 
-impl Queue {
-    /// The runs that begin at `from` or later: first the queued runs, then the dead letters.
-    fn located_runs(&self, from: RunLocation) -> impl Iterator<Item = (RunLocation, ReadyRun)> {
-        let (position, number) = match from {
-            RunLocation::Queued(position) => (Some(position), 0),
-            RunLocation::Dead(number) => (None, number),
-        };
-        let queued = position.into_iter().flat_map(|position| self.runs_from(position));
-        let queued = queued.map(|(position, run)| (RunLocation::Queued(position), run.messages()));
-        let dead = self.dead_letters.runs().starting_from(number);
-        queued.chain(dead.map(|(number, dead_run)| (RunLocation::Dead(number), dead_run.run)))
-    }
-}
-
-impl VhostState {
-    /// The blocks of all topics from this one on.
-    fn blocks_from(
-        &self,
-        (first_topic, first_offset): BlockId,
-    ) -> impl Iterator<Item = (&Topic, Keyed<'_, Block>)> {
-        self.topics.range(first_topic..).flat_map(move |(id, topic)| {
-            let from = if *id == first_topic { first_offset } else { 0 };
-            topic.blocks.starting_from(from).map(move |block| (topic, block))
-        })
-    }
-
-    /// The messages of a block in each of these runs. `None` unless the runs contain all of its unsettled messages.
-    pub(crate) fn unsettled_in(&self, id: BlockId, runs: &[RunRef]) -> Option<Vec<MessageRange>> {
-        let block = self.topics.get(&id.0)?.blocks.get(id.1)?;
-        let unsettled: Vec<MessageRange> =
-            runs.iter().filter_map(|run| self.overlap(id, &block, run)).collect();
-        let are_distinct = runs.is_sorted_by(|a, b| a < b);
-        (are_distinct && unsettled.iter().map(|range| range.count).sum::<u64>() == block.unsettled)
-            .then_some(unsettled)
-    }
-
-    /// The messages of a block that lie in a run. `None` if the run no longer exists or lies outside the block.
-    fn overlap(&self, (topic, first): BlockId, block: &Block, run_ref: &RunRef) -> Option<MessageRange> {
-        let (location, run) = self.queues.get(&run_ref.queue)?.located_runs(run_ref.location).next()?;
-        let end = (run.offset + run.count).min(first + u64::from(block.count));
-        let overlap = MessageRange::between(run.offset.max(first), end);
-        overlap.filter(|_| location == run_ref.location && run.topic == topic)
-    }
+/// The blocks of all topics from this one on.
+fn blocks_from(
+    topics: &BTreeMap<TopicId, Topic>,
+    (first_topic, first_offset): BlockId,
+) -> impl Iterator<Item = (&Topic, Keyed<'_, Block>)> {
+    topics.range(first_topic..).flat_map(move |(id, topic)| {
+        let from = if *id == first_topic { first_offset } else { 0 };
+        topic.blocks().starting_from(from).map(move |block| (topic, block))
+    })
 }

@@ -9,8 +9,7 @@ use crate::message::options::KeyHash;
 use crate::op::applied::Appended;
 use crate::rows::RowKey;
 use crate::rows::topic::{IdPage, ids_per_page};
-use crate::vhost::{Queue, Target, Topic};
-use crate::vhost::{VhostState, timers::TimerTask};
+use crate::vhost::{Target, VhostState, timers::TimerTask};
 use quorate_types::{LogId, Millis, simulation};
 use serde::{Deserialize, Serialize};
 use serde::{Deserializer, Serializer};
@@ -220,34 +219,68 @@ impl<'de> Deserialize<'de> for MessageIds {
     }
 }
 
-/// The IDs of a topic or queue, with its settings.
-struct Window<'a> {
+/// For how long a topic or queue remembers message IDs, and how many.
+#[derive(Clone, Copy)]
+pub(crate) struct Window {
     owner: Target,
-    ids: &'a mut MessageIds,
     /// `None` for a deleted topic.
     duration: Option<Duration>,
     ids_max: Option<u32>,
 }
 
-impl<'a> Window<'a> {
-    fn new(owner: Target, ids: &'a mut MessageIds, duration: Option<Duration>, ids_max: Option<u32>) -> Self {
+impl Window {
+    /// The window of a topic or queue with these settings.
+    pub(crate) fn new(owner: Target, duration: Option<Duration>, ids_max: Option<u32>) -> Self {
         match duration {
-            Some(_) => Self { owner, ids, duration, ids_max },
-            None => Self { owner, ids, duration: Some(RETRY_WINDOW), ids_max: Some(RETRY_IDS_MAX) },
+            Some(_) => Self { owner, duration, ids_max },
+            None => Self { owner, duration: Some(RETRY_WINDOW), ids_max: Some(RETRY_IDS_MAX) },
         }
     }
 
-    fn has_expired_id(&self, now: Millis) -> bool {
-        self.ids.next_expiry(self.duration).is_some_and(|at| at <= now)
+    /// The same window for an owner that was deleted, in which all IDs have expired.
+    pub(crate) fn closed(self) -> Self {
+        Self { duration: None, ..self }
     }
 
-    fn forget_oldest(&mut self, ctx: &mut Context) {
-        if let Some(page) = self.ids.pop() {
+    /// When the oldest of the IDs can be removed; 0 means immediately.
+    pub(crate) fn next_expiry(self, ids: &MessageIds) -> Option<Millis> {
+        ids.next_expiry(self.duration)
+    }
+
+    /// Records the ID of a stored message.
+    pub(crate) fn remember(self, ids: &mut MessageIds, record: MessageIdRecord, ctx: &mut Context) {
+        let max = self.ids_max.unwrap_or(u32::MAX).min(ctx.limits.message_ids_max);
+
+        let page = ids.push(record);
+        ids.valid_from = ids.valid_from.max(ids.next_number.saturating_sub(max.into()));
+        self.touch(page, ctx);
+
+        // Remove up to two expired IDs for each new one, so that memory does not grow while ticks are late.
+        for _ in 0..2 {
+            if self.has_expired_id(ids, ctx.now) {
+                self.forget_oldest(ids, ctx);
+            }
+        }
+    }
+
+    /// Removes expired IDs, within the entry's budget.
+    pub(crate) fn expire(self, ids: &mut MessageIds, ctx: &mut Context) {
+        while self.has_expired_id(ids, ctx.now) && ctx.spend() {
+            self.forget_oldest(ids, ctx);
+        }
+    }
+
+    fn has_expired_id(self, ids: &MessageIds, now: Millis) -> bool {
+        self.next_expiry(ids).is_some_and(|at| at <= now)
+    }
+
+    fn forget_oldest(self, ids: &mut MessageIds, ctx: &mut Context) {
+        if let Some(page) = ids.pop() {
             self.touch(page, ctx);
         }
     }
 
-    fn touch(&self, page: u64, ctx: &mut Context) {
+    fn touch(self, page: u64, ctx: &mut Context) {
         ctx.dirty.extend(match self.owner {
             Target::Topic(id) => [RowKey::Topic(id), RowKey::MessageIds(id, page)],
             Target::Queue(id) => [RowKey::Queue(id), RowKey::QueueMessageIds(id, page)],
@@ -256,21 +289,16 @@ impl<'a> Window<'a> {
 }
 
 impl VhostState {
-    /// Records the ID of a stored message.
+    /// Records the ID of a stored message, and schedules its removal.
     pub(crate) fn remember_message_id(&mut self, owner: Target, record: MessageIdRecord, ctx: &mut Context) {
-        let Some(mut window) = self.window_of(owner) else {
-            return;
-        };
-        let max = window.ids_max.unwrap_or(u32::MAX).min(ctx.limits.message_ids_max);
-
-        let page = window.ids.push(record);
-        window.ids.valid_from = window.ids.valid_from.max(window.ids.next_number.saturating_sub(max.into()));
-        window.touch(page, ctx);
-
-        // Remove up to two expired IDs for each new one, so that memory does not grow while ticks are late.
-        for _ in 0..2 {
-            if window.has_expired_id(ctx.now) {
-                window.forget_oldest(ctx);
+        match owner {
+            Target::Topic(id) => {
+                let Some(topic) = self.topics.get_mut(&id) else { return };
+                topic.remember_message_id(record, ctx);
+            }
+            Target::Queue(id) => {
+                let Some(queue) = self.queues.get_mut(&id) else { return };
+                queue.remember_message_id(record, ctx);
             }
         }
         self.schedule(TimerTask::ExpireMessageIds(owner));
@@ -278,36 +306,24 @@ impl VhostState {
 
     /// Removes expired message IDs, within the entry's budget.
     pub(crate) fn expire_message_ids(&mut self, owner: Target, ctx: &mut Context) {
-        let Some(mut window) = self.window_of(owner) else { return };
-        while window.has_expired_id(ctx.now) && ctx.spend() {
-            window.forget_oldest(ctx);
-        }
-
-        // A deleted topic is removed only when it has no IDs left, so check it again at the end of the entry.
-        if let Target::Topic(id) = owner
-            && self.topics.get(&id).is_some_and(|topic| topic.is_deleted)
-        {
-            ctx.changed_topics.insert(id);
+        match owner {
+            Target::Topic(id) => {
+                let Some(topic) = self.topics.get_mut(&id) else { return };
+                topic.expire_message_ids(ctx);
+            }
+            Target::Queue(id) => {
+                let Some(queue) = self.queues.get_mut(&id) else { return };
+                queue.expire_message_ids(ctx);
+            }
         }
     }
 
     /// When the oldest message ID can be removed.
-    pub(crate) fn next_message_id_expiry(&mut self, owner: Target) -> Option<Millis> {
-        self.window_of(owner).and_then(|window| window.ids.next_expiry(window.duration))
-    }
-
-    fn window_of(&mut self, owner: Target) -> Option<Window<'_>> {
-        Some(match owner {
-            Target::Topic(id) => {
-                let Topic { message_ids: ids, config, is_deleted, .. } = self.topics.get_mut(&id)?;
-                let window = Window::new(owner, ids, config.message_id_window, config.message_ids_max);
-                Window { duration: window.duration.filter(|_| !*is_deleted), ..window }
-            }
-            Target::Queue(id) => {
-                let Queue { message_ids: ids, config, .. } = self.queues.get_mut(&id)?;
-                Window::new(owner, ids, config.message_id_window, config.message_ids_max)
-            }
-        })
+    pub(crate) fn next_message_id_expiry(&self, owner: Target) -> Option<Millis> {
+        match owner {
+            Target::Topic(id) => self.topics.get(&id)?.next_message_id_expiry(),
+            Target::Queue(id) => self.queues.get(&id)?.next_message_id_expiry(),
+        }
     }
 }
 

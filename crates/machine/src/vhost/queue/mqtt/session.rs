@@ -1,20 +1,19 @@
-//! The part of a queue that makes it an MQTT session, and the rules in which such a queue differs from others.
+//! The state of an MQTT session, and the rules in which its queue differs from others.
 //!
 //! A client with QoS 2 remembers the packet identifier of a message until the broker releases it, and discards any other
 //! message with that identifier. So the identifier must be the same on every node, and a message
 //! that may have been sent must stay until the client has answered.
 
-use super::MqttState;
 use super::UnknownIds;
 use super::filters::Filters;
-use super::retained::Exempt;
+use super::retained_copies::Exempt;
 use crate::Unscreened;
 use crate::context::Context;
-use crate::message::options::MessageOptions;
 use crate::rows::RowKey;
 use crate::vhost::{Queue, ReadyRun, Removed};
 use crate::{Cause, MqttUser};
-use quorate_types::mqtt::{Qos, TopicPath};
+use quorate_topology::QueueType;
+use quorate_types::mqtt::{ClientId, TopicPath};
 use quorate_types::{Millis, routing_keys};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +57,7 @@ pub(crate) struct Session {
     pub(crate) received: BTreeSet<u64>,
     pub(crate) unknown_ids: UnknownIds,
     pub(crate) exempt: Exempt,
-    /// Each filter has a row of its own. The connection shares them while it [matches messages](super::MqttFilters).
+    /// Each filter has a row of its own. The connection shares them while it [matches messages](crate::MqttFilters).
     #[serde(skip)]
     pub(crate) filters: Arc<Filters>,
 }
@@ -69,12 +68,12 @@ impl Session {
         self.user.as_ref().zip(user).is_none_or(|(owner, user)| owner.name == user)
     }
 
-    pub(crate) fn filters_mut(&mut self) -> &mut Filters {
+    pub(super) fn filters_mut(&mut self) -> &mut Filters {
         Arc::make_mut(&mut self.filters)
     }
 
     /// Whether a filter with QoS 1 or 2 asks for a new message.
-    fn keeps(&self, routing_key_list: &str) -> bool {
+    pub(crate) fn keeps(&self, routing_key_list: &str) -> bool {
         let Some(name) = routing_keys(routing_key_list).next().and_then(TopicPath::of_routing_key) else {
             return false;
         };
@@ -83,26 +82,12 @@ impl Session {
     }
 }
 
-impl MqttState {
-    /// Whether a subscription would keep a new message until its ack. Its user must certainly be allowed to read it.
-    pub(crate) fn stores(&self, queue: &Queue, routing_key_list: &str, options: MessageOptions) -> bool {
-        queue.unscreened().is_none() && self.needs_ack(queue, routing_key_list, options)
-    }
-
-    /// Whether a session or a shared subscription would send a new message with QoS 1 or 2.
-    pub(crate) fn needs_ack(&self, queue: &Queue, routing_key_list: &str, options: MessageOptions) -> bool {
-        if options.mqtt.is_some_and(|mqtt| mqtt.qos == Qos::AtMostOnce) {
-            return false;
-        }
-
-        match &queue.mqtt {
-            Some(session) => session.keeps(routing_key_list),
-            None => self.shares.has_acknowledging_member(&queue.name),
-        }
-    }
-}
-
 impl Queue {
+    /// The MQTT session, if this is the queue of one.
+    pub(crate) fn mqtt_session(&self) -> Option<&Session> {
+        self.mqtt.as_deref()
+    }
+
     /// The MQTT session, if its client is not connected.
     pub(crate) fn absent_session(&self) -> Option<&Session> {
         self.mqtt.as_deref().filter(|_| self.consumers.is_empty())
@@ -165,5 +150,25 @@ impl Queue {
     /// of their old positions may be in use.
     pub(crate) fn position_after_delay(&mut self, position: u64, count: u64) -> u64 {
         if self.mqtt.is_some() { self.positions_at_end(count) } else { position }
+    }
+
+    /// Takes the session out of a queue that is being deleted, and removes the rows of its filters.
+    pub(crate) fn end_session(&mut self, ctx: &mut Context) -> Option<Box<Session>> {
+        let session = self.mqtt.take()?;
+
+        for (number, _) in session.filters.iter() {
+            ctx.touch(RowKey::MqttFilter(self.id, number));
+        }
+        Some(session)
+    }
+
+    /// Whether exactly the queues of sessions have one, and only sent messages are protected.
+    pub(crate) fn has_valid_session(&self) -> bool {
+        let is_session = self.config.queue_type == QueueType::MqttSession;
+        let Some(session) = &self.mqtt else { return !is_session };
+
+        is_session
+            && ClientId::of_queue(self.name.as_str()).is_some()
+            && self.ready.iter().all(|(position, run)| position >= session.sent_below || run.attempts > 0)
     }
 }

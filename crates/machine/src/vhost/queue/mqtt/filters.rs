@@ -56,7 +56,7 @@ pub(crate) struct Filters {
     /// Routing does not search these. They have no bindings, so no limit on the work of a publish would count them.
     ended_texts: TextIndex<BTreeSet<(u64, u64)>>,
     /// The cost of the bindings of the current filters, without shared subscriptions.
-    pub(super) cost: BindingCost,
+    pub(crate) cost: BindingCost,
 }
 
 /// Finds the texts of filters that may match a name.

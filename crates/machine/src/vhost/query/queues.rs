@@ -1,0 +1,107 @@
+//! Queries on queues and their messages.
+
+use crate::op_error::{Invalid, OpError};
+use crate::vhost::Backlog;
+use crate::vhost::{
+    PeekPage, PeekStates, Queue, QueueBytes, QueueProgress, QueueState, QueueView, VhostState,
+};
+use quorate_topology::QueueConfig;
+use quorate_types::{ConsumerId, Limits, Millis, QueueId, QueueName};
+use std::ops::Bound::{Excluded, Unbounded};
+
+impl VhostState {
+    /// Looks up a queue by name.
+    pub fn queue(&self, name: &QueueName) -> Option<QueueView> {
+        self.find_queue(name.as_str()).map(|s| self.view_queue(s))
+    }
+
+    /// All queues, ordered by name.
+    pub fn queues(&self) -> Vec<QueueView> {
+        let queues = self.queue_names.values().filter_map(|id| self.queues.get(id));
+        queues.map(|s| self.view_queue(s)).collect()
+    }
+
+    /// The names of the queues that users have declared, in order of creation.
+    pub fn declared_queue_names(&self) -> impl Iterator<Item = &QueueName> {
+        self.live_queues().filter(|queue| !queue.config().queue_type.is_internal()).map(|queue| queue.name())
+    }
+
+    /// The queues that were created after the one with this ID, in order of creation.
+    pub fn queues_after(&self, id: QueueId) -> impl Iterator<Item = (QueueId, &QueueName)> {
+        let later = self.queues.range((Excluded(id), Unbounded));
+
+        later.filter(|(_, one)| !one.is_deleting()).map(|(id, one)| (*id, one.name()))
+    }
+
+    /// Looks up a queue by name. Unlike [`Self::queue`], this allocates nothing and visits no bindings.
+    pub fn queue_state(&self, name: &str) -> Option<QueueState<'_>> {
+        self.find_queue(name).map(Queue::state)
+    }
+
+    /// The progress of a queue, as one of its consumers sees it.
+    pub fn queue_progress(&self, name: &str, consumer: Option<ConsumerId>) -> Option<QueueProgress> {
+        let held = consumer.map_or(0, |consumer| self.outstanding_of(consumer));
+
+        self.find_queue(name).map(|queue| queue.progress(held))
+    }
+
+    /// The settings of a queue, even if it was deleted and only its dead letters remain.
+    pub fn queue_config(&self, id: QueueId) -> Option<&QueueConfig> {
+        self.queues.get(&id).map(|queue| queue.config())
+    }
+
+    /// Whether a queue exists and has a binding.
+    pub fn is_bound(&self, name: &str) -> bool {
+        self.find_queue(name).is_some_and(Queue::has_bindings)
+    }
+
+    /// Whether a key-ordered queue has ready messages for which its key window has no room.
+    pub fn is_key_window_full(&self, name: &str, limits: &Limits) -> bool {
+        self.find_queue(name).is_some_and(|queue| queue.is_key_window_full(limits))
+    }
+
+    /// See [`crate::QueueView::oldest_stored`].
+    pub fn oldest_stored(&self, name: &str) -> Option<Millis> {
+        self.find_queue(name)?.oldest_stored(&self.topics)
+    }
+
+    /// The size of a queue. Examines at most `blocks_max` blocks for each state, and assumes that the remaining messages have
+    /// the same average size.
+    pub fn queue_bytes(&self, name: &str, blocks_max: usize) -> Option<QueueBytes> {
+        self.find_queue(name).map(|queue| queue.bytes(blocks_max, &self.topics))
+    }
+
+    /// Lists a queue's unsettled messages starting at position `from`: up to `limit` messages from up to 10,000
+    /// runs. Omits messages that are being purged.
+    ///
+    /// # Errors
+    /// `QUEUE_NOT_FOUND`; `INVALID_ARGUMENT` if dead letters are requested together with other states.
+    pub fn peek(
+        &self,
+        name: &QueueName,
+        from: u64,
+        limit: u64,
+        states: PeekStates,
+    ) -> Result<PeekPage, OpError> {
+        let queue = self.named_queue(name)?;
+        if states.dead && states != PeekStates::DEAD {
+            return Err(Invalid::PeekDeadWithOthers.into());
+        }
+
+        Ok(queue.peek(from, limit, states, &self.topics, &self.consumers))
+    }
+
+    /// The queue or MQTT session whose messages take the most space. Takes time for each queue.
+    pub fn largest_backlog(&self) -> Option<Backlog> {
+        Backlog::largest(self.live_queues(), &self.topics)
+    }
+
+    fn view_queue(&self, queue: &Queue) -> QueueView {
+        queue.view(
+            self.health_of(queue),
+            queue.view_dead_letters(&self.queues),
+            &self.topics,
+            &self.consumers,
+        )
+    }
+}
