@@ -375,6 +375,14 @@ pub(crate) const SUITES: &[Suite] = &[
         program: Pytest(Build::Release, "suites/mqtt/test_crowd.py -m slow -s"),
     },
     Suite {
+        name: "mqtt-fleet",
+        checks: "A virtual host that is full of MQTT sessions keeps its guarantees",
+        due: Due::Release,
+        minutes: 6,
+        tools: &[PYTHON, OPENSSL],
+        program: Pytest(Build::Release, "suites/mqtt/test_fleet.py -m slow -s"),
+    },
+    Suite {
         name: "schemathesis",
         checks: "Requests that are generated from the OpenAPI description",
         due: Due::Release,

@@ -21,6 +21,7 @@ mod expected;
 mod fuzz;
 #[cfg(test)]
 mod golden_encodings;
+mod limit_use;
 mod machine;
 mod message;
 mod names;
@@ -47,6 +48,7 @@ pub use source_entry::SourceEntry;
 pub use config::deletion::{ConfigureMode, Deletion};
 pub use config::link::{Link, LinkChange, LinkId, LinkKey, LinkKind, LinkPause, Links};
 pub use config::vhost::{VhostConfig, VhostProperties, VhostSetting};
+pub use limit_use::LimitUse;
 pub use machine::Machine;
 pub use message::added_headers::{AddedHeaders, Counter, first_and_last_death};
 pub use message::cause::{Cause, Removals};

@@ -18,7 +18,10 @@ pub struct Limits {
     pub publish_messages_max: u32,
     /// Maximum topics in a virtual host. Default 100,000.
     pub topics_max: u32,
-    /// Maximum queues in a virtual host. Default 100,000.
+    /// Maximum queues and MQTT sessions in a virtual host. Default 250,000.
+    ///
+    /// One message can reach all of them, and a dead letter, a due message or a will cannot be refused for that. So its work must
+    /// fit into one operation ([`Self::steps_max`]). docs/reference/scaling.md has the measurements.
     pub queues_max: u32,
     /// Maximum bindings that one operation adds. Also limits the filters of an MQTT session.
     /// Default 10,000.
@@ -99,7 +102,7 @@ impl Default for Limits {
             message_bytes_max: 17 << 20,
             publish_messages_max: 10_000,
             topics_max: 100_000,
-            queues_max: 100_000,
+            queues_max: 250_000,
             bindings_max: 10_000,
             marks_max: 100,
             annotation_bytes_max: 64 << 20,

@@ -17,7 +17,10 @@ use tokio::time::{Instant, sleep};
 /// The pause between two rounds. Most messages are settled within it, and are then never read.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The same while authentication is off.
+/// The pause is at least this many times as long as the search for new messages, during which no entry is applied.
+const PAUSE_FACTOR: u32 = 20;
+
+/// The pause while authentication is off.
 const UNAUTHENTICATED_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The most messages that one step reads.
@@ -52,15 +55,19 @@ pub(super) async fn run(term: &LeaderTerm) {
 
     let mut applied = term.group.applied();
     let mut last_round = None;
+    let mut pause = ROUND_INTERVAL;
     loop {
-        sleep(ROUND_INTERVAL).await;
+        sleep(pause).await;
         let has_new_users = last_round.is_none_or(|at| access.last_change(None) >= at);
         if !has_new_users && !applied.has_changed().unwrap_or(false) {
             continue;
         }
 
         applied.mark_unchanged();
-        let mut sessions = screening.unchecked(last_round.replace(Instant::now()));
+        let started = Instant::now();
+        let mut sessions = screening.unchecked(last_round.replace(started));
+        pause = ROUND_INTERVAL.max(started.elapsed() * PAUSE_FACTOR);
+
         while !sessions.is_empty() {
             let mut progress = Vec::new();
             if term.run_step(screening.step(&mut sessions, &mut progress)).await.is_none() {

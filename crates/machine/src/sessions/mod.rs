@@ -8,6 +8,7 @@ pub(crate) mod owner;
 pub(crate) mod producers;
 pub(crate) mod reply_cache;
 
+use crate::LimitUse;
 use crate::expected::Expected;
 use crate::op::NodeFailure;
 use crate::op::applied::Reply;
@@ -370,6 +371,26 @@ impl Sessions {
 
     pub(crate) fn usage_of(&self, owner: SessionOwner) -> Usage {
         self.owners.get(&owner).copied().unwrap_or_default()
+    }
+
+    /// The limits on sessions and producers. Of those for each owner, the highest use.
+    pub(crate) fn limit_uses(&self, limits: &Limits) -> [LimitUse; 4] {
+        let most = |count: fn(&Usage) -> u32| self.owners.values().map(count).max().unwrap_or(0);
+
+        [
+            LimitUse::new("sessions of publishers", self.len(), limits.sessions_max),
+            LimitUse::new(
+                "sessions of one user",
+                most(|usage| usage.sessions),
+                limits.sessions_per_owner_max,
+            ),
+            LimitUse::new("producers", self.producers.sessions().len(), limits.producers_max),
+            LimitUse::new(
+                "producers of one user",
+                most(|usage| usage.producers),
+                limits.producers_per_owner_max,
+            ),
+        ]
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&SessionId, &Session)> {

@@ -40,6 +40,11 @@ impl ObjectId {
 }
 
 impl DeclarationStore {
+    /// The size of the annotations of all objects.
+    pub(crate) fn annotation_bytes(&self) -> u64 {
+        self.annotation_bytes
+    }
+
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.memory_bytes
     }

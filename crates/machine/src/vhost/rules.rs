@@ -1,22 +1,25 @@
-//! The rules of a virtual host that bind every protocol: its settings and links, its limit on queues, and its internal objects.
+//! The rules of a virtual host that bind every protocol: its settings and links, its limits, and its internal objects.
 
 use crate::config::vhost::policy_key;
 use crate::{
-    Answer, DEFAULT_EXCHANGE, Declare, Entity, Invalid, KeyHash, Limit, LinkChange, Links, LoadError,
-    OpError, Reply, Verdict, VhostConfig, VhostOp, VhostProperties, VhostSetting, VhostState,
+    Answer, DEFAULT_EXCHANGE, Declare, Entity, Invalid, KeyHash, Limit, LimitUse, LinkChange, Links,
+    LoadError, OpError, Reply, Verdict, VhostConfig, VhostOp, VhostProperties, VhostSetting, VhostState,
 };
 use quorate_topology::{LINK_QUEUE_PREFIX, Policy, QueueType, is_link_queue, is_standard_exchange};
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use quorate_types::mqtt::is_reserved_queue;
-use quorate_types::{ConsumerId, QueueName};
+use quorate_types::{ConsumerId, Limits, Millis, QueueName};
 
 use crate::codec::{encode_row, encoded_len};
 use crate::context::Context;
 use crate::names::DELAY_PREFIX;
 use crate::op_error::refuse_if;
 use crate::rows::{self, RowKey};
+use crate::vhost::mqtt::RETAINED_MAX;
+use crate::vhost::routing::binding_cost::COMPLEX_WORDS_MAX;
+use crate::vhost::{Queue, Topic};
 
 /// Room for 10,000 policies of 300 bytes. All of them still fit into one log entry, and into one response.
 const POLICY_BYTES_MAX: usize = 3 << 20;
@@ -42,6 +45,36 @@ impl VhostState {
         self.links.change(change, ctx)
     }
 
+    /// The fixed limits of the virtual host. Of those for each topic or queue, the highest use.
+    pub(crate) fn limit_uses(&self, limits: &Limits, now: Millis) -> Vec<LimitUse> {
+        let consumers = self.live_queues().map(Queue::attached_count).max().unwrap_or(0);
+        let keys = self.live_topics().map(Topic::key_count).max().unwrap_or(0);
+        let message_ids = self.live_topics().map(|topic| topic.limited_message_ids(now)).max().unwrap_or(0);
+
+        let mut uses = vec![
+            LimitUse::new("queues and MQTT sessions", self.queue_names.len(), limits.queues_max),
+            LimitUse::new("topics", self.topic_names.len(), limits.topics_max),
+            LimitUse::new("consumers of one queue", consumers, limits.consumers_max),
+            LimitUse::new("keys in one compacted topic", keys, limits.keys_max),
+            LimitUse::new("message IDs in one topic", message_ids, limits.message_ids_max),
+            LimitUse::new("retained messages", self.mqtt.retained.count(), RETAINED_MAX),
+            LimitUse::new("words in complex patterns", self.complex_words(), COMPLEX_WORDS_MAX),
+            LimitUse::new(
+                "bytes of annotations",
+                self.declarations.annotation_bytes(),
+                limits.annotation_bytes_max,
+            ),
+            LimitUse::new("bytes of policies", policy_bytes(&self.config), POLICY_BYTES_MAX),
+        ];
+        uses.extend(self.links.limit_uses());
+        uses
+    }
+
+    /// The words in the complex patterns of all topics. See [`COMPLEX_WORDS_MAX`].
+    pub(crate) fn complex_words(&self) -> u64 {
+        self.topics.values().map(|topic| topic.binding_index().cost.complex_words).sum()
+    }
+
     /// See [`Links::pause_all`].
     pub(crate) fn pause_links(&mut self) {
         self.links.pause_all();
@@ -58,9 +91,7 @@ impl VhostState {
             );
             config.replace(setting.clone());
         }
-        let bytes: usize =
-            config.policies.values().map(|policy| encoded_len(policy).max(POLICY_BYTES_MIN)).sum();
-        refuse_if!(bytes > POLICY_BYTES_MAX, Limit::PolicyBytes { max: POLICY_BYTES_MAX });
+        refuse_if!(policy_bytes(&config) > POLICY_BYTES_MAX, Limit::PolicyBytes { max: POLICY_BYTES_MAX });
 
         self.config = Arc::new(config);
         for setting in settings {
@@ -177,4 +208,9 @@ fn declares_internal_queue(declare: &Declare) -> bool {
         || queue_type.is_mqtt()
         || name.as_str().starts_with(DELAY_PREFIX)
         || is_reserved_queue(name.as_str())
+}
+
+/// The size of all policies, as their limit counts it.
+fn policy_bytes(config: &VhostConfig) -> usize {
+    config.policies.values().map(|policy| encoded_len(policy).max(POLICY_BYTES_MIN)).sum()
 }

@@ -8,7 +8,7 @@ use quorate_types::mqtt::ClientId;
 use quorate_types::units::{format_rounded_ms, format_rounded_size};
 use quorate_types::{LAG_MAX, Millis};
 use quorate_wire::v1::{Group, Node, Problem, Replica, Role, Severity, StatusResponse};
-use quorate_wire::v1::{Stall, StallKind};
+use quorate_wire::v1::{LimitUse, Stall, StallKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A group whose log time is further ahead of the nodes' clocks than this is reported. Clocks synchronised by NTP
@@ -241,8 +241,17 @@ fn group_problems(status: &StatusResponse, group: &Group, nodes: &BTreeMap<u64, 
     problems.extend(group.stalls.iter().map(|stall| stalled(stall, &name)));
     problems.extend(full_sessions(group, &name));
     problems.extend(group.paused_links.iter().map(|link| paused_link(link, &name)));
+    problems.extend(group.near_limits.iter().map(|limit| near_limit(limit, &name)));
     problems.extend(state_mismatch(group, &name));
     problems
+}
+
+fn near_limit(limit: &LimitUse, name: &str) -> Problem {
+    let LimitUse { resource, used, max } = limit;
+    let text = format!("{name} has {used} {resource}, and the limit is {max}");
+    let advice = "no setting raises this limit. Delete what is unused, or split the workload: see docs/operations/limits.md";
+
+    problem(Severity::Warning, "NEAR_LIMIT", text, advice)
 }
 
 fn paused_link(link: &quorate_wire::v1::Backlog, name: &str) -> Problem {

@@ -144,6 +144,17 @@ fn standby_is_reported_only_with_warnings_of_its_own() {
 }
 
 #[test]
+fn limit_that_is_near_is_named() {
+    let mut status = healthy();
+    status.groups[0].near_limits = vec![LimitUse { resource: "topics".to_owned(), used: 70, max: 100 }];
+
+    let found = problems(&status, NOW);
+    assert_eq!(found.len(), 1);
+    assert_eq!(found[0].text, "group 1 of virtual host / has 70 topics, and the limit is 100");
+    assert_eq!(found[0].severity(), Severity::Warning);
+}
+
+#[test]
 fn promoted_node_warns_that_a_confirm_means_one_disk() {
     let mut status = healthy();
     status.groups[0].replicas.truncate(1);

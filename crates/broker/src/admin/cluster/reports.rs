@@ -7,7 +7,7 @@ use crate::admin::{RpcResult, millis, remote_result};
 use crate::vhost::links::LinkReport;
 use futures::future::join_all;
 use quorate_consensus::Role;
-use quorate_machine::{Machine, NodeRecord, System};
+use quorate_machine::{LimitUse, Machine, NodeRecord, System};
 use quorate_types::{GroupId, LogId, NodeId, Reason};
 use quorate_wire::peer::peers_client::PeersClient;
 use quorate_wire::{peer, v1};
@@ -169,6 +169,7 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
             stalls: group.read(stalls),
             full_sessions: group.read(full_sessions),
             largest_backlog: group.read(largest_backlog),
+            near_limits: group.read(near_limits),
             paused_links: paused_links(status.gateway.links().reports_of(replica.group)),
         }
     });
@@ -209,6 +210,13 @@ fn full_sessions(machine: &Machine) -> Vec<String> {
     let full = machine.vhost().into_iter().flat_map(|state| state.full_mqtt_sessions());
 
     full.take(FULL_QUEUES_LISTED_MAX).map(ToString::to_string).collect()
+}
+
+fn near_limits(machine: &Machine) -> Vec<v1::LimitUse> {
+    let convert =
+        |LimitUse { resource, used, max }| v1::LimitUse { resource: resource.to_owned(), used, max };
+
+    machine.near_limits().into_iter().map(convert).collect()
 }
 
 fn paused_links(reports: Vec<LinkReport>) -> Vec<v1::Backlog> {

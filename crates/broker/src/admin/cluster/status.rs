@@ -195,6 +195,7 @@ fn group_to_proto(
         full_sessions: newest.map(|r| r.full_sessions.clone()).unwrap_or_default(),
         paused_links: newest.map(|r| r.paused_links.clone()).unwrap_or_default(),
         largest_backlog: newest.and_then(|r| r.largest_backlog.clone()),
+        near_limits: newest.map(|r| r.near_limits.clone()).unwrap_or_default(),
         stalls: newest.map(|r| r.stalls.clone()).unwrap_or_default(),
         dead_letters_full: newest.map(|r| r.dead_letters_full.clone()).unwrap_or_default(),
     }

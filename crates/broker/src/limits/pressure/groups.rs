@@ -21,6 +21,10 @@ const FOOTPRINT_INTERVAL: Duration = Duration::from_millis(100);
 /// A group with many objects is measured less often: the pause is this many times as long as the measurement.
 const FOOTPRINT_PAUSE_FACTOR: u32 = 100;
 
+/// The pause is never shorter than this many measurements, because no entry is applied during one. With 250,000 queues, a
+/// measurement every second would take a large part of the group's time.
+const FOOTPRINT_PAUSE_FACTOR_MIN: u32 = 20;
+
 /// No state grows by this much between two regular measurements.
 const PLENTY_BYTES: u64 = 2 << 30;
 
@@ -53,7 +57,9 @@ impl Pressure {
                 let duration = self.measure_group(me, &group);
                 let has_plenty = self.state.lock().free_memory_for(group.id()) > PLENTY_BYTES;
                 let pause = if has_plenty { MEASURE_INTERVAL } else { duration * FOOTPRINT_PAUSE_FACTOR };
-                sleep(pause.clamp(FOOTPRINT_INTERVAL, MEASURE_INTERVAL)).await;
+                let pause = pause.clamp(FOOTPRINT_INTERVAL, MEASURE_INTERVAL);
+
+                sleep(pause.max(duration * FOOTPRINT_PAUSE_FACTOR_MIN)).await;
             }
         };
         stop.run_until_cancelled(measuring).await;

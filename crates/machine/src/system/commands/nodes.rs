@@ -14,7 +14,7 @@ const ADDRESS_BYTES_MAX: usize = 260;
 
 /// The most nodes in a cluster. All nodes exchange heartbeats with each other, and every status report lists all of
 /// them.
-const NODES_MAX: usize = 100;
+pub(super) const NODES_MAX: usize = 100;
 /// The maximum length of a zone name: longer than the names that cloud providers and data centres use.
 const ZONE_BYTES_MAX: usize = 64;
 

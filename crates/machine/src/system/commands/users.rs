@@ -11,7 +11,7 @@ use quorate_types::{Permission, RoleName, UserName};
 use std::sync::Arc;
 
 /// The most users in a cluster. Every node holds them in memory, at about 1 KiB each.
-const USERS_MAX: usize = 250_000;
+pub(super) const USERS_MAX: usize = 250_000;
 /// The most roles of one user. With more, the user's permissions would be hard to understand.
 const ROLES_OF_USER_MAX: usize = 32;
 /// The maximum length of a password hash. A typical hash with its parameters has about 100 bytes.
@@ -21,7 +21,7 @@ const HASH_BYTES_MAX: usize = 512;
 const USER_BYTES_MAX: usize = 256 << 10;
 
 /// The most roles in a cluster: enough for one per team and application.
-const ROLES_MAX: usize = 1_000;
+pub(super) const ROLES_MAX: usize = 1_000;
 /// The most grants and topic permissions in a role. They are searched whenever a connection first uses a topic, and a role must fit in one
 /// row.
 const GRANTS_MAX: usize = 100;

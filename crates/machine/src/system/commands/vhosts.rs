@@ -13,7 +13,7 @@ use crate::system::{Placement, ReplicaCount, System, VhostView};
 use quorate_types::{GroupId, NodeId, VhostId, VhostName};
 
 /// The most virtual hosts in a cluster.
-const VHOSTS_MAX: usize = 2_000;
+pub(super) const VHOSTS_MAX: usize = 2_000;
 /// The revision of a new virtual host. It is above 0, the revision of a new group, so that the first open takes effect.
 const FIRST_REVISION: u64 = 1;
 

@@ -6,7 +6,9 @@ use crate::codec::encoded_len;
 use crate::context::Context;
 use crate::op_error::refuse_if;
 use crate::rows::{self, RowKey};
-use crate::{Answer, KeyHash, Limit, Link, LinkChange, LinkKey, LinkPause, Links, LoadError, OpError, Reply};
+use crate::{
+    Answer, KeyHash, Limit, LimitUse, Link, LinkChange, LinkKey, LinkPause, Links, LoadError, OpError, Reply,
+};
 
 /// Each link is a task of the leader, with up to two connections.
 const LINKS_MAX: usize = 1_000;
@@ -19,6 +21,15 @@ const TOTAL_BYTES_MAX: usize = 3 << 20;
 
 // These methods take the `Arc`, because only a change may replace the allocation. See `VhostState::links`.
 impl Links {
+    pub(crate) fn limit_uses(&self) -> [LimitUse; 2] {
+        let bytes: usize = self.iter().map(|link| link.definition.len()).sum();
+
+        [
+            LimitUse::new("links", self.iter().count(), LINKS_MAX),
+            LimitUse::new("bytes of links", bytes, TOTAL_BYTES_MAX),
+        ]
+    }
+
     pub(crate) fn change(self: &mut Arc<Self>, change: &LinkChange, ctx: &mut Context) -> Reply {
         ctx.count_steps(self.0.len() as u64);
 

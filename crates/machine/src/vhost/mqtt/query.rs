@@ -18,9 +18,9 @@ impl VhostState {
         self.session_queues(after).filter_map(|queue| queue.view_session(&self.consumers, &self.mqtt.wills))
     }
 
-    /// The queues of the sessions that have missed messages, and are still full or far behind. Takes time for each session.
+    /// The queues of the sessions that have missed messages, and are still full or far behind. Takes time for each queue.
     pub fn full_mqtt_sessions(&self) -> impl Iterator<Item = &QueueName> {
-        self.session_queues(None).filter(|queue| queue.is_missing_messages()).map(Queue::name)
+        self.live_queues().filter(|queue| queue.is_missing_messages()).map(Queue::name)
     }
 
     /// The sessions that need a check: for messages from the position `first_new` on, or because their user `has_changed`. Takes
@@ -125,7 +125,8 @@ impl VhostState {
             ..MqttStats::default()
         };
 
-        for queue in self.session_queues(None) {
+        // Visiting all queues in their order is several times faster than looking up the sessions by name.
+        for queue in self.queues.values().filter(|queue| queue.mqtt_session().is_some()) {
             stats.sessions += 1;
             stats.connected += u64::from(queue.has_consumers());
             stats.waiting += queue.counters().ready + queue.counters().delayed;

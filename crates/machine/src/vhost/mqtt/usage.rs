@@ -108,12 +108,10 @@ impl VhostState {
 
     /// The room below the fixed limits of the virtual host. Only the node knows the free memory and disk space, so they are 0.
     pub fn device_room(&self) -> DeviceUsage {
-        let complex_words = self.topics.values().map(|topic| topic.binding_index().cost.complex_words).sum();
-
         DeviceUsage {
             queues: u64::from(Limits::default().queues_max).saturating_sub(self.queue_names.len() as u64),
             retained: RETAINED_MAX.saturating_sub(self.mqtt.retained.count()),
-            complex_words: COMPLEX_WORDS_MAX.saturating_sub(complex_words),
+            complex_words: COMPLEX_WORDS_MAX.saturating_sub(self.complex_words()),
             ..DeviceUsage::default()
         }
     }

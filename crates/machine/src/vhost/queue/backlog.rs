@@ -7,6 +7,8 @@
 //!
 //! The messages that *count* towards the limit are all unsettled ones, or only the waiting ones.
 
+use std::cmp::Reverse;
+
 use super::packed_runs::BYTES;
 use super::search::PENDING_RUNS_MAX;
 use crate::context::Context;
@@ -23,6 +25,9 @@ const OVERSHOOT_MAX: u64 = 100_000;
 /// The size of a backlog is estimated at this many of its positions.
 const SAMPLES_MAX: u64 = 7;
 
+/// The search for the largest backlog considers only this many of the longest queues. An estimate takes some microseconds.
+const ESTIMATED_QUEUES_MAX: usize = 10_000;
+
 /// The unsettled messages of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backlog {
@@ -37,10 +42,15 @@ pub struct Backlog {
 impl Backlog {
     /// The backlog that takes the most space among these queues.
     pub(crate) fn largest<'a>(queues: impl Iterator<Item = &'a Queue>, topics: &Topics) -> Option<Self> {
-        let estimates = queues
-            .filter(|queue| queue.backlog() > 0)
-            .map(|queue| (queue.estimate_backlog_bytes(SAMPLES_MAX, topics), queue));
+        let mut longest =
+            Vec::from_iter(queues.map(|queue| (queue.backlog(), queue)).filter(|(length, _)| *length > 0));
+        if longest.len() > ESTIMATED_QUEUES_MAX {
+            longest.select_nth_unstable_by_key(ESTIMATED_QUEUES_MAX, |(length, _)| Reverse(*length));
+            longest.truncate(ESTIMATED_QUEUES_MAX);
+        }
 
+        let estimates =
+            longest.into_iter().map(|(_, queue)| (queue.estimate_backlog_bytes(SAMPLES_MAX, topics), queue));
         let (bytes, queue) = estimates.max_by_key(|(bytes, _)| *bytes)?;
         Some(Self { queue: queue.name.clone(), messages: queue.backlog(), bytes })
     }

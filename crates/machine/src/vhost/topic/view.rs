@@ -6,7 +6,7 @@ use crate::vhost::{
     BackfillView, BindingView, BlockSlice, Queue, Queues, TopicBindingView, TopicStats, TopicView, Topics,
 };
 use quorate_topology::QueueType;
-use quorate_types::{Selector, TopicId};
+use quorate_types::{Millis, Selector, TopicId};
 use std::collections::BTreeMap;
 
 impl Topic {
@@ -43,6 +43,18 @@ impl Topic {
             bindings: bound.flat_map(|queue| self.view_bindings(queue)).collect(),
             topic_bindings: selectors.filter_map(topic_binding).collect(),
         }
+    }
+
+    /// The number of keys, if the topic is compacted.
+    pub(crate) fn key_count(&self) -> u64 {
+        self.key_index.count()
+    }
+
+    /// The message IDs that count towards the fixed limit. A topic with a limit of its own forgets the oldest instead.
+    pub(crate) fn limited_message_ids(&self, now: Millis) -> u64 {
+        let window = self.config.message_id_window.filter(|_| self.config.message_ids_max.is_none());
+
+        window.map_or(0, |window| self.message_ids.count_within(window, now))
     }
 
     pub(crate) fn stats(&self) -> TopicStats {

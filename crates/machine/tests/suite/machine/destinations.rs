@@ -10,7 +10,7 @@ use quorate_machine::{
     Appended, DeadLetterRange, KeyHash, MessageOptions, NewMessage, Op, PublishBatch, VhostOp, VhostSetting,
 };
 use quorate_topology::{BacklogLimit, QueueConfig, QueueType, Routing, TopicConfig};
-use quorate_types::{Reason, SessionId};
+use quorate_types::{Limits, Reason, SessionId};
 
 use crate::common::{self, BODY, Driver, Step, queue_name, topic};
 
@@ -25,7 +25,11 @@ struct Host {
 impl Host {
     /// Has the topic `t` with these settings, and the topic `dead`.
     fn new(config: TopicConfig) -> Self {
-        let (driver, session) = Driver::vhost();
+        Self::with_limits(config, Limits::default())
+    }
+
+    fn with_limits(config: TopicConfig, limits: Limits) -> Self {
+        let (driver, session) = Driver::vhost_with(limits);
         let mut host = Self { driver, session };
 
         host.run(common::create_topic("t", config));
@@ -272,6 +276,25 @@ fn redrive_leaves_no_message_in_a_delay_queue() {
 
     host.run(common::redrive_to_origin(queue_name("work"), vec![DeadLetterRange::ALL]));
     assert_eq!(host.driver.queue("work").counters.ready, 5);
+}
+
+#[test]
+fn due_messages_and_dead_letters_reach_more_queues_than_one_operation_allows() {
+    let delays = TopicConfig { has_delays: true, ..Default::default() };
+    let mut host = Host::with_limits(delays, Limits { steps_max: 400, ..Limits::default() });
+    host.publish(3, MessageOptions::default(), DELAYED_BODY);
+
+    host.queue("expiring", "t", delay_queue());
+    let names = Vec::from_iter((0..100).map(|number| format!("q{number}")));
+    for name in &names {
+        host.queue(name, "t", QueueConfig::default());
+        host.run(common::bind("dead", name, "#"));
+    }
+
+    host.wait(5_000);
+    assert!(names.iter().all(|name| host.routed(name) == 3));
+    host.wait(10);
+    assert!(names.iter().all(|name| host.routed(name) == 6));
 }
 
 #[test]

@@ -3,8 +3,8 @@
 
 use crate::common::{self, Driver, Step, VHOST, bind, bind_from, create_queue, opened_session, reason};
 use quorate_machine::{
-    Answer, CommitSettle, ConsumerMode, KeyHash, MessageOptions, Op, SessionOp, SessionOwner, Settlement,
-    Start, Verdict, VhostOp,
+    Answer, CommitSettle, ConsumerMode, KeyHash, LimitUse, MessageOptions, Op, SessionOp, SessionOwner,
+    Settlement, Start, Verdict, VhostOp,
 };
 use quorate_topology::{BacklogLimit, QueueConfig, QueueKind, WhenFull};
 use quorate_types::{ConsumerId, Limits, Reason, SessionId};
@@ -80,6 +80,40 @@ fn single_message_is_stored_whatever_its_routing_costs() {
 
     let (reply, _) = driver.try_publish(session, "t", &[("a", 2)]);
     assert_eq!(reason(&reply), Some(Reason::LimitReached));
+}
+
+#[test]
+fn message_to_all_queues_of_a_full_virtual_host_fits_into_one_operation() {
+    const QUEUES: u64 = 100;
+    let limits = Limits::default();
+    let (mut driver, session) = Driver::vhost();
+    driver.create_topic(session, "t");
+    (0..QUEUES).for_each(|number| driver.subscribe(session, &format!("s{number}"), "t", "a"));
+
+    let step = driver.publish_step(session, "t", &[("a", 1)]);
+    let steps = driver.machine.steps_of(&step.envelope.op) * u64::from(limits.queues_max) / QUEUES;
+
+    assert!(steps <= limits.steps_max.into(), "{steps} steps");
+}
+
+#[test]
+fn limits_are_reported_before_they_are_reached() {
+    let (mut driver, session) =
+        Driver::vhost_with(Limits { queues_max: 10, topics_max: 100, ..Limits::default() });
+    driver.create_topic(session, "t");
+    (0..6).for_each(|number| driver.subscribe(session, &format!("s{number}"), "t", "a"));
+    assert_eq!(driver.machine.near_limits(), []);
+
+    driver.subscribe(session, "seventh", "t", "a");
+    let expected = LimitUse { resource: "queues and MQTT sessions", used: 7, max: 10 };
+    assert_eq!(driver.machine.near_limits(), [expected]);
+
+    driver.run_ok(session, common::delete_queue("seventh"));
+    assert_eq!(driver.machine.near_limits(), []);
+
+    let resources =
+        Vec::from_iter(Driver::formed_cluster(70).machine.near_limits().iter().map(|near| near.resource));
+    assert_eq!(resources, ["nodes"]);
 }
 
 #[test]

@@ -9,6 +9,10 @@ BYSTANDER_RATE = 100
 WAIT_MAX_S = 1
 
 
+class BystanderFailed(AssertionError):
+    pass
+
+
 class Bystander:
     """Publishes and consumes in a process of its own, so that a busy abuse does not delay it."""
 
@@ -25,8 +29,11 @@ class Bystander:
     def __exit__(self, *_error):
         self._stop.set()
         self._process.join(DEADLINE_S)
-        assert self._process.exitcode == 0, "the bystander has lost a message or its connection"
         self.longest_wait_s = self._longest_wait_s.value
+
+        self.has_failed = self._process.exitcode != 0
+        if self.has_failed:
+            raise BystanderFailed("the bystander has lost a message or its connection")
 
     def _work(self, tenant):
         channel = tenant.channel()

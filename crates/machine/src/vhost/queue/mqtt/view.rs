@@ -39,16 +39,19 @@ impl Queue {
 
     /// Whether this is a session that has missed messages, and is still full or far behind.
     pub(crate) fn is_missing_messages(&self) -> bool {
+        if self.mqtt.as_ref().is_none_or(|session| session.missed == 0) {
+            return false;
+        }
+
         // A limit in bytes is rarely met exactly.
         let excess = self
             .config
             .backlog
             .exceeded_by(self.counted_messages() + 1, self.counted_bytes().saturating_mul(2));
 
-        self.mqtt.as_ref().is_some_and(|session| session.missed > 0)
-            && (excess.is_some()
-                || self.dead_letters_block_publishes()
-                || (!self.consumers.is_empty() && self.skips_qos_0()))
+        excess.is_some()
+            || self.dead_letters_block_publishes()
+            || (!self.consumers.is_empty() && self.skips_qos_0())
     }
 
     /// `None` if the session needs no check. See [`crate::VhostState::mqtt_arrivals`].

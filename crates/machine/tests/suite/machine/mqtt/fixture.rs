@@ -42,7 +42,11 @@ pub(super) struct Held {
 
 impl Fixture {
     pub(super) fn new() -> Self {
-        let mut driver = Driver::with_limits(VHOST, Limits::default());
+        Self::with_limits(Limits::default())
+    }
+
+    pub(super) fn with_limits(limits: Limits) -> Self {
+        let mut driver = Driver::with_limits(VHOST, limits);
         let node = driver.open_node_session(1, 1);
         driver.create_topic(node, TOPIC);
 

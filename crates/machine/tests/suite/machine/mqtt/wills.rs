@@ -3,8 +3,8 @@
 use super::fixture::{Fixture, client_id, retaining, with_qos};
 use crate::common::Step;
 use quorate_machine::{Answer, Envelope, MqttOp, Op, Origin, RetainedChange};
-use quorate_types::ConsumerId;
 use quorate_types::mqtt::Qos;
+use quorate_types::{ConsumerId, Limits};
 
 fn connect_with_will(vhost: &mut Fixture, number: u64, delay_secs: u64) -> ConsumerId {
     let will = vhost.will("gone", number, with_qos(Qos::AtLeastOnce, 0), delay_secs);
@@ -32,6 +32,20 @@ fn the_wills_of_a_client_are_published_in_the_order_of_its_connections() {
     assert_eq!(vhost.publish_wills(), [1, 2]);
     assert_eq!(vhost.receive(watcher), [1, 2]);
     assert!(!vhost.driver.state().has_due_will(&client_id("device"), vhost.driver.machine.now()));
+}
+
+#[test]
+fn will_reaches_more_sessions_than_one_operation_allows() {
+    let mut vhost = Fixture::with_limits(Limits { steps_max: 400, ..Limits::default() });
+    let watchers =
+        Vec::from_iter((0..100).map(|number| vhost.subscriber(&format!("watcher-{number}"), "gone")));
+
+    // A second connection ends the first.
+    connect_with_will(&mut vhost, 1, 0);
+    vhost.connect("device");
+
+    assert_eq!(vhost.publish_wills(), [1]);
+    assert!(watchers.into_iter().all(|watcher| vhost.receive(watcher) == [1]));
 }
 
 #[test]
