@@ -111,7 +111,7 @@ test("dashboard, top, describe and the metrics report the unhealthy queues, and 
 
   await eventually(async () => {
     const reader = (await cli.run("queue list")).flat().find(({ type, state }) => type === "stream-reader" && state !== "reads a stream");
-    UNHEALTHY[reader.name] = UNHEALTHY.billing;
+    UNHEALTHY[reader.stats.name] = UNHEALTHY.billing;
     for (const [name, [state]] of Object.entries(UNHEALTHY)) assert.match(await tab.text(`${row(name)} span:is(.warn, .bad)`), state);
   }, DIAGNOSIS_MS);
   const reported = await tab.text("tbody tr:has(.warn, .bad) th a");

@@ -263,7 +263,7 @@ async fn proxied_call_keeps_the_permissions_and_address_of_its_client() -> Resul
     admin.create_queue("orders", Settings::new(), &[]).await?;
     let pause = v1::PauseQueueRequest { queue: "orders".to_owned(), ..Default::default() };
     client.clone().pause_queue(request_as("Basic Y2xlcms6YS1wYXNzd29yZC1vZi10aGUtY2xlcms=", pause)).await?;
-    let pause = admin.describe_queue("orders").await?.queue.and_then(|s| s.pause);
+    let pause = admin.describe_queue("orders").await?.stats.and_then(|s| s.pause);
     assert_eq!(pause.context("the queue is not paused")?.user, "clerk");
     let logs: String = cluster.nodes[..3].iter().map(|node| node.log()).collect();
     ensure!(logs.lines().any(|line| line.contains("create_topic") && line.contains("127.0.0.2")), "{logs}");
@@ -330,7 +330,7 @@ async fn user_can_do_only_what_its_role_permits() -> Result<()> {
     let clerk = cluster.create_clerk(&[(&["publish"], "orders.#"), (&["consume"], "bills")]).await?;
     cluster.create_subscribed_topic("salaries").await?;
     let topics = clerk.list_topics(v1::ListTopicsRequest::default()).await?;
-    let queues: Vec<String> = clerk.queues().await?.into_iter().map(|s| s.name).collect();
+    let queues: Vec<String> = clerk.queues().await?.iter().map(|s| s.name().to_owned()).collect();
     ensure!(topics.total == 2 && queues == ["bills", "orders.eu"], "{topics:?} {queues:?}");
     let grants = clerk.who_am_i().await?.grants;
     ensure!(grants.iter().map(|grant| &grant.name_filter).eq(["orders.#", "bills"]), "{grants:?}");

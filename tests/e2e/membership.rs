@@ -91,7 +91,7 @@ async fn change_vhost(cluster: &Cluster, name: &str) -> Result<()> {
     let order = v1::QueueOrder::Unsettled.into();
     let page = vhost.list_queues(v1::ListQueuesRequest { order, limit: 1, ..Default::default() }).await?;
     let first = page.queues.first().context("the page is empty")?;
-    ensure!(first.name == "sorting" && page.total == 2 && page.has_more, "{page:?}");
+    ensure!(first.name() == "sorting" && page.total == 2 && page.has_more, "{page:?}");
 
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("backup");

@@ -33,7 +33,7 @@ async fn top_and_metrics_show_cluster_traffic() -> Result<()> {
         let report = run_json(&[&arguments[..], &[address.as_str()]].concat()).await?;
         let topic = &report["topics"][0];
         ensure!(topic["name"] == "orders" && topic["published"] == 100, "{report}");
-        ensure!(report["queues"][0]["ready"] == 0, "{report}");
+        ensure!(report["queues"][0]["counters"]["ready"] == 0, "{report}");
         let nodes = report["nodes"].as_array().context("nodes")?;
         ensure!(nodes.iter().all(|node| node["reachable"] == true), "{report}");
         Ok(report)

@@ -182,7 +182,7 @@ async fn expired_message_of_a_session_is_dead_lettered_and_redriven_with_its_top
     wait_until("the lamp to be absent, and its session to have the policy", async || {
         let described = admin.describe_queue("mqtt-subscription-lampqos1").await?;
         ensure!(described.consumers.is_empty());
-        ensure!(described.queue.is_some_and(|queue| queue.policies == ["sessions"]));
+        ensure!(described.policies == ["sessions"]);
         Ok(())
     })
     .await?;

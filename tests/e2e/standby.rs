@@ -395,7 +395,7 @@ async fn consume_numbers(cluster: &Cluster) -> Result<usize> {
     // The counters of a follower can lag.
     let leader = if cluster.nodes.len() == 1 { 0 } else { cluster.leader().await? };
     let client = cluster.client(leader)?;
-    let counters = client.describe_queue(ORDERS).await?.queue.and_then(|queue| queue.counters);
+    let counters = client.describe_queue(ORDERS).await?.stats().counters;
     let count = usize::try_from(counters.context("the queue has no counters")?.ready)?;
 
     let consumed = consume(&client, ORDERS, count).await?;

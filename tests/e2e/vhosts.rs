@@ -131,7 +131,7 @@ async fn wait_until_acked(client: &Client) -> Result<()> {
     for name in ["keyed", "shared"] {
         wait_until("everything to be acked", async || {
             let described = client.describe_queue(name).await?;
-            let counters = described.queue.and_then(|s| s.counters).context("the queue has no counters")?;
+            let counters = described.stats().counters.context("the queue has no counters")?;
             ensure!(counters.acked == KEYS * PER_KEY, "{name}: {counters:?}");
             Ok(())
         })

@@ -3,7 +3,7 @@
 use crate::exception::Exception;
 use crate::topology::{QueueDeclaration, StreamStart};
 use bytes::Bytes;
-use quorate_machine::{ConsumerMode, ConsumerToken, Death, QueueProgress, VhostOp};
+use quorate_machine::{ConsumerMode, ConsumerToken, Death, VhostOp};
 use quorate_topology::{Binding, Declaration, PublishRules};
 use quorate_types::{ConsumerId, QueueName, TopicName};
 use std::fmt;
@@ -195,8 +195,10 @@ pub enum Reply {
     Progress {
         /// Identifies the queue across all clusters.
         origin: [u8; 16],
-        /// The positions and counts.
-        progress: QueueProgress,
+        /// No message below this position is delivered again.
+        lowest_unsettled: u64,
+        /// Number of messages that are ready, or leased to the consumer that asks.
+        waiting: u64,
     },
 }
 

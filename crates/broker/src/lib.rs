@@ -24,7 +24,7 @@ mod web;
 pub use admin::backup::check::BackupCheck;
 pub use admin::hidden_names::HideNames;
 pub use admin::links::{LinkList, LinkView, NewLink, Secrets};
-pub use admin::topology::listing::catalog::{Catalog, Names, QueueEntry, TopicEntry};
+pub use admin::topology::listing::catalog::{Catalog, Names, TopicEntry};
 pub use admin::topology::typed_binding::{exchange_kind, typed_binding};
 pub use admin::{Responses, definitions};
 pub use api::{

@@ -225,7 +225,7 @@ impl Client {
     ///
     /// # Errors
     /// [`CallError`]: `QUEUE_NOT_FOUND`, or no answer.
-    pub async fn describe_queue(&self, queue: &str) -> Result<v1::DescribeQueueResponse, CallError> {
+    pub async fn describe_queue(&self, queue: &str) -> Result<v1::Queue, CallError> {
         let (vhost, queue) = self.full_name(queue);
         let request = v1::DescribeQueueRequest { vhost, queue };
         self.call(request, async |node, r| node.admin().describe_queue(r).await).await
@@ -253,7 +253,7 @@ impl Client {
             let page = self.list_queues(request).await?;
             Ok((page.queues, page.has_more))
         };
-        all_pages(|item: &v1::Queue| &item.name, page).await
+        all_pages(v1::Queue::name, page).await
     }
 
     /// Returns the state of a producer.

@@ -69,7 +69,7 @@ impl Client {
     /// Counts the unsettled messages in the source queue of a link. `None` if that queue is on another server, or cannot be
     /// described.
     pub async fn messages_of_link(&self, link: &v1::Link) -> Option<u64> {
-        let counters = self.describe_queue(&link.source_queue).await.ok()?.queue?.counters?;
+        let counters = self.describe_queue(&link.source_queue).await.ok()?.counters();
         Some(counters.unsettled())
     }
 

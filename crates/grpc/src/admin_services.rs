@@ -48,7 +48,7 @@ service! {
     create_queue(CreateQueueRequest) -> CreateQueueResponse;
     configure_queue(ConfigureQueueRequest) -> ConfigureQueueResponse;
     delete_queue(DeleteQueueRequest) -> DeleteQueueResponse;
-    describe_queue(DescribeQueueRequest) -> DescribeQueueResponse | QueueNotFound;
+    describe_queue(DescribeQueueRequest) -> Queue | QueueNotFound;
     list_queues(ListQueuesRequest) -> ListQueuesResponse;
     purge_queue(PurgeQueueRequest) -> PurgeQueueResponse;
     pause_queue(PauseQueueRequest) -> PauseQueueResponse;

@@ -116,9 +116,9 @@ fn rules_in(vhost: &VhostState, message: &Outgoing, may_create: bool) -> Result<
     }
 
     // A key that is silently ignored would make the client's retries unsafe.
-    let queue = vhost.queue_state(message.routing_key.as_str()).filter(|_| is_default);
+    let queue = vhost.config_of_queue(message.routing_key.as_str()).filter(|_| is_default);
     let has_window = config.is_some_and(|config| config.message_id_window.is_some())
-        || queue.is_some_and(|queue| queue.config.message_id_window.is_some());
+        || queue.is_some_and(|queue| queue.message_id_window.is_some());
     if message.idempotency_key.is_some() && !has_window {
         let (kind, name) =
             if is_default { ("queue", message.routing_key.as_str()) } else { ("topic", topic) };

@@ -92,8 +92,7 @@ pub use vhost::mqtt::{
 pub use vhost::{
     BackfillView, Backlog, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView,
     EventCounts, Footprint, Growth, Loss, MarkView, Pause, PeekPage, PeekStates, PeekedRun, PeekedState,
-    PendingDeadLetters, PendingRun, QueueActivity, QueueBytes, QueueHealth, QueueLength, QueueProgress,
-    QueuePurpose, QueueState, QueueStats, QueueSummary, QueueView, Scan, SparseSearch, Stall,
-    TopicBindingView, TopicStats, TopicView, TraceRoute, Unmeasured, UnroutedKey, VhostState, VhostStats,
-    Violation, entries_in_row,
+    PendingDeadLetters, PendingRun, QueueActivity, QueueBytes, QueueHealth, QueueLength, QueuePurpose,
+    QueueStats, QueueView, Scan, SparseSearch, Stall, TopicBindingView, TopicStats, TopicView, TraceRoute,
+    Unmeasured, UnroutedKey, VhostState, VhostStats, Violation, entries_in_row,
 };

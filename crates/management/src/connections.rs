@@ -5,7 +5,8 @@ use crate::error::{ApiError, Reply, no_content, ok};
 use crate::list::{List, with_fields};
 use crate::rates::{Counter, counters_json};
 use crate::request::{ApiRequest, node_name};
-use quorate_broker::{Catalog, Names, Protocol, QueueEntry};
+use quorate_broker::{Catalog, Names, Protocol};
+use quorate_machine::QueueView;
 use quorate_types::Permission::Administer;
 use quorate_types::Reason;
 use quorate_wire::v1::{AmqpChannel, AmqpConsumer, ClientConnection, MessageCount};
@@ -276,11 +277,11 @@ fn consumer_json(connection: &ClientConnection, channel: &AmqpChannel, consumer:
 }
 
 /// Whether a consumer receives messages, and whether it keeps other consumers out.
-fn activity_json(consumer: &AmqpConsumer, queue: Option<&QueueEntry>) -> Json {
+fn activity_json(consumer: &AmqpConsumer, queue: Option<&QueueView>) -> Json {
     let queue = queue.filter(|queue| !queue.config.queue_type.is_internal());
-    let status = match queue.and_then(|queue| queue.active_consumer.as_ref()) {
+    let status = match queue.and_then(|queue| queue.active) {
         None => "up",
-        Some(active) if *active == consumer.consumer => "single_active",
+        Some(active) if active.to_string() == consumer.consumer => "single_active",
         Some(_) => "waiting",
     };
 

@@ -10,8 +10,8 @@ use quorate_amqp::codec::TableBuilder;
 use quorate_amqp::codec::method::{QueueDeclare, QueueDelete, QueuePurge};
 use quorate_broker::definitions::fields::Fields;
 use quorate_broker::definitions::objects::{arguments_of, object_json, short_string};
-use quorate_broker::{Catalog, HideNames, Names, QueueEntry, TopicEntry, VirtualHost};
-use quorate_machine::{MessageCounters, QueueBytes};
+use quorate_broker::{Catalog, HideNames, Names, TopicEntry, VirtualHost};
+use quorate_machine::{MessageCounters, QueueBytes, QueueView};
 use quorate_topology::{Declaration, Family, stream_name, stream_topic};
 use quorate_types::{QueueName, Refusal};
 use serde_json::{Value as Json, json};
@@ -29,7 +29,7 @@ pub(crate) struct Queue<'a> {
     bytes: QueueBytes,
     consumers: u64,
     /// `None` for a stream.
-    entry: Option<&'a QueueEntry>,
+    view: Option<&'a QueueView>,
 }
 
 /// The numbers of one queue, or their sums.
@@ -44,7 +44,7 @@ impl QueueTotals {
     pub(crate) fn add(&mut self, request: &ApiRequest<'_>, host: &VirtualHost, queue: &Queue<'_>) {
         let MessageCounters { routed, ready, leased, acked, delivered, redelivered, .. } = queue.counters;
         // The unacked messages of a stream are among its ready ones.
-        let held = queue.entry.map_or(ready, |entry| queue.counters.messages(entry.unmoved));
+        let held = if queue.view.is_some() { queue.counters.messages(queue.unmoved()) } else { ready };
         let totals = [held, ready, leased, routed, delivered, delivered, acked, redelivered];
 
         let mut counters =
@@ -80,14 +80,14 @@ impl QueueTotals {
 pub(crate) fn visible_queues<'a>(host: &VirtualHost, catalog: &'a Catalog) -> Vec<Queue<'a>> {
     let mut queues = Vec::new();
 
-    for (name, entry) in catalog.queues.iter().filter(|(_, entry)| !entry.config.queue_type.is_internal()) {
+    for (name, view) in catalog.queues.iter().filter(|(_, view)| !view.config.queue_type.is_internal()) {
         queues.push(Queue {
             name: name.as_str(),
-            declaration: &entry.declaration,
-            counters: entry.counters,
-            bytes: entry.bytes,
-            consumers: entry.consumers.into(),
-            entry: Some(entry),
+            declaration: &view.declaration,
+            counters: view.stats.counters,
+            bytes: catalog.queue_bytes.get(name).copied().unwrap_or_default(),
+            consumers: view.stats.consumers.into(),
+            view: Some(view),
         });
     }
     queues.extend(
@@ -115,23 +115,31 @@ impl<'a> Queue<'a> {
             },
             bytes: QueueBytes { ready: topic.bytes, leased: 0, total: topic.bytes },
             consumers: topic.routes.len() as u64,
-            entry: None,
+            view: None,
         }
+    }
+
+    fn is_paused(&self) -> bool {
+        self.view.is_some_and(|view| view.stats.pause.is_some())
+    }
+
+    /// Number of dead letters that are on their way to the dead-letter topic.
+    fn unmoved(&self) -> u64 {
+        self.view.map_or(0, |view| view.stats.dead_letters.unmoved)
     }
 
     /// `placement` is the [`placement_json`] of the virtual host.
     fn to_json(&self, request: &ApiRequest<'_>, host: &VirtualHost, placement: &Json) -> Json {
-        let config = self.entry.map(|entry| &entry.config);
+        let config = self.view.map(|view| &view.config);
         let lifetime = config.map(|config| config.lifetime).unwrap_or_default();
         let mut stats = QueueTotals::default();
         stats.add(request, host, self);
 
         let mut json = object_json(host.name.as_str(), self.name, Family::Queue, self.declaration);
         json["type"] = self.declaration.type_name(Family::Queue).into();
-        json["state"] =
-            if self.entry.is_some_and(|entry| entry.is_paused) { "paused" } else { "running" }.into();
-        json["messages_dlx"] = self.entry.map_or(0, |entry| entry.unmoved).into();
-        json["messages_dead"] = self.entry.map_or(0, |entry| self.counters.dead - entry.unmoved).into();
+        json["state"] = if self.is_paused() { "paused" } else { "running" }.into();
+        json["messages_dlx"] = self.unmoved().into();
+        json["messages_dead"] = (self.counters.dead - self.unmoved()).into();
         json["exclusive"] = lifetime.owner.is_some().into();
         json["consumers"] = self.consumers.into();
         if let Some(attempts) = config.and_then(|config| config.max_attempts) {
@@ -145,9 +153,9 @@ impl<'a> Queue<'a> {
     }
 
     fn backlog_json(&self) -> Json {
-        let oldest_stored = self.entry.and_then(|entry| entry.oldest_stored);
-        let can_deliver = match self.entry {
-            Some(entry) => entry.credit > self.counters.leased && !entry.is_paused,
+        let oldest_stored = self.view.and_then(|view| view.oldest_stored);
+        let can_deliver = match self.view {
+            Some(view) => view.stats.credit > self.counters.leased && !self.is_paused(),
             None => self.consumers > 0,
         };
 

@@ -48,8 +48,7 @@ impl ExclusivityCheck {
         // A linearizable read makes the replica catch up first. A lagging replica would give an outdated answer.
         let newest = ReadOptions { from: ReadFrom::Newest(1), limit: Some(1), linearizable: true, key: None };
         node.read(&self.topic, newest).next().await.transpose()?;
-        let described = node.describe_queue(queue).await?;
-        let queue = described.queue.unwrap_or_default();
-        Ok(queue.consumers == 0 && queue.counters.unwrap_or_default().leased == 0)
+        let queue = node.describe_queue(queue).await?;
+        Ok(queue.stats().consumers == 0 && queue.counters().leased == 0)
     }
 }

@@ -61,7 +61,7 @@ export class Cli {
   }
 
   async counters(queue) {
-    return (await this.queue(queue)).queue.counters;
+    return (await this.queue(queue)).stats.counters;
   }
 
   async topic(name) {

@@ -105,7 +105,7 @@ impl Fixture {
 
     pub async fn counters(&self, queue: &str) -> Result<v1::QueueCounters> {
         let described = self.admin.describe_queue(queue).await?;
-        described.queue.and_then(|queue| queue.counters).context("the queue has no counters")
+        described.stats().counters.context("the queue has no counters")
     }
 
     /// The value of a series, without the prefix `quorate_`. A missing series has the value 0.

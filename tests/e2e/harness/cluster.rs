@@ -227,7 +227,7 @@ impl Cluster {
     pub async fn counters(&self, queue: &str) -> Result<QueueCounters> {
         let running = self.nodes.iter().position(Node::is_running).context("no node is running")?;
         let described = self.client(running)?.describe_queue(queue).await?;
-        described.queue.and_then(|s| s.counters).context("the queue has no counters")
+        described.stats().counters.context("the queue has no counters")
     }
 
     /// Waits until every group has all its voters (its replica count, or one per node in a smaller cluster) and all its
@@ -269,8 +269,12 @@ impl Cluster {
         self.wait_ready().await?;
         self.wait_converged().await?;
         for queue in self.client(0)?.queues().await? {
-            let counters = queue.counters.context("the queue has no counters")?;
-            ensure!(adds_up(&counters), "rule 9: the counters of {} do not add up: {counters:?}", queue.name);
+            let counters = queue.stats().counters.context("the queue has no counters")?;
+            ensure!(
+                adds_up(&counters),
+                "rule 9: the counters of {} do not add up: {counters:?}",
+                queue.name()
+            );
         }
         for node in &self.nodes {
             ensure!(!node.log().contains("panicked at"), "node {} panicked", node.id);

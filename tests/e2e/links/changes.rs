@@ -62,7 +62,7 @@ async fn next_leader_deletes_the_queues_of_a_deleted_link() -> Result<()> {
     for (cluster, expected) in [(&far, &[][..]), (&near, &["to"][..])] {
         let client = cluster.client(0)?;
         wait_until("the queues of the link to be deleted", async || {
-            let names = Vec::from_iter(client.queues().await?.into_iter().map(|queue| queue.name));
+            let names = Vec::from_iter(client.queues().await?.iter().map(|queue| queue.name().to_owned()));
             ensure!(names == expected, "{names:?}");
             Ok(())
         })

@@ -40,7 +40,7 @@ async fn wait_for_end(cluster: &Cluster, expected: &[&str]) -> Result<()> {
         let links = client.links().await?.links;
         ensure!(links.iter().all(|link| link.state() == LinkState::Finished), "{links:?}");
 
-        let names = Vec::from_iter(client.queues().await?.into_iter().map(|queue| queue.name));
+        let names = Vec::from_iter(client.queues().await?.iter().map(|queue| queue.name().to_owned()));
         ensure!(names == expected, "{names:?}");
         Ok(())
     })
@@ -52,8 +52,8 @@ async fn wait_for_requeue(cluster: &Cluster, queue: &str) -> Result<()> {
     let client = cluster.client(0)?;
 
     wait_until(&format!("the consumers of {queue} to leave"), async || {
-        let described = client.describe_queue(queue).await?.queue.unwrap_or_default();
-        ensure!(described.consumers == 0 && described.counters.unwrap_or_default().leased == 0);
+        let described = client.describe_queue(queue).await?;
+        ensure!(described.stats().consumers == 0 && described.counters().leased == 0);
         Ok(())
     })
     .await
@@ -97,9 +97,13 @@ async fn lists_and_statistics_say_that_the_link_of_a_queue_has_stopped() -> Resu
         let client = cluster.client(node)?;
 
         wait_until("the node to report the blocked link", async || {
-            let listed = client.queues().await?.into_iter().find(|queue| queue.name == "from");
-            for queue in [listed, client.describe_queue("from").await?.queue] {
-                ensure!(queue.and_then(|queue| queue.health).is_some_and(|health| health.has_blocked_link));
+            let listed = client.queues().await?.into_iter().find(|queue| queue.name() == "from");
+            for queue in [listed, Some(client.describe_queue("from").await?)] {
+                ensure!(
+                    queue
+                        .and_then(|queue| queue.stats().health)
+                        .is_some_and(|health| health.has_blocked_link)
+                );
             }
             Ok(())
         })
@@ -236,7 +240,7 @@ async fn link_from_an_exchange_runs_once_and_keeps_messages_during_a_pause() -> 
 
     wait_for_link(&client, "tap", |link| link.state() == LinkState::Running).await?;
     wait_for_length(&cluster, "to", 100).await?;
-    ensure!(client.queues().await?.iter().all(|queue| queue.consumers <= 1));
+    ensure!(client.queues().await?.iter().all(|queue| queue.stats().consumers <= 1));
     client.delete_link(&key("tap")).await?;
     wait_for_end(&cluster, &["to"]).await?;
     assert_eq!(cluster.counters("to").await?.routed, 100);

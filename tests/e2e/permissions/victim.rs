@@ -75,13 +75,13 @@ impl Victim {
     /// Checks that each place has taken exactly the published messages, and still has them.
     pub(super) async fn check(&self) -> Result<()> {
         for name in QUEUES {
-            let queue = self.admin.describe_queue(name).await?.queue.context("no queue")?;
-            let counters = queue.counters.context("no counters")?;
+            let queue = self.admin.describe_queue(name).await?;
+            let counters = queue.stats().counters.context("no counters")?;
 
             let is_intact = [counters.routed, counters.ready, counters.delayed, counters.redelivered]
                 == [self.published + 1, self.published, 1, 0];
             ensure!(
-                is_intact && queue.pause.is_none(),
+                is_intact && queue.stats().pause.is_none(),
                 "{name} should have {} {SECRET} messages: {queue:?}",
                 self.published
             );

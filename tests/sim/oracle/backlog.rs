@@ -31,9 +31,9 @@ pub(super) fn check_limits(history: &History, node: &str, group: &Group) -> Resu
         let Some(view) = group.read(|m| m.vhost().and_then(|vhost| vhost.queue(&name))) else {
             continue;
         };
-        let QueueView { counters, config, backlog_bytes, .. } = view;
-        let messages = counters.ready + counters.leased + counters.delayed;
-        let bytes = backlog_bytes.unwrap_or(0);
+        let QueueView { stats, config, .. } = view;
+        let messages = stats.counters.unsettled();
+        let bytes = stats.backlog_bytes.unwrap_or(0);
         let limit = config.backlog;
         if limit.messages_max.is_some_and(|max| messages > max)
             || limit.bytes_max.is_some_and(|max| bytes > max)
@@ -49,7 +49,7 @@ pub(super) fn check_limits(history: &History, node: &str, group: &Group) -> Resu
 /// The evicted messages, with their queue and topic IDs translated to names.
 pub(super) fn evicted_messages(history: &History, vhost: &VhostState) -> MessageSet {
     let queues: BTreeMap<QueueId, String> =
-        vhost.queues().into_iter().map(|s| (s.id, s.name.to_string())).collect();
+        vhost.queues().into_iter().map(|s| (s.id, s.stats.name.to_string())).collect();
     let named = |(queue, topic, offset): &(QueueId, TopicId, u64)| {
         Some((queues.get(queue)?.clone(), vhost.topic_name(*topic)?.to_string(), *offset))
     };

@@ -51,8 +51,9 @@ pub(super) fn check_replica(
         let Ok(name) = QueueName::parse(&queue.name) else { continue };
         let Some(view) = vhost.queue(&name) else { continue };
         let count = dead_letters.iter().filter(|(by, ..)| *by == queue.name).count() as u64;
-        if count != view.counters.dead_lettered {
-            let detail = format!("{node}: {name} has {count} dead letters, but counts {:?}", view.counters);
+        if count != view.stats.counters.dead_lettered {
+            let detail =
+                format!("{node}: {name} has {count} dead letters, but counts {:?}", view.stats.counters);
             return Err(Violation::new(NAME, detail));
         }
         for position in queue.final_attempts.keys() {

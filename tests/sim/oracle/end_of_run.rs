@@ -132,7 +132,7 @@ fn queue_counters(cluster: &Cluster, oracle: &Oracle) -> Vec<(String, String, Me
             // backfilling.
             let not_drained = MessageCounters { ready: 1, ..MessageCounters::default() };
             let view = groups.iter().find_map(view).filter(|view| view.backfills.is_empty());
-            let counters = view.map_or(not_drained, |view| view.counters);
+            let counters = view.map_or(not_drained, |view| view.stats.counters);
             found.push((name.clone(), node.clone(), counters));
         }
     }

@@ -256,8 +256,8 @@ pub(super) fn pending_work(vhost: &VhostState, live_blocks: &[u64]) -> Option<St
         vhost.topics().into_iter().filter(|topic| topic.config.has_retention() || topic.config.compacted);
     let mut needed: u64 = retaining.map(|topic| topic.bytes).sum();
     for queue in vhost.queues() {
-        let pages =
-            [PeekStates::ALL, PeekStates::DEAD].map(|states| vhost.peek(&queue.name, 0, u64::MAX, states));
+        let pages = [PeekStates::ALL, PeekStates::DEAD]
+            .map(|states| vhost.peek(&queue.stats.name, 0, u64::MAX, states));
         let runs = pages.into_iter().flatten().flat_map(|page| page.runs);
         needed += runs
             .flat_map(|run| vhost.locate(run.topic, run.offset, run.count))

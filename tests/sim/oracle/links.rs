@@ -34,13 +34,17 @@ pub(crate) struct ChainContents {
 impl LinkChecker {
     pub(super) fn pending_work(&self, vhost: &VhostState) -> Option<String> {
         if self.is_required && !self.is_checked {
-            let queues = vhost.queues().into_iter().filter(|queue| queue.name.as_str().starts_with("link-"));
-            let counts = queues.map(|queue| (queue.name, queue.counters.ready, queue.counters.leased));
+            let queues =
+                vhost.queues().into_iter().filter(|queue| queue.stats.name.as_str().starts_with("link-"));
+            let counts = queues
+                .map(|queue| (queue.stats.name, queue.stats.counters.ready, queue.stats.counters.leased));
             return Some(format!("the links have not moved all messages: {:?}", Vec::from_iter(counts)));
         }
 
-        let is_running =
-            vhost.queues().iter().any(|queue| is_link_queue(queue.name.as_str()) && queue.consumers > 0);
+        let is_running = vhost
+            .queues()
+            .iter()
+            .any(|queue| is_link_queue(queue.stats.name.as_str()) && queue.stats.consumers > 0);
         (is_running || !vhost.links().is_empty()).then(|| "a deleted link still runs".to_owned())
     }
 }

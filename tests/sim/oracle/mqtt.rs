@@ -172,11 +172,12 @@ impl MqttChecker {
 
         let stats = vhost.mqtt_stats();
         let queues = vhost.queues().into_iter().filter(|queue| queue.config.queue_type.is_mqtt());
-        let unsettled: u64 = queues.map(|queue| queue.counters.ready + queue.counters.leased).sum();
+        let unsettled: u64 =
+            queues.map(|queue| queue.stats.counters.ready + queue.stats.counters.leased).sum();
 
         if unsettled + stats.wills > 0
             || stats.connected != PAIRS as u64
-            || stats.sessions != 2 * PAIRS as u64 + u64::from(vhost.queue_state(mixture::SESSION).is_some())
+            || stats.sessions != 2 * PAIRS as u64 + u64::from(vhost.id_of_queue(mixture::SESSION).is_some())
         {
             return Some(format!("MQTT has {unsettled} unsettled messages, and {stats:?}"));
         }

@@ -185,11 +185,11 @@ impl QueueChecker {
             return Some(format!("the delay queue is not drained: {counters:?}"));
         }
 
-        let temporary = vhost.queue_summaries(Default::default()).into_iter().find(|summary| {
-            let name = summary.name.as_str();
+        let temporary = vhost.all_queue_stats().find(|queue| {
+            let name = queue.name.as_str();
             name.starts_with(SERVER_NAMED_PREFIX) || self.used_auto_delete_queues.contains(name)
         });
-        temporary.map(|summary| format!("the temporary queue {} still exists", summary.name))
+        temporary.map(|queue| format!("the temporary queue {} still exists", queue.name))
     }
 
     /// Checks the queues of one replica of an idle cluster.
@@ -253,5 +253,5 @@ fn matches(binding_key: &str, routing_key: &str) -> bool {
 
 fn counters(vhost: &VhostState, queue: &str) -> Option<MessageCounters> {
     let name = quorate_types::QueueName::parse(queue).ok()?;
-    Some(vhost.queue(&name)?.counters)
+    Some(vhost.queue(&name)?.stats.counters)
 }

@@ -24,14 +24,14 @@ enum Entity {
 
 impl Entity {
     fn is_reply_queue(&self) -> bool {
-        matches!(self, Self::Queue(queue) if queue.name.starts_with(DIRECT_REPLY_TO))
+        matches!(self, Self::Queue(queue) if queue.name().starts_with(DIRECT_REPLY_TO))
     }
 
     fn has_settings_of(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Topic(a), Self::Topic(b)) => a.name == b.name && a.declaration == b.declaration,
             (Self::Queue(a), Self::Queue(b)) => {
-                a.name == b.name && a.declaration == b.declaration && a.pause == b.pause
+                a.name() == b.name() && a.declaration == b.declaration && a.stats().pause == b.stats().pause
             }
             _ => false,
         }
@@ -106,8 +106,9 @@ async fn entities(client: &Client, vhost: &str) -> Result<Vec<Entity>, Box<dyn E
         entities.push(Entity::Topic(Box::new(topic)));
     }
     for queue in client.queues().await? {
-        let v1::Queue { name, declaration, counters, dead_letters, pause, .. } = queue;
-        let kept = v1::Queue { name, declaration, counters, dead_letters, pause, ..Default::default() };
+        let v1::QueueStats { name, counters, dead_letters, pause, .. } = queue.stats.unwrap_or_default();
+        let stats = Some(v1::QueueStats { name, counters, dead_letters, pause, ..Default::default() });
+        let kept = v1::Queue { stats, declaration: queue.declaration, ..Default::default() };
         entities.push(Entity::Queue(Box::new(kept)));
     }
     Ok(entities)

@@ -315,7 +315,7 @@ fn seek_delivers_once_and_in_order_across_failover() {
             let marks: Vec<_> =
                 described.marks.iter().map(|mark| (mark.name.as_str(), mark.topics[0].offset)).collect();
             assert_eq!(marks, [("half", HELD as u64)], "the queue gets every second message");
-            let counters = described.queue.unwrap().counters.unwrap();
+            let counters = described.counters();
             assert_eq!(counters.routed, ALL / 2 + (ALL - BEGIN) / 2);
             assert_eq!(counters.purged, purged_count.get());
         },

@@ -88,7 +88,7 @@ fn worker_can_commit_until_a_memory_shortage_is_critical() {
 }
 
 async fn routed(client: Client) -> u64 {
-    client.queues().await.unwrap()[0].counters.unwrap().routed
+    client.queues().await.unwrap()[0].counters().routed
 }
 
 #[test]

@@ -147,7 +147,7 @@ fn routes_everything_after_unbind(scenario: &mut Scenario) -> bool {
     scenario.advance(Duration::from_secs(3));
 
     let queues = scenario.run_client(async |client: Client| client.queues().await.unwrap());
-    queues[0].counters.unwrap().routed == u64::from(MESSAGES)
+    queues[0].counters().routed == u64::from(MESSAGES)
 }
 
 #[test]
@@ -468,7 +468,7 @@ fn late_attempt_of_a_retried_purge_removes_no_newer_message() {
             scenario.advance(Duration::from_secs(3));
 
             let queues = scenario.run_client(async |client: Client| client.queues().await.unwrap());
-            assert_eq!(queues[0].counters.unwrap().ready, 1);
+            assert_eq!(queues[0].counters().ready, 1);
         },
     );
 }

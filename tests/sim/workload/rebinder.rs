@@ -49,7 +49,7 @@ async fn routed_after_backfill(client: &Client, name: &str) -> Option<u64> {
     loop {
         let description = client.describe_queue(name).await.ok()?;
         if description.backfills.is_empty() {
-            return Some(description.queue?.counters?.routed);
+            return Some(description.counters().routed);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -23,8 +23,7 @@ impl VirtualHost {
         let mode = if request.exclusive { ConsumerMode::Exclusive } else { ConsumerMode::Normal };
         let mut attachment = match (self.check_usable(queue).await?, request.link) {
             (QueueOrStream::Queue, None) => {
-                let queue_type =
-                    self.look_up(|vhost| Ok(self.find_queue(vhost, queue)?.config.queue_type)).await?;
+                let queue_type = self.look_up(|vhost| Ok(self.find_queue(vhost, queue)?.queue_type)).await?;
                 let credit = limit_credit(request.credit, queue_type == QueueType::Quorum && !request.no_ack);
                 self.attach(queue, Some(queue), credit, request.priority, mode).await?
             }
@@ -75,11 +74,16 @@ impl VirtualHost {
                 return Err(ReplyCode::PreconditionFailed
                     .because(format_args!("{stream} is a stream, which a link cannot consume")));
             }
-            vhost.queue_progress(queue.as_str(), consumer).ok_or_else(not_found)
-        });
-        let progress = progress.await?;
 
-        Ok(Reply::Progress { origin: self.handle.queue_origin(queue).ok_or_else(not_found)?, progress })
+            let lowest_unsettled = vhost.lowest_unsettled(queue.as_str()).ok_or_else(not_found)?;
+            let ready = vhost.ready_count(queue.as_str()).unwrap_or(0);
+            let held = consumer.map_or(0, |consumer| vhost.outstanding_of(consumer));
+            Ok((lowest_unsettled, ready + held))
+        });
+        let (lowest_unsettled, waiting) = progress.await?;
+        let origin = self.handle.queue_origin(queue).ok_or_else(not_found)?;
+
+        Ok(Reply::Progress { origin, lowest_unsettled, waiting })
     }
 
     /// Creates the queue for a channel's direct replies, and attaches its consumer.
@@ -143,16 +147,16 @@ impl VirtualHost {
             return Err(self.refuse_for_stream("basic.get", queue));
         }
 
-        let state = self.find_queue(vhost, queue)?;
+        let config = self.find_queue(vhost, queue)?;
 
-        if state.config.kind == QueueKind::Failover {
+        if config.kind == QueueKind::Failover {
             return Err(ReplyCode::ResourceLocked.because(format_args!(
                 "cannot obtain access to locked {}. basic.get operations are not supported by queues with single active \
                  consumer",
                 self.queue(queue)
             )));
         }
-        Ok(state.ready > 0 || state.config.lifetime.expires_after.is_some())
+        Ok(vhost.ready_count(queue.as_str()) > Some(0) || config.lifetime.expires_after.is_some())
     }
 
     /// Waits until the local replica has applied a pull, and reads its message. Returns `None` if the lease has already
@@ -221,7 +225,7 @@ impl VirtualHost {
         };
 
         let names = self.look_up(|vhost| {
-            let config = self.find_queue(vhost, queue)?.config;
+            let config = self.find_queue(vhost, queue)?;
 
             Ok(AttachedConsumer {
                 id: consumer.id(),

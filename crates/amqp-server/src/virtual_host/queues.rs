@@ -4,7 +4,8 @@ use super::streams::{find_stream, stream_status};
 use super::{VirtualHost, refused};
 use quorate_amqp::{Exception, QueueStatus, ReplyCode};
 use quorate_broker::Holders;
-use quorate_machine::{Answer, DeleteConditions, QueueState, RenderedReply, VhostOp, VhostState};
+use quorate_machine::{Answer, DeleteConditions, RenderedReply, VhostOp, VhostState};
+use quorate_topology::QueueConfig;
 use quorate_types::{QueueName, Reason, Refusal, TopicName};
 
 /// The object that a client names as a queue.
@@ -37,10 +38,8 @@ impl VirtualHost {
 
     /// Like RabbitMQ, this reveals only whether a channel waits at the address.
     pub(crate) async fn inspect_reply_address(&self, address: &QueueName) -> Result<QueueStatus, Exception> {
-        let status = self.read_current(|vhost| match vhost.queue_state(address.as_str()) {
-            Some(state) if state.config.lifetime.owner.is_some() => {
-                Ok(QueueStatus { messages: 0, consumers: 1 })
-            }
+        let status = self.read_current(|vhost| match vhost.config_of_queue(address.as_str()) {
+            Some(config) if config.lifetime.owner.is_some() => Ok(QueueStatus { messages: 0, consumers: 1 }),
             _ => Err(self.queue(address).not_found()),
         });
 
@@ -114,12 +113,12 @@ impl VirtualHost {
         &self,
         vhost: &'s VhostState,
         name: &QueueName,
-    ) -> Result<QueueState<'s>, Exception> {
-        let state = vhost.queue_state(name.as_str()).ok_or_else(|| self.queue(name).not_found())?;
+    ) -> Result<&'s QueueConfig, Exception> {
+        let config = vhost.config_of_queue(name.as_str()).ok_or_else(|| self.queue(name).not_found())?;
 
-        match state.config.lifetime.owner {
+        match config.lifetime.owner {
             Some(owner) if Some(owner) != self.handle.owner() => Err(self.queue(name).locked()),
-            _ => Ok(state),
+            _ => Ok(config),
         }
     }
 
@@ -150,10 +149,13 @@ impl VirtualHost {
             return Ok(ExistingQueue { status: stream_status(vhost, &topic), expires: false });
         }
 
-        let state = self.find_queue(vhost, name)?;
+        let config = self.find_queue(vhost, name)?;
+        let messages = vhost.ready_count(name.as_str()).unwrap_or(0);
+        let consumers = vhost.consumer_count(name.as_str()).unwrap_or(0) as u64;
+
         Ok(ExistingQueue {
-            status: QueueStatus { messages: state.ready, consumers: state.consumers.into() },
-            expires: state.config.lifetime.expires_after.is_some(),
+            status: QueueStatus { messages, consumers },
+            expires: config.lifetime.expires_after.is_some(),
         })
     }
 

@@ -161,8 +161,7 @@ impl Node {
                 Ok(Reply::Queue(QueueStatus::default()))
             }
             Call::InspectProgress { .. } => {
-                let progress = quorate_machine::QueueProgress { lowest_unsettled: 0, waiting: 0 };
-                Ok(Reply::Progress { origin: [0; 16], progress })
+                Ok(Reply::Progress { origin: [0; 16], lowest_unsettled: 0, waiting: 0 })
             }
             Call::PurgeQueue(_) | Call::DeleteQueue { .. } => Ok(Reply::Removed(0)),
             Call::Consume(_) | Call::ConsumeReplies { .. } => {

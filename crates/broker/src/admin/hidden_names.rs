@@ -77,9 +77,9 @@ impl HideNames for v1::DescribeTopicResponse {
     }
 }
 
-impl HideNames for v1::DescribeQueueResponse {
+impl HideNames for v1::Queue {
     fn hide_names(&mut self, visible: &VisibleNames) {
-        self.queue.hide_names(visible);
+        self.declaration.hide_names(visible);
         self.bindings.hide_names(visible);
 
         for backfill in &mut self.backfills {
@@ -105,13 +105,6 @@ impl HideNames for v1::Binding {
 
 impl HideNames for v1::Topic {
     fn hide_names(&mut self, visible: &VisibleNames) {
-        self.declaration.hide_names(visible);
-    }
-}
-
-impl HideNames for v1::Queue {
-    fn hide_names(&mut self, visible: &VisibleNames) {
-        self.first_bindings.hide_names(visible);
         self.declaration.hide_names(visible);
     }
 }

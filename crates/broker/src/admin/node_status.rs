@@ -9,7 +9,7 @@ use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use crate::environment::OpenFiles;
 use crate::observe::metrics::LinkStats;
-use crate::observe::queue_report::{QueueReport, QueueSelection};
+use crate::observe::queue_selection::{QueueSelection, SelectedQueues};
 use crate::observe::sessions::is_mqtt_session;
 use crate::observe::stats::{GroupStats, NodeStats};
 use crate::vhost::links::{LinkReport, LinkState};
@@ -194,7 +194,7 @@ impl NodeStatus {
         let (gateway, pressure) = (&self.gateway, self.gateway.pressure());
         let mut topics_max = shown_max;
         let vhosts = self.vhosts();
-        let mut reports = if shown_max > 0 { self.queue_reports(shown_max) } else { BTreeMap::new() };
+        let mut selected = if shown_max > 0 { self.select_queues(shown_max) } else { BTreeMap::new() };
 
         let mut groups = Vec::new();
         for group in self.registry.groups() {
@@ -215,7 +215,7 @@ impl NodeStatus {
                 mqtt,
                 largest_backlog: group
                     .read(|machine| machine.vhost().filter(|_| shown_max > 0)?.largest_backlog()),
-                queues: reports.remove(&group.id()).unwrap_or_default(),
+                queues: selected.remove(&group.id()).unwrap_or_default(),
             });
         }
         let (pending_bytes, pending_bytes_max) = gateway.pending_bytes();
@@ -280,7 +280,7 @@ impl NodeStatus {
         names
     }
 
-    fn queue_reports(&self, named_max: usize) -> BTreeMap<GroupId, QueueReport> {
+    fn select_queues(&self, named_max: usize) -> BTreeMap<GroupId, SelectedQueues> {
         let mut selection = QueueSelection::new(named_max, self.wall_clock());
 
         for group in self.registry.groups() {

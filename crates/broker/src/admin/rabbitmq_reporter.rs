@@ -3,12 +3,10 @@
 use super::node_status::NodeStatus;
 use crate::cluster::liveness::quorum_age;
 use crate::config::Config;
-use crate::observe::metrics::rabbitmq::{
-    Churn, Endpoint, QueueFigures, QueueTable, RabbitMqScrape, Resources,
-};
+use crate::observe::metrics::rabbitmq::{Churn, Endpoint, QueueTable, RabbitMqScrape, Resources};
 use parking_lot::Mutex;
 use quorate_consensus::Group;
-use quorate_machine::VhostState;
+use quorate_machine::{QueueLength, VhostState};
 use quorate_topology::stream_name;
 use quorate_types::GroupId;
 use std::collections::BTreeMap;
@@ -128,30 +126,21 @@ impl QueueChurn {
 
 /// Adds the queues and streams that the management API lists.
 fn add_queues(table: &mut QueueTable, virtual_host: &Arc<str>, state: &VhostState, needs_ages: bool) {
-    for queue in state.queue_lengths() {
-        let messages = queue.counters.messages(queue.unmoved);
-        let has_age = needs_ages && messages > 0;
-        let figures = QueueFigures {
-            messages,
-            ready: queue.counters.ready,
-            unacked: queue.counters.leased,
-            consumers: queue.consumers as u64,
-            oldest_stored: if has_age { state.oldest_stored(queue.name.as_str()) } else { None },
-        };
-        table.add(virtual_host, queue.name.as_str(), figures);
+    for (name, length) in state.queue_lengths(needs_ages) {
+        table.add(virtual_host, name.as_str(), length);
     }
 
     for topic in state.topic_names() {
         let Some(name) = stream_name(topic.as_str()) else { continue };
         let Some(view) = state.topic(topic) else { continue };
 
-        let figures = QueueFigures {
+        let length = QueueLength {
             messages: view.messages,
             ready: view.messages,
             unacked: view.unacked,
             consumers: view.bindings.len() as u64,
-            ..QueueFigures::default()
+            oldest_stored: None,
         };
-        table.add(virtual_host, name, figures);
+        table.add(virtual_host, name, length);
     }
 }

@@ -26,24 +26,24 @@ impl StoppedLinks {
         stopped
     }
 
-    pub(crate) fn mark(&self, queue: &str, consumers: u32, health: Option<&mut v1::QueueHealth>) {
-        if let Some(health) = health.filter(|_| consumers == 0) {
-            health.has_blocked_link = self.blocked.contains(queue);
-            health.has_paused_link = self.paused.contains(queue);
+    pub(crate) fn mark(&self, queue: &mut v1::QueueStats) {
+        if let Some(health) = queue.health.as_mut().filter(|_| queue.consumers == 0) {
+            health.has_blocked_link = self.blocked.contains(&queue.name);
+            health.has_paused_link = self.paused.contains(&queue.name);
         }
     }
 }
 
 /// Marks the queues of a virtual host. Their descriptions are useful without the marks, so a failure is ignored.
 pub(crate) async fn mark_queues(gateway: &Gateway, vhost: &str, queues: &mut [v1::Queue]) {
-    if queues.iter().all(|queue| queue.consumers > 0) {
+    if queues.iter().all(|queue| queue.stats().consumers > 0) {
         return;
     }
 
     let Ok(group) = gateway.group_of(vhost).await else { return };
     let stopped = StoppedLinks::new(Box::pin(gateway.query_link_reports(group)).await);
 
-    for queue in queues {
-        stopped.mark(&queue.name, queue.consumers, queue.health.as_mut());
+    for stats in queues.iter_mut().filter_map(|queue| queue.stats.as_mut()) {
+        stopped.mark(stats);
     }
 }

@@ -110,7 +110,7 @@ impl VhostClient {
 
         match holders {
             Holders::Owner(queue) => {
-                let owner = vhost.queue_state(queue.as_str())?.config.lifetime.owner?;
+                let owner = vhost.config_of_queue(queue.as_str())?.lifetime.owner?;
                 if Some(owner) != self.owner() {
                     sessions.insert(owner.session, Some(owner.connection));
                 }
@@ -119,7 +119,7 @@ impl VhostClient {
                 sessions.extend(vhost.sessions_of_consumers(queue.as_str()).into_iter().map(|id| (id, None)));
             }
             Holders::OfQueue(queue) => {
-                let lifetime = vhost.queue_state(queue.as_str())?.config.lifetime;
+                let lifetime = vhost.config_of_queue(queue.as_str())?.lifetime;
                 let ends_with_consumers = lifetime.delete_when_unused && lifetime.owner.is_none();
                 let holders =
                     if ends_with_consumers { Holders::Consumers(queue) } else { Holders::Owner(queue) };

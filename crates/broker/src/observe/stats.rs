@@ -1,6 +1,6 @@
 //! The statistics of a node at one moment, for the metrics page and for `Cluster.Stats`.
 
-use super::queue_report::QueueReport;
+use super::queue_selection::SelectedQueues;
 use quorate_consensus::{GroupStatus, Role};
 use quorate_journal::JournalStats;
 use quorate_machine::{Backlog, MqttStats, VhostStats};
@@ -56,7 +56,7 @@ pub(crate) struct GroupStats {
     pub(crate) stats: VhostStats,
     pub(crate) mqtt: MqttStats,
     pub(crate) largest_backlog: Option<Backlog>,
-    pub(crate) queues: QueueReport,
+    pub(crate) queues: SelectedQueues,
 }
 
 impl GroupStats {

@@ -148,7 +148,7 @@ async fn list_existing_names(
     let client = args.lazy_client()?;
     Ok(match reason {
         Reason::TopicNotFound => client.topics().await?.into_iter().map(|topic| topic.name).collect(),
-        Reason::QueueNotFound => client.queues().await?.into_iter().map(|s| s.name).collect(),
+        Reason::QueueNotFound => client.queues().await?.iter().map(|queue| queue.name().to_owned()).collect(),
         Reason::ProducerNotFound => client.producers().await?.into_iter().map(|p| p.name).collect(),
         Reason::VhostNotFound => client.vhosts().await?.into_iter().map(|n| n.name).collect(),
         Reason::UserNotFound => {

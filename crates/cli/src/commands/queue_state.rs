@@ -1,6 +1,6 @@
 //! Puts the [`Condition`] of a queue into the few words that `top`, `queue list` and `queue describe` show.
 
-use quorate_client::stats::{Backlog, Condition, stats_of};
+use quorate_client::stats::{Backlog, Condition};
 use quorate_client::v1;
 use quorate_node::SystemClock;
 use quorate_types::Clock;
@@ -40,5 +40,5 @@ pub(super) fn format_state(backlog: &Backlog) -> String {
 
 /// The state of a queue by the clock of this machine.
 pub(super) fn current_state(queue: &v1::Queue) -> String {
-    format_state(&Backlog::at(stats_of(queue), SystemClock.now().get()))
+    format_state(&Backlog::at(queue.stats().clone(), SystemClock.now().get()))
 }

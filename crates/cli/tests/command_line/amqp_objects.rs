@@ -94,8 +94,8 @@ fn commands_for_queues_find_a_stream() {
     assert_eq!(dev.json("queue peek audit --contains sec")["payload"], "second");
 
     let listed = &dev.json("queue list")[0];
-    assert_eq!([&listed["name"], &listed["type"]], ["audit", "stream"]);
-    assert_eq!(listed["counters"]["ready"], 2);
+    assert_eq!([&listed["stats"]["name"], &listed["type"]], ["audit", "stream"]);
+    assert_eq!(listed["stats"]["counters"]["ready"], 2);
 
     dev.assert_refused("queue purge audit", "`audit` is a stream");
     dev.assert_refused("queue delete audit", "2 retained messages");

@@ -74,7 +74,7 @@ impl Dev {
     /// The counters of a queue.
     #[track_caller]
     pub(crate) fn counters(&self, queue: &str) -> Value {
-        self.json(&format!("queue describe {queue}"))["queue"]["counters"].take()
+        self.json(&format!("queue describe {queue}"))["stats"]["counters"].take()
     }
 
     /// Runs a command that must fail with an error that contains `expected`.

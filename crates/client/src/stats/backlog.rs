@@ -193,7 +193,7 @@ impl Backlog {
 
     /// Number of ready, leased and delayed messages.
     pub fn unsettled(&self) -> u64 {
-        self.stats.ready + self.stats.leased + self.stats.delayed
+        self.stats.counters().unsettled()
     }
 
     /// The queue's own dead letters, plus its waiting messages that have failed in other queues.
@@ -239,7 +239,7 @@ fn diagnose(stats: &v1::QueueStats, now_ms: u64) -> Condition {
 
     match purpose {
         _ if stats.pause.is_some() => Condition::Paused,
-        v1::QueuePurpose::DeadEnd if stats.routed > 0 => Condition::DeadEnd,
+        v1::QueuePurpose::DeadEnd if stats.counters().routed > 0 => Condition::DeadEnd,
         _ if is_behind && stats.consumers == 0 => cause_of_missing_consumer(stats),
         v1::QueuePurpose::DeadLetters if !is_behind => Condition::HoldsDeadLetters,
         _ if minute.failed > minute.acked.max(FAILED_RATE_MIN) => Condition::Losing { failed: minute.failed },
@@ -274,24 +274,26 @@ fn cause_of_missing_consumer(stats: &v1::QueueStats) -> Condition {
 }
 
 fn is_failing(stats: &v1::QueueStats, rates: EventRates) -> bool {
-    let has_messages = stats.ready + stats.leased + stats.delayed > 0;
+    let counters = stats.counters();
 
     // `leased / retried` estimates how many seconds a consumer holds a message before it is redelivered.
-    has_messages
+    counters.unsettled() > 0
         && rates.retried > rates.acked
-        && rates.retried * STUCK_HOLD_SECONDS_MIN > stats.leased as f64
+        && rates.retried * STUCK_HOLD_SECONDS_MIN > counters.leased as f64
 }
 
 /// Decides whether a queue that has consumers and is not behind keeps up.
 fn trend_of_queue(stats: &v1::QueueStats, now_ms: u64) -> Condition {
+    let v1::QueueCounters { ready, leased, .. } = stats.counters();
+
     // Leased messages count too: with a large credit, the backlog builds up inside the consumers.
-    let has_queue = stats.ready > 0 || stats.leased > u64::from(stats.consumers);
+    let has_queue = ready > 0 || leased > u64::from(stats.consumers);
     if !has_queue || age_ms(stats, now_ms) < Some(QUEUE_AGE_MS_MIN) {
         return Condition::KeepsUp;
     }
 
     let EventRates { routed, acked, .. } = EventRates::over(stats, ACTIVITY_INTERVAL, now_ms);
-    let stands_still = acked == 0.0 && stats.ready > 0;
+    let stands_still = acked == 0.0 && ready > 0;
     if stands_still || acked < ACKED_SHARE_MIN * routed {
         Condition::TooSlow { acked, routed }
     } else {
@@ -301,6 +303,8 @@ fn trend_of_queue(stats: &v1::QueueStats, now_ms: u64) -> Condition {
 
 /// Explains why a queue with consumers is behind. `minute` has the rates of the last minute.
 fn cause_of_delay(stats: &v1::QueueStats, minute: EventRates, now_ms: u64) -> Condition {
+    let v1::QueueCounters { ready, leased, .. } = stats.counters();
+
     // A short window shows a recovery sooner, but slow consumers may ack nothing in that time.
     let recent = EventRates::over(stats, ACTIVITY_INTERVAL, now_ms);
     let rates = if recent.acked > 0.0 { recent } else { minute };
@@ -311,16 +315,16 @@ fn cause_of_delay(stats: &v1::QueueStats, minute: EventRates, now_ms: u64) -> Co
         Condition::Failing { retried }
     } else if acked == 0.0 && !has_stopped_acking {
         Condition::Starting
-    } else if has_stopped_acking && stats.leased == 0 {
+    } else if has_stopped_acking && leased == 0 {
         Condition::Unserved
-    } else if has_stopped_acking && stats.leased >= stats.credit {
+    } else if has_stopped_acking && leased >= stats.credit {
         Condition::Stuck
-    } else if has_stopped_acking || (stats.ready == 0 && stats.leased < stats.credit) {
+    } else if has_stopped_acking || (ready == 0 && leased < stats.credit) {
         Condition::HoldsOldMessage
     } else if acked <= routed {
         Condition::TooSlow { acked, routed }
     } else {
-        let seconds = ((stats.ready + stats.leased) as f64 / (acked - routed)).max(1.0);
+        let seconds = ((ready + leased) as f64 / (acked - routed)).max(1.0);
         #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
         Condition::CatchingUp { remaining_ms: (1_000.0 * seconds) as u64 }
     }
@@ -332,13 +336,16 @@ mod tests {
 
     const NOW_MS: u64 = 50_700_000;
 
+    fn holding(ready: u64, leased: u64) -> Option<v1::QueueCounters> {
+        Some(v1::QueueCounters { ready, leased, ..Default::default() })
+    }
+
     /// A queue that is four minutes behind, with one consumer that has used up its credit.
     fn behind() -> v1::QueueStats {
         let oldest_due_ms = Some(NOW_MS - 240_000);
         v1::QueueStats {
             consumers: 1,
-            ready: 17_950,
-            leased: 50,
+            counters: holding(17_950, 50),
             credit: 50,
             oldest_due_ms,
             ..Default::default()
@@ -383,11 +390,11 @@ mod tests {
 
     #[test]
     fn consumers_with_spare_credit_or_that_have_just_attached_are_not_called_stuck() {
-        let one_long_job = v1::QueueStats { consumers: 3, ready: 0, leased: 1, ..behind() };
+        let one_long_job = v1::QueueStats { consumers: 3, counters: holding(0, 1), ..behind() };
         assert_eq!(condition(&one_long_job, [0; 4]), Condition::HoldsOldMessage);
         assert_eq!(condition(&one_long_job, [95, 95, 0, 0]), Condition::HoldsOldMessage);
 
-        let unserved = v1::QueueStats { leased: 0, ..behind() };
+        let unserved = v1::QueueStats { counters: holding(17_950, 0), ..behind() };
         assert_eq!(condition(&unserved, [0; 4]), Condition::Unserved);
 
         let activity = Some(v1::QueueActivity { last_progress_ms: NOW_MS - 5_000, ..Default::default() });
@@ -414,8 +421,9 @@ mod tests {
 
     #[test]
     fn retry_loop_is_failing_whether_its_messages_are_delayed_or_leased() {
-        let delayed = v1::QueueStats { ready: 0, leased: 0, delayed: 3, oldest_due_ms: None, ..behind() };
-        let leased = v1::QueueStats { ready: 0, leased: 3, ..aged(9_000) };
+        let counters = Some(v1::QueueCounters { delayed: 3, ..Default::default() });
+        let delayed = v1::QueueStats { counters, oldest_due_ms: None, ..behind() };
+        let leased = v1::QueueStats { counters: holding(0, 3), ..aged(9_000) };
 
         assert_eq!(condition(&delayed, [0, 0, 3, 0]), Condition::Failing { retried: 3.0 });
         assert_eq!(condition(&leased, [0, 0, 3, 0]), Condition::Failing { retried: 3.0 });
@@ -425,7 +433,7 @@ mod tests {
     #[test]
     fn queue_that_acks_a_third_of_its_arrivals_does_not_keep_up() {
         let too_slow = Condition::TooSlow { acked: 30.0, routed: 90.0 };
-        let prefetched = v1::QueueStats { ready: 0, leased: 900, ..aged(10_000) };
+        let prefetched = v1::QueueStats { counters: holding(0, 900), ..aged(10_000) };
 
         assert_eq!(condition(&aged(10_000), [90, 30, 0, 0]), too_slow);
         assert_eq!(condition(&prefetched, [90, 30, 0, 0]), too_slow);
@@ -434,7 +442,7 @@ mod tests {
 
     #[test]
     fn bursts_noise_and_long_jobs_are_not_called_too_slow() {
-        let one_long_job = v1::QueueStats { ready: 0, leased: 1, ..aged(30_000) };
+        let one_long_job = v1::QueueStats { counters: holding(0, 1), ..aged(30_000) };
 
         assert_eq!(condition(&aged(1_000), [900, 30, 0, 0]), Condition::KeepsUp);
         assert_eq!(condition(&aged(10_000), [90, 88, 0, 0]), Condition::KeepsUp);
@@ -499,8 +507,9 @@ mod tests {
 
     #[test]
     fn purpose_explains_a_queue_unless_it_is_behind_or_loses_messages() {
+        let counters = Some(v1::QueueCounters { routed: 1, ..behind().counters() });
         let due =
-            with_purpose(v1::QueuePurpose::Delay, v1::QueueStats { consumers: 0, routed: 1, ..behind() });
+            with_purpose(v1::QueuePurpose::Delay, v1::QueueStats { consumers: 0, counters, ..behind() });
         let delay = v1::QueueStats { oldest_due_ms: None, ..due.clone() };
         assert_eq!(condition(&due, [0; 4]), Condition::NoConsumer);
         assert_eq!(condition(&delay, [9, 0, 0, 0]), Condition::Delays);

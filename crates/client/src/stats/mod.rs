@@ -11,4 +11,4 @@ mod vhost;
 pub use backlog::{Backlog, Condition};
 pub use history::{Counter, History, Key, Rates, Series};
 pub use sample::ClusterSample;
-pub use vhost::{VhostSample, stats_of};
+pub use vhost::VhostSample;

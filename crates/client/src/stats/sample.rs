@@ -94,8 +94,8 @@ impl ClusterSample {
             });
             vhost.queues.truncate(queue_shares[index]);
             for stats in &vhost.queues {
-                let length = stats.ready + stats.leased + stats.delayed;
-                let values = [stats.routed, stats.acked, stats.redelivered, length];
+                let counts = stats.counters();
+                let values = [counts.routed, counts.acked, counts.redelivered, counts.unsettled()];
                 counters.push(Counters::new(Key::Queue(name, &stats.name), values));
             }
 
@@ -151,7 +151,7 @@ mod tests {
     fn queue(name: &str, ready: u64, oldest_due_ms: u64) -> v1::QueueStats {
         v1::QueueStats {
             name: name.to_owned(),
-            ready,
+            counters: Some(v1::QueueCounters { ready, ..Default::default() }),
             oldest_due_ms: Some(oldest_due_ms),
             ..Default::default()
         }

@@ -41,24 +41,3 @@ impl VhostSample {
         }
     }
 }
-
-/// Converts a queue from a list or a description to the form that samples use.
-pub fn stats_of(queue: &v1::Queue) -> v1::QueueStats {
-    let counters = queue.counters.unwrap_or_default();
-    v1::QueueStats {
-        name: queue.name.clone(),
-        consumers: queue.consumers,
-        routed: counters.routed,
-        acked: counters.acked,
-        redelivered: counters.redelivered,
-        ready: counters.ready,
-        leased: counters.leased,
-        delayed: counters.delayed,
-        dead: counters.dead,
-        oldest_due_ms: queue.oldest_due_ms,
-        health: queue.health,
-        activity: queue.activity.clone(),
-        credit: queue.credit,
-        pause: queue.pause.clone(),
-    }
-}

@@ -21,7 +21,7 @@ struct Tally {
 impl Tally {
     /// Reads the messages, because the ranges of a selection can have gaps where messages were retried or discarded.
     async fn of(visit: &Visit, selection: &Selection) -> Result<Self, Failure> {
-        let (queue, _) = queue_to_change(visit).await?;
+        let queue = queue_to_change(visit).await?;
 
         let ranges = &selection.ranges;
         let last = ranges.last().map_or(0, |range| range.last);
@@ -46,7 +46,7 @@ impl Tally {
         // The scan fails if the viewer lacks the permission to look at the messages.
         let is_upper_bound = !next_position.is_ok_and(|next| next.is_none_or(|next| next > last));
         if is_upper_bound {
-            let counters = queue.counters.unwrap_or_default();
+            let counters = queue.counters();
             let available =
                 if selection.is_queued { counters.ready + counters.delayed } else { counters.dead };
             count = available.min(ranges.iter().map(|range| range.last - range.first + 1).sum());

@@ -165,9 +165,8 @@ fn require_typed_name(visit: &Visit) -> Result<(), Failure> {
 }
 
 /// Fetches the queue for a dialog. Fails if the viewer may not configure it, or if the virtual host has no leader.
-async fn queue_to_change(visit: &Visit) -> Result<(v1::Queue, v1::DescribeQueueResponse), Failure> {
+async fn queue_to_change(visit: &Visit) -> Result<v1::Queue, Failure> {
     visit.require(quorate_types::Permission::Configure, visit.name())?;
     visit.require_leader()?;
-    let mut details = visit.client.describe_queue(visit.name()).await?;
-    Ok((details.queue.take().unwrap_or_default(), details))
+    Ok(visit.client.describe_queue(visit.name()).await?)
 }

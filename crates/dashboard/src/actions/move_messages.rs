@@ -19,8 +19,8 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
     visit.require_leader()?;
 
     visit.client.preview_move(visit.name(), None).await?;
-    let queue = visit.client.describe_queue(visit.name()).await?.queue.unwrap_or_default();
-    let counters = queue.counters.unwrap_or_default();
+    let queue = visit.client.describe_queue(visit.name()).await?;
+    let counters = queue.counters();
     let staying = format!(
         "{}, {} and {}",
         counters.leased.counted_exactly("unacked message"),

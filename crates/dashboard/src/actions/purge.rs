@@ -20,9 +20,9 @@ enum Undo {
 }
 
 pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let (queue, details) = queue_to_change(visit).await?;
+    let queue = queue_to_change(visit).await?;
     let name = visit.name();
-    let counters = queue.counters.unwrap_or_default();
+    let counters = queue.counters();
     let count = counters.ready + counters.delayed;
     let leased = counters.leased;
 
@@ -48,12 +48,12 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .fact("Kept", format!("{held}{dead}every message that arrives from now on"))
         .dangerous(visit, "name of the queue", format!("Delete {}", count.counted_exactly("message")));
 
-    if !details.backfills.is_empty() {
+    if !queue.backfills.is_empty() {
         dialog = dialog
             .fact("Still to come", "It is still catching up with a topic, so more old messages will arrive.");
     }
     let age_ms = visit.now().0.saturating_sub(oldest_ms.unwrap_or(u64::MAX));
-    dialog = match undo(&bound_topics(visit, &details).await, age_ms) {
+    dialog = match undo(&bound_topics(visit, &queue).await, age_ms) {
         Undo::Impossible(why) => dialog.fact("Undo", format!("This cannot be undone: {why}.")),
         Undo::Possible(how) => {
             let how = how + &beyond_replay(visit).await;
@@ -86,9 +86,8 @@ pub(super) async fn purge(visit: &Visit) -> Result<Done, Failure> {
     let (name, mark) = (visit.name(), visit.params.get("mark"));
     let end = visit.params.number("before").ok_or(Failure::Unconfirmed)?;
 
-    let details = visit.client.describe_queue(name).await?;
-    let queue = details.queue.unwrap_or_default();
-    let counters = queue.counters.unwrap_or_default();
+    let queue = visit.client.describe_queue(name).await?;
+    let counters = queue.counters();
     let shown = |name| visit.params.number::<u64>(name).unwrap_or_default();
     let has_lost_holder = counters.leased < shown("held") && counters.redelivered > shown("returned");
     if has_lost_holder || waiting_before(&queue, end) > shown("counted") {
@@ -98,7 +97,7 @@ pub(super) async fn purge(visit: &Visit) -> Result<Done, Failure> {
     }
 
     // If the form is sent twice, the mark must stay in front of the messages that the first purge has deleted.
-    if !mark.is_empty() && !details.marks.iter().any(|set| set.name == mark) {
+    if !mark.is_empty() && !queue.marks.iter().any(|set| set.name == mark) {
         visit.client.mark_queue(name, mark).await?;
     }
     let count = visit.client.purge_queue_before(name, end).await?;
@@ -130,7 +129,7 @@ async fn beyond_replay(visit: &Visit) -> String {
 ///
 /// The result is a lower bound, because it assumes that all later messages are still ready or delayed.
 fn waiting_before(queue: &v1::Queue, end: u64) -> u64 {
-    let counters = queue.counters.unwrap_or_default();
+    let counters = queue.counters();
     let later = queue.next_position.saturating_sub(end);
 
     (counters.ready + counters.delayed).saturating_sub(later)
@@ -151,11 +150,8 @@ async fn oldest_waiting_ms(visit: &Visit) -> Option<u64> {
 
 /// The topics that a queue is bound to, each with its description. The description is `None` if the viewer may
 /// not see it, if the call fails, and after the first [`TOPICS_CHECKED_MAX`] topics.
-pub(super) async fn bound_topics(
-    visit: &Visit,
-    details: &v1::DescribeQueueResponse,
-) -> Vec<(String, Option<v1::Topic>)> {
-    let names: BTreeSet<String> = details.bindings.iter().map(|binding| binding.topic.clone()).collect();
+pub(super) async fn bound_topics(visit: &Visit, queue: &v1::Queue) -> Vec<(String, Option<v1::Topic>)> {
+    let names: BTreeSet<String> = queue.bindings.iter().map(|binding| binding.topic.clone()).collect();
     let describe = async |(index, name): (usize, String)| {
         let details =
             if index < TOPICS_CHECKED_MAX { visit.client.describe_topic(&name).await.ok() } else { None };
@@ -212,7 +208,8 @@ mod tests {
     fn returned_messages_count_as_waiting_and_new_ones_do_not() {
         let queue = |ready, next_position| {
             let counters = Some(v1::QueueCounters { ready, ..Default::default() });
-            v1::Queue { counters, next_position, ..Default::default() }
+            let stats = Some(v1::QueueStats { counters, ..Default::default() });
+            v1::Queue { stats, next_position, ..Default::default() }
         };
         // The dialog has shown no ready and 57 leased messages.
         assert_eq!(waiting_before(&queue(10, 67), 57), 0);

@@ -66,8 +66,8 @@ pub(super) async fn mark(visit: &Visit) -> Result<Done, Failure> {
 }
 
 pub(super) async fn delete_dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let (queue, _) = queue_to_change(visit).await?;
-    let counters = queue.counters.unwrap_or_default();
+    let queue = queue_to_change(visit).await?;
+    let counters = queue.counters();
     let unsettled =
         (counters.ready + counters.leased + counters.delayed).counted_exactly("unsettled message");
     let oldest = visit.oldest_from(queue.oldest_stored_ms);
@@ -77,7 +77,7 @@ pub(super) async fn delete_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     Ok(Dialog::of_queue(visit, "Delete")
         .asking(question, "It will never process them, and receives no more. Other queues keep their copies.")
         .fact("Deleted", format!("{unsettled}{}; {dead_letters}; its settings, bindings and marks", oldest))
-        .fact("Disconnected", u64::from(queue.consumers).counted_exactly("consumer"))
+        .fact("Disconnected", u64::from(queue.stats().consumers).counted_exactly("consumer"))
         .fact("Undo", "This cannot be undone.")
         .dangerous(visit, "name of the queue", "Delete the queue")
         .command(

@@ -19,7 +19,7 @@ fn position(visit: &Visit) -> String {
 }
 
 pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let (queue, details) = queue_to_change(visit).await?;
+    let queue = queue_to_change(visit).await?;
     if !queue.can_replay {
         return Err(Failure::invalid(
             "no topic of this queue retains messages, so a seek could only delete them",
@@ -34,12 +34,10 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
         Ok(SeekTo::Time(time)) => format!("{} UTC", visit.now().time(time.get())),
         Ok(SeekTo::Mark(mark)) => format!("the mark {}", shorten(&mark)),
         Err(error) => {
-            return Ok(ask_for_position(visit, &details, Some(error).filter(|_| !position.is_empty())));
+            return Ok(ask_for_position(visit, &queue, Some(error).filter(|_| !position.is_empty())));
         }
     };
-    let counters = queue.counters.unwrap_or_default();
-    let unsettled =
-        (counters.ready + counters.leased + counters.delayed).counted_exactly("unsettled message");
+    let unsettled = queue.counters().unsettled().counted_exactly("unsettled message");
     let oldest = visit.oldest_from(queue.oldest_stored_ms);
     let consequence = if position == "latest" {
         "It then receives only new messages."
@@ -56,7 +54,7 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .asking(format!("Move {} to {destination}?", shorten(name)), consequence)
         .fact("Removed", format!("{unsettled}{}, and any that arrive before you confirm", oldest))
         .fact("Deleted for good", lost);
-    for (topic, details) in bound_topics(visit, &details).await.iter().take(TOPICS_DESCRIBED_MAX) {
+    for (topic, details) in bound_topics(visit, &queue).await.iter().take(TOPICS_DESCRIBED_MAX) {
         let config = details.as_ref().map(v1::Topic::config);
         let retention =
             config.as_ref().map_or("has a retention that you may not see".to_owned(), describe_retention);
@@ -76,7 +74,7 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .command(visit.command("queue seek", name).argument(position).flag("yes", true)))
 }
 
-fn ask_for_position(visit: &Visit, details: &v1::DescribeQueueResponse, error: Option<String>) -> Dialog {
+fn ask_for_position(visit: &Visit, queue: &v1::Queue, error: Option<String>) -> Dialog {
     let mark = |mark: &v1::Mark| (format!("mark:{}", mark.name), format!("the mark {}", shorten(&mark.name)));
     let others = [
         ("time:", "a time"),
@@ -85,7 +83,7 @@ fn ask_for_position(visit: &Visit, details: &v1::DescribeQueueResponse, error: O
         ("latest", "the end"),
     ];
     let choices =
-        details.marks.iter().map(mark).chain(others.map(|(value, text)| (value.to_owned(), text.to_owned())));
+        queue.marks.iter().map(mark).chain(others.map(|(value, text)| (value.to_owned(), text.to_owned())));
     let hint = error.unwrap_or_else(|| "A time is in UTC, such as 2026-01-31 12:00:00.".to_owned());
     let mut dialog = Dialog::of_queue(visit, "Seek")
         .asking(

@@ -149,7 +149,7 @@ fn done(visit: &Visit, path: &str, command: &Command, deleted: v1::Deletion) -> 
 }
 
 pub(super) async fn queue_dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let declaration = queue_to_change(visit).await?.0.settings();
+    let declaration = queue_to_change(visit).await?.settings();
     let (name, dialog) = (visit.name(), Dialog::of_queue(visit, "Change settings"));
     let command = visit.command("queue configure", name);
     if let Ok(edits) = Edits::of_change(visit, Family::Queue)

@@ -124,7 +124,8 @@ mod tests {
     fn verdict(age_ms: u64, condition: Condition) -> String {
         let pause = Some(v1::Pause { user: "ops".to_owned(), at_ms: 50_520_000 });
         let health = Some(v1::QueueHealth { queued_dead_letters: 17_950, ..Default::default() });
-        let stats = v1::QueueStats { consumers: 3, ready: 17_950, health, pause, ..Default::default() };
+        let counters = Some(v1::QueueCounters { ready: 17_950, ..Default::default() });
+        let stats = v1::QueueStats { consumers: 3, counters, health, pause, ..Default::default() };
 
         Backlog { age_ms: Some(age_ms), condition, ..Backlog::at(stats, 0) }.verdict(Now(50_700_000))
     }

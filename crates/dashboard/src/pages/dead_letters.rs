@@ -15,7 +15,7 @@ use crate::view::{
 use crate::visit::{Failure, Search, Selection, Visit, scan};
 use askama::Template;
 use futures::future::try_join_all;
-use quorate_client::stats::{Backlog, stats_of};
+use quorate_client::stats::Backlog;
 use quorate_client::{Message, PeekOptions, PeekPage, PeekedMessage, PeekedState, v1};
 use quorate_types::Permission::{Configure, Consume};
 use std::cmp::Reverse;
@@ -97,14 +97,13 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     topics.topics.retain(|topic| topic.dead_letters > 0 && visit.name().is_empty());
     let sections = try_join_all(list.queues.iter().map(|queue| sections(visit, queue))).await?;
 
-    let of_queues =
-        list.queues.iter().map(|found| (Backlog::dead_letters(&stats_of(found)), found.name.as_str()));
+    let of_queues = list.queues.iter().map(|found| (Backlog::dead_letters(found.stats()), found.name()));
     let counts: Vec<_> = of_queues
         .chain(topics.topics.iter().map(|topic| (topic.dead_letters, topic.name.as_str())))
         .collect();
-    let names = list.queues.iter().map(|queue| queue.name.as_str());
-    let expiries = list.queues.iter().filter_map(|queue| queue.dead_letters?.oldest_expires_at_ms);
-    let mut stalls = list.queues.iter().filter_map(|queue| Some(queue.dead_letters?.stall()));
+    let names = list.queues.iter().map(v1::Queue::name);
+    let expiries = list.queues.iter().filter_map(|queue| queue.stats().dead_letters?.oldest_expires_at_ms);
+    let mut stalls = list.queues.iter().filter_map(|queue| Some(queue.stats().dead_letters?.stall()));
     let awaits_destination =
         stalls.any(|stall| matches!(stall, v1::StallKind::Full | v1::StallKind::Unrouted));
     let body = DeadLetters {
@@ -186,7 +185,7 @@ async fn sections(visit: &Visit, queue: &v1::Queue) -> Result<Vec<Section>, Fail
     let mut sections = Vec::new();
     for is_queued in [false, true] {
         let count = Selection::available(queue, is_queued);
-        sections.extend(Source { visit, name: &queue.name, is_queued, count }.sections(queue).await?);
+        sections.extend(Source { visit, name: queue.name(), is_queued, count }.sections(queue).await?);
     }
     Ok(sections)
 }

@@ -10,7 +10,7 @@ use crate::view::{
 };
 use crate::visit::{Failure, Search, Visit};
 use askama::Template;
-use quorate_client::stats::{Backlog, Condition, Counter, Key, stats_of};
+use quorate_client::stats::{Backlog, Condition, Counter, Key};
 use quorate_client::syntax::format_binding;
 use quorate_client::trace::format_cause;
 use quorate_client::{CallError, Reason, v1};
@@ -51,12 +51,12 @@ struct Consumer {
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     visit.require_leader()?;
-    let mut details = match visit.client.describe_queue(visit.name()).await {
-        Ok(details) => details,
+    let mut queue = match visit.client.describe_queue(visit.name()).await {
+        Ok(queue) => queue,
         Err(error) => return Err(explain_missing(visit, error).await),
     };
-    let queue = details.queue.take().unwrap_or_default();
-    let (backlog, config) = (visit.backlog(stats_of(&queue)), queue.config());
+    let backlog = visit.backlog(queue.stats().clone());
+    let config = queue.config();
     let (connections, messages, links) =
         tokio::join!(connections(visit, &queue), Messages::load(visit, &queue), links(visit));
     let stopped_link = stopped_link(&backlog, &links);
@@ -81,10 +81,10 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let verdict = Verdict::new(question, name.clone() + &answer, route.text(evidence));
 
     let series = |counter| visit.sample.history.rate_series(Key::Queue(&visit.vhost, visit.name()), counter);
-    let mut facts = facts(visit, &queue, &details);
+    let mut facts = facts(visit, &queue);
     facts.extend(links.iter().take(LISTED_MAX).map(|one| link::consumer_fact(visit, one)));
-    details.consumers.sort_by_key(|consumer| Reverse(consumer.outstanding == u64::from(consumer.credit)));
-    let consumers = details.consumers.iter().take(LISTED_MAX);
+    queue.consumers.sort_by_key(|consumer| Reverse(consumer.outstanding == u64::from(consumer.credit)));
+    let consumers = queue.consumers.iter().take(LISTED_MAX);
     let body = Queue {
         visit,
         remedies: match stopped_link {
@@ -99,7 +99,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         ),
         consumers: consumers.map(|attached| Consumer::new(visit, attached, &connections, &backlog)).collect(),
         length: length_figure(visit, &backlog),
-        consumers_total: queue.consumers.into(),
+        consumers_total: queue.stats().consumers.into(),
         changes: changes(visit, &backlog, queue.can_replay),
         name,
         backlog,
@@ -145,19 +145,19 @@ fn message_buttons(visit: &Visit, queue: &v1::Queue) -> Vec<Button> {
     }
 
     let mut buttons =
-        vec![Button::link("Publish a message", visit.link_to("/actions/publish-to-queue", &queue.name))];
-    if visit.may(Consume, &queue.name) {
-        buttons.push(Button::link("Move messages", visit.link_to("/actions/move", &queue.name)));
+        vec![Button::link("Publish a message", visit.link_to("/actions/publish-to-queue", queue.name()))];
+    if visit.may(Consume, queue.name()) {
+        buttons.push(Button::link("Move messages", visit.link_to("/actions/move", queue.name())));
     }
     buttons
 }
 
 /// The connections of the queue's consumers. The page is useful without them, so a failure is ignored.
 async fn connections(visit: &Visit, queue: &v1::Queue) -> Vec<v1::ClientConnection> {
-    if queue.consumers == 0 {
+    if queue.stats().consumers == 0 {
         return Vec::new();
     }
-    let request = v1::ListConnectionsRequest { queue: queue.name.clone(), ..Default::default() };
+    let request = v1::ListConnectionsRequest { queue: queue.name().to_owned(), ..Default::default() };
     visit.client.list_connections(request).await.map(|list| list.connections).unwrap_or_default()
 }
 
@@ -209,7 +209,8 @@ impl Consumer {
 
 /// The buttons that change the queue, each with its explanation.
 fn changes(visit: &Visit, backlog: &Backlog, can_replay: bool) -> Vec<(Button, String)> {
-    let waiting = (backlog.stats.ready + backlog.stats.delayed).counted("waiting message");
+    let counters = backlog.stats.counters();
+    let waiting = (counters.ready + counters.delayed).counted("waiting message");
     let changes = [
         match backlog.stats.pause {
             None => ("Pause", "/actions/pause", "Consumers receive no messages until you resume.".to_owned()),
@@ -230,12 +231,12 @@ fn changes(visit: &Visit, backlog: &Backlog, can_replay: bool) -> Vec<(Button, S
     changes.into_iter().filter(is_useful).filter_map(offer).collect()
 }
 
-fn facts(visit: &Visit, queue: &v1::Queue, details: &v1::DescribeQueueResponse) -> Vec<Fact> {
-    let (config, counters) = (queue.config(), queue.counters.unwrap_or_default());
+fn facts(visit: &Visit, queue: &v1::Queue) -> Vec<Fact> {
+    let (config, counters) = (queue.config(), queue.counters());
 
     let mut facts = vec![Fact::new("Type", queue.type_name())];
-    facts.extend(details.bindings.iter().take(LISTED_MAX).map(|binding| binding_fact(visit, binding)));
-    match details.bindings.len() {
+    facts.extend(queue.bindings.iter().take(LISTED_MAX).map(|binding| binding_fact(visit, binding)));
+    match queue.bindings.len() {
         0 if !config.queue_type.is_internal() => {
             facts.push(
                 Fact::new("Binding", "only the default exchange")
@@ -263,14 +264,19 @@ fn facts(visit: &Visit, queue: &v1::Queue, details: &v1::DescribeQueueResponse) 
         Fact::new("Routed so far", counters.routed.grouped()).note(outcomes.join(", ")),
     ]);
     facts.extend(
-        queue.activity.iter().flat_map(|activity| &activity.losses).map(|loss| loss_fact(visit, loss)),
+        queue
+            .stats()
+            .activity
+            .iter()
+            .flat_map(|activity| &activity.losses)
+            .map(|loss| loss_fact(visit, loss)),
     );
-    facts.extend(details.owner.map(|v1::QueueOwner { node, connection }| {
+    facts.extend(queue.owner.map(|v1::QueueOwner { node, connection }| {
         Fact::new("Deleted", format!("when its owner, connection {connection} of node {node}, closes"))
     }));
     facts.extend(Fact::settings(&queue.settings(), Family::Queue, &queue.policies));
     facts.extend(
-        details
+        queue
             .marks
             .iter()
             .map(|mark| Fact::new("Mark", mark.name.clone()).note(visit.now().time(mark.at_ms))),

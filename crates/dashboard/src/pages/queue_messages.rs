@@ -31,7 +31,7 @@ pub(super) struct Row {
 
 impl Messages {
     pub(super) async fn load(visit: &Visit, queue: &v1::Queue) -> Result<Self, Failure> {
-        visit.require(Consume, &queue.name)?;
+        visit.require(Consume, queue.name())?;
 
         let options = PeekOptions {
             position: visit.params.number("position").unwrap_or_default(),

@@ -6,7 +6,7 @@ use crate::diagnosis::{Explain, describe_retention};
 use crate::view::{Button, Count, Level, Pager, Sentence, Url, Verdict};
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_client::stats::{Backlog, Condition, Counter, Key, stats_of};
+use quorate_client::stats::{Backlog, Condition, Counter, Key};
 use quorate_client::syntax::format_binding;
 use quorate_client::v1::{self, QueueOrder, QueueState};
 use quorate_topology::{is_reserved, stream_name};
@@ -96,7 +96,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         Order::ByRate(counter) => list_by_rate(visit, request, counter).await?,
     };
 
-    let names = list.queues.iter().map(|queue| queue.name.as_str());
+    let names = list.queues.iter().map(v1::Queue::name);
     let pager = is_by_name.then(|| Pager::new(visit.url.clone(), names, (list.skipped, list.total), "queue"));
     let more = (!is_by_name && list.has_more).then(|| more_button(visit, list.total, is_extended));
 
@@ -186,7 +186,7 @@ async fn list_by_rate(
     if !names.is_empty() {
         let request = v1::ListQueuesRequest { names: names.clone(), ..Default::default() };
         list = visit.client.list_queues(request).await?;
-        list.queues.sort_by_cached_key(|queue| names.iter().position(|name| *name == queue.name));
+        list.queues.sort_by_cached_key(|queue| names.iter().position(|name| name == queue.name()));
     }
     Ok(v1::ListQueuesResponse { total: ranked.len() as u64, has_more: ranked.len() > names.len(), ..list })
 }
@@ -229,9 +229,9 @@ fn verdict(visit: &Visit, is_empty: bool) -> Verdict {
 
 impl Row {
     fn new(visit: &Visit, queue: &v1::Queue) -> Self {
-        let backlog = visit.backlog(stats_of(queue));
+        let backlog = visit.backlog(queue.stats().clone());
         let mut bindings: Vec<String> = queue
-            .first_bindings
+            .bindings
             .iter()
             .map(|binding| {
                 // The arguments only repeat the condition.
@@ -264,9 +264,9 @@ impl Row {
 
     /// The states of the unsettled messages, such as "50 unacked, 23,890 ready".
     fn breakdown(&self) -> String {
-        let stats = &self.backlog.stats;
-        let parts =
-            [(stats.leased, "unacked"), (stats.ready, "ready"), (stats.delayed, "delayed")].into_iter();
+        let counters = self.backlog.stats.counters();
+        let parts = [(counters.leased, "unacked"), (counters.ready, "ready"), (counters.delayed, "delayed")]
+            .into_iter();
         let parts = parts
             .filter(|(count, _)| *count > 0)
             .map(|(count, state)| format!("{} {state}", count.grouped()));
@@ -274,7 +274,7 @@ impl Row {
     }
 
     fn leased_percent(&self) -> u64 {
-        self.backlog.stats.leased.saturating_mul(100).div_ceil(self.backlog.unsettled().max(1))
+        self.backlog.stats.counters().leased.saturating_mul(100).div_ceil(self.backlog.unsettled().max(1))
     }
 }
 

@@ -9,7 +9,8 @@ use quorate_types::Permission::Configure;
 
 /// The figures that support the verdict of a queue: the unacked messages, the waiting ones, and the oldest.
 pub(super) fn evidence(backlog: &Backlog, now: Now) -> String {
-    let v1::QueueStats { ready, leased, delayed, consumers, oldest_due_ms, .. } = backlog.stats;
+    let v1::QueueCounters { ready, leased, delayed, .. } = backlog.stats.counters();
+    let v1::QueueStats { consumers, oldest_due_ms, .. } = backlog.stats;
     if backlog.condition == Condition::Delays {
         let next = backlog.stats.health.and_then(|health| health.next_release_ms);
         let next = next.map(|at| format!(" The next leaves at {}.", now.time(at))).unwrap_or_default();
@@ -228,7 +229,7 @@ mod tests {
         let now_ms = 50_700_000;
         let stats = v1::QueueStats {
             consumers: 1,
-            leased: 5,
+            counters: Some(v1::QueueCounters { leased: 5, ..Default::default() }),
             credit: 5,
             oldest_due_ms: Some(now_ms - 200_000),
             activity: Some(v1::QueueActivity { last_progress_ms: now_ms - 88_000, ..Default::default() }),

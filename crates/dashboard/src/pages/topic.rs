@@ -209,7 +209,7 @@ fn arrows(
         url: visit.link_to(path, target),
     };
     let queues = details.bindings.iter().map(|binding| {
-        let queue = bound.iter().find(|queue| queue.name == binding.queue);
+        let queue = bound.iter().find(|queue| queue.name() == binding.queue);
         let queue_type = queue.map(|queue| format!("{} ", queue.type_name())).unwrap_or_default();
         let kind = format!("{queue_type}queue{}", visit.pause_mark(&visit.vhost, &binding.queue));
         arrow(format_binding(binding), &binding.queue, &kind, "/queue")

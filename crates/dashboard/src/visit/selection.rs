@@ -68,7 +68,7 @@ impl Selection {
 
     /// The number of dead letters that a queue keeps, or that are queued in it.
     pub(crate) fn available(queue: &v1::Queue, is_queued: bool) -> u64 {
-        let health = queue.health.unwrap_or_default();
+        let health = queue.stats().health.unwrap_or_default();
 
         if is_queued { health.queued_dead_letters } else { health.kept_dead_letters }
     }

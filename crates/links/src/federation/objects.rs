@@ -80,7 +80,7 @@ impl FederatedObject {
         let declaration = vhost.queue_declaration(name.as_str())?;
         let upstreams = declaration.policies.upstreams()?;
 
-        let lifetime = &vhost.queue_state(name.as_str())?.config.lifetime;
+        let lifetime = &vhost.config_of_queue(name.as_str())?.lifetime;
         if lifetime.owner.is_some() || lifetime.delete_when_unused || declaration.queue_type().is_mqtt() {
             return None;
         }

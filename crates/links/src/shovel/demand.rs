@@ -30,11 +30,11 @@ impl Demand {
         let now = term.now();
 
         let demand = term.read(|vhost| {
-            let state = vhost.queue_state(queue)?;
-            let limit = state.config.backlog;
+            let config = vhost.config_of_queue(queue)?;
+            let limit = config.backlog;
             let by_size = limit.bytes_max.map(|max| max / traffic.message_bytes.max(1) as u64);
             let in_time = traffic
-                .taken_in_time(state.config.ttl)
+                .taken_in_time(config.ttl)
                 .map(|count| count + vhost.free_credit_of(queue, prefetch.into(), now));
             let capacity = [limit.messages_max, by_size, in_time]
                 .into_iter()
@@ -45,8 +45,8 @@ impl Demand {
             Some(Self {
                 has_workers: vhost.has_demand(queue, now),
                 capacity: capacity.try_into().ok()?,
-                room: capacity.saturating_sub(state.ready).try_into().ok()?,
-                expires: state.config.lifetime.expires_after.is_some(),
+                room: capacity.saturating_sub(vhost.ready_count(queue)?).try_into().ok()?,
+                expires: config.lifetime.expires_after.is_some(),
             })
         });
         demand.flatten().unwrap_or_default()

@@ -93,8 +93,8 @@ async fn keep_queues(shovel: &Shovel, context: &LinkContext) -> Infallible {
                 continue;
             };
             let expiry = context.term.read(|vhost| {
-                let state = vhost.queue_state(queue)?;
-                Some((state.config.lifetime.expires_after?, state.ready > 0 && state.consumers == 0))
+                let expires_after = vhost.config_of_queue(queue)?.lifetime.expires_after?;
+                Some((expires_after, vhost.ready_count(queue)? > 0 && vhost.consumer_count(queue)? == 0))
             });
             let Some((expires_after, is_at_risk)) = expiry.flatten() else { continue };
 

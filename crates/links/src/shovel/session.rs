@@ -257,7 +257,7 @@ impl Runner<'_> {
     fn record_progress(&mut self, batch: &[Held]) {
         if let Some(queue) = self.shovel.destination.queue().filter(|_| self.shovel.source.on_demand)
             && let Some(acked) =
-                self.context.term.read(|vhost| Some(vhost.queue_state(queue)?.acked)).flatten()
+                self.context.term.read(|vhost| Some(vhost.queue_stats(queue)?.counters.acked)).flatten()
         {
             self.traffic.record_progress(batch, acked);
         }

@@ -104,13 +104,14 @@ impl Source {
         vhost.check_consume(queue)?;
 
         vhost.read(|vhost| {
-            let state = vhost.queue_state(queue.as_str()).ok_or_else(|| OpError::QueueNotFound(queue.clone()))?;
-            if state.config.lifetime.delete_when_unused {
+            let config =
+                vhost.config_of_queue(queue.as_str()).ok_or_else(|| OpError::QueueNotFound(queue.clone()))?;
+            if config.lifetime.delete_when_unused {
                 return Err(Refusal::invalid(format_args!(
                     "queue {queue} is deleted when unused, so a failover would delete its messages: use another queue"
                 )));
             }
-            Ok(Self { kind: state.config.kind, is_empty: state.ready == 0 })
+            Ok(Self { kind: config.kind, is_empty: vhost.ready_count(queue.as_str()) == Some(0) })
         })?
     }
 }

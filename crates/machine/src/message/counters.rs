@@ -35,10 +35,15 @@ pub struct MessageCounters {
 }
 
 impl MessageCounters {
+    /// Number of ready, leased and delayed messages.
+    pub fn unsettled(&self) -> u64 {
+        self.ready + self.leased + self.delayed
+    }
+
     /// RabbitMQ's figure `messages`, for a queue with this many dead letters that await their move. The other dead letters are no
     /// work for a consumer, and would keep an autoscaler from reaching zero.
     pub fn messages(&self, unmoved: u64) -> u64 {
-        self.ready + self.leased + self.delayed + unmoved
+        self.unsettled() + unmoved
     }
 
     /// Whether the counts of all states add up to `routed`.

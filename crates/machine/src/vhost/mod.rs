@@ -64,10 +64,9 @@ pub(crate) use mqtt::RetainedMessage;
 #[cfg(test)]
 pub(crate) use mqtt::StoredWill;
 pub use query::peek::{PeekPage, PeekStates, PeekedRun, PeekedState, TraceRoute};
-pub use query::queue_state::{QueueProgress, QueueState};
+pub use query::queue_stats::QueueStats;
 pub use query::size::{QueueBytes, QueueLength};
-pub use query::stats::{QueueStats, TopicStats, VhostStats};
-pub use query::summary::QueueSummary;
+pub use query::stats::{TopicStats, VhostStats};
 pub use query::view::{
     BackfillView, BindingView, BlockSlice, ConsumerView, MarkView, QueueView, TopicBindingView, TopicView,
 };

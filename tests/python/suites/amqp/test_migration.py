@@ -104,7 +104,7 @@ def test_migration_under_traffic_loses_no_message(cluster):
         publish_once(old, ledger, later=3)
         publisher.stop()
         command.wait_for("blocked")
-        assert json.loads(cluster.run("queue describe later -p shop"))["queue"]["counters"]["ready"] == 0, (
+        assert json.loads(cluster.run("queue describe later -p shop"))["stats"]["counters"]["ready"] == 0, (
             "the command has moved delayed messages, whose delay then starts again"
         )
 

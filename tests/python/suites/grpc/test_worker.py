@@ -102,7 +102,7 @@ def publish(cluster, jobs, via=None):
 
 
 def check_acked(cluster, count, via=None):
-    acked = json.loads(cluster.run("queue describe workers", via))["queue"]["counters"]["acked"]
+    acked = json.loads(cluster.run("queue describe workers", via))["stats"]["counters"]["acked"]
     assert acked == count, f"{acked} of {count} jobs were acked"
 
 

@@ -50,7 +50,7 @@ class Api:
         return self.post(f"queues/{self.name}/settle", json.dumps(body), node=node)
 
     def check_counters(self, queue=None, **expected):
-        counters = json.loads(self.cluster.run(f"queue describe {queue or self.name}"))["queue"]["counters"]
+        counters = json.loads(self.cluster.run(f"queue describe {queue or self.name}"))["stats"]["counters"]
         assert {name: counters[name] for name in expected} == expected, f"expected {expected}, but the counters are {counters}"
 
     def wait_for_counters(self, queue=None, **expected):

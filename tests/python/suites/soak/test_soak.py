@@ -220,7 +220,7 @@ def check_settled(cluster):
     queues = [("/", name) for name in QUEUES]
 
     for vhost, name in [*queues, (ARCHIVE, SHOVEL)]:
-        counters = json.loads(cluster.run(f"queue describe {name} --vhost {vhost}"))["queue"]["counters"]
+        counters = json.loads(cluster.run(f"queue describe {name} --vhost {vhost}"))["stats"]["counters"]
         backlog = counters["ready"] + counters["leased"] + counters["delayed"]
         assert not backlog, f"the queue {name} in {vhost} still has {backlog} messages"
 

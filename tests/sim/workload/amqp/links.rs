@@ -188,7 +188,7 @@ async fn resume_all(client: &Client) {
 }
 
 async fn counters(client: &Client, queue: &str) -> Option<v1::QueueCounters> {
-    client.describe_queue(queue).await.ok()?.queue?.counters
+    client.describe_queue(queue).await.ok()?.stats?.counters
 }
 
 /// Compares the ends of the chain, if it is drained.

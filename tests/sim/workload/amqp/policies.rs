@@ -23,7 +23,7 @@ pub(super) async fn run(shared: Rc<Shared>, mut rng: Rng) {
         let request = v1::ImportDefinitionsRequest { file, allow_deletion: true, ..Default::default() };
         if client.import_definitions(request).await.is_ok()
             && let Ok(description) = client.describe_queue(DELAY).await
-            && description.queue.is_some_and(|queue| !queue.policies.is_empty())
+            && !description.policies.is_empty()
         {
             reached("AMQP policy applied to a queue");
         }

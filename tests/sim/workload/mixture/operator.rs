@@ -162,11 +162,11 @@ impl Mixture {
             return Some(0);
         }
 
-        let queue = described.ok()?.queue?;
-        let counters = queue.counters?;
+        let queue = described.ok()?;
+        let counters = queue.counters();
 
         // The device has replaced an expired session with one that has no subscription.
-        if name == SESSION && queue.first_bindings.is_empty() {
+        if name == SESSION && queue.bindings.is_empty() {
             self.record(name, |queue| queue.is_gone = true);
         }
         if counters.ready + counters.leased + counters.delayed + counters.dead == 0 {
@@ -174,8 +174,8 @@ impl Mixture {
         }
 
         // A dead letter that awaits its move has no expiry time, and must leave by itself.
-        self.announce(format!("has not drained {name}: {counters:?}, {:?}", queue.dead_letters));
-        if queue.dead_letters?.oldest_expires_at_ms.is_some() {
+        self.announce(format!("has not drained {name}: {counters:?}, {:?}", queue.stats().dead_letters));
+        if queue.stats().dead_letters?.oldest_expires_at_ms.is_some() {
             self.client.redrive(name, &[]).await.ok();
         }
         None

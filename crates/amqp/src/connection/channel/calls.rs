@@ -7,7 +7,6 @@ use crate::codec::method::{
 use crate::codec::{Method, MethodId};
 use crate::exception::{Exception, ReplyCode};
 use crate::request::{Call, QueueStatus, Reply, Request};
-use quorate_machine::QueueProgress;
 use quorate_types::QueueName;
 
 /// A call whose reply is awaited.
@@ -130,8 +129,7 @@ impl Channel {
             (Continuation::Get { queue, no_ack }, Reply::Pulled(pulled)) => {
                 self.finish_get(queue, no_ack, pulled, context)?
             }
-            (Continuation::InspectProgress, Reply::Progress { origin, progress }) => {
-                let QueueProgress { lowest_unsettled, waiting } = progress;
+            (Continuation::InspectProgress, Reply::Progress { origin, lowest_unsettled, waiting }) => {
                 context.send(self.number, LinkInspectOk { origin: &origin, lowest_unsettled, waiting });
             }
             (Continuation::Close, Reply::Done) => self.finish_closing(context),

@@ -5,13 +5,13 @@ use super::reports::{call_peer, role};
 use crate::admin::millis;
 use crate::admin::node_status::NodeStatus;
 use crate::admin::stopped_links::StoppedLinks;
-use crate::admin::topology::convert::{activity_to_proto, health_to_proto, pause_to_proto};
+use crate::admin::topology::convert::queue_stats_to_proto;
 use crate::observe::sessions::is_mqtt_session;
 use crate::observe::stats::{GroupStats, REPORTED_MAX};
 use futures::future::join_all;
 use prost::Message as _;
-use quorate_machine::{QueueStats, QueueSummary, TopicStats, VhostState};
-use quorate_types::{GroupId, Millis, Refusal, fair_shares};
+use quorate_machine::{QueueStats, TopicStats, VhostState};
+use quorate_types::{GroupId, Millis, QueueName, Refusal, fair_shares};
 use quorate_wire::{peer, v1};
 use std::cmp::Reverse;
 
@@ -72,27 +72,28 @@ fn add_leader_stats(status: &NodeStatus, groups: &mut [v1::GroupStats], limit: u
     let queue_shares = fair_shares(led.iter().map(|group| demand(group.queues_total)), limit);
 
     for (index, group) in led.into_iter().enumerate() {
-        let (of_topics, topics, mut summaries) = read_vhost(status, group.group, |state| {
+        let (topics, survey) = read_vhost(status, group.group, |state| {
             let of_topics = v1::GroupTotals {
                 published: state.published(),
                 dead_letters: state.dead_letters_in_topics(),
                 ..Default::default()
             };
-            (of_topics, state.oldest_topic_stats(topic_shares[index]), state.queue_summaries(now))
+            let survey = Survey::new(of_topics, state.all_queue_stats(), now);
+            (state.oldest_topic_stats(topic_shares[index]), survey)
         });
         group.topics = topics.iter().map(topic_to_proto).collect();
-        group.totals = Some(totals(of_topics, &summaries, now));
+        group.totals = Some(survey.totals);
 
-        summaries.retain(|summary| !is_mqtt_session(summary.name.as_str()));
-        keep_furthest_behind(&mut summaries, queue_shares[index], now);
-        let rows: Vec<QueueStats> = read_vhost(status, group.group, |state| {
-            summaries.iter().filter_map(|summary| state.queue_stats(&summary.name)).collect()
+        let names = survey.furthest_behind(queue_shares[index]);
+        group.queues = read_vhost(status, group.group, |state| {
+            let describe =
+                |name| Some(queue_stats_to_proto(&state.queue_stats(name)?, state.queue_activity(name)?));
+            names.iter().map(QueueName::as_str).filter_map(describe).collect()
         });
-        group.queues = rows.iter().map(queue_to_proto).collect();
 
         let stopped = StoppedLinks::new(status.gateway.links().reports_of(GroupId::new(group.group)));
         for queue in &mut group.queues {
-            stopped.mark(&queue.name, queue.consumers, queue.health.as_mut());
+            stopped.mark(queue);
         }
     }
 }
@@ -103,40 +104,62 @@ fn read_vhost<R: Default>(status: &NodeStatus, group: u64, read: impl FnOnce(&Vh
     replica.and_then(|replica| replica.read(|machine| machine.vhost().map(read))).unwrap_or_default()
 }
 
-/// Adds the queues to the totals of the topics.
-fn totals(mut totals: v1::GroupTotals, summaries: &[QueueSummary], now: Millis) -> v1::GroupTotals {
-    for summary in summaries {
-        totals.delivered += summary.delivered;
-        if is_mqtt_session(summary.name.as_str()) {
-            continue;
-        }
-
-        totals.waiting += summary.waiting;
-        totals.dead_letters += summary.dead_letters;
-        totals.behind += u64::from(summary.is_behind(now));
-    }
-    totals
-}
-
-/// Keeps the `limit` queues with the lowest [`rank`], in that order.
-fn keep_furthest_behind(summaries: &mut Vec<QueueSummary>, limit: usize, now: Millis) {
-    if summaries.len() > limit {
-        summaries.select_nth_unstable_by(limit, |a, b| rank(a, now).cmp(&rank(b, now)));
-        summaries.truncate(limit);
-    }
-
-    summaries.sort_unstable_by(|a, b| rank(a, now).cmp(&rank(b, now)));
+/// The result of one pass over all queues of a group.
+#[derive(Default)]
+struct Survey {
+    totals: v1::GroupTotals,
+    ranks: Vec<Rank>,
 }
 
 /// A sort key that is lowest for the queue that most needs an operator's attention.
-fn rank(summary: &QueueSummary, now: Millis) -> impl Ord {
-    let amounts = (summary.dead_letters, summary.unsettled(), summary.routed);
-    (
-        !(summary.is_behind(now) || summary.has_recent_drop),
-        summary.behind_key(),
-        Reverse(amounts),
-        &summary.name,
-    )
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_calm: bool,
+    behind_key: Millis,
+    amounts: Reverse<[u64; 3]>,
+    name: QueueName,
+}
+
+impl Survey {
+    /// Ranks the queues, and adds them to the totals of the topics.
+    fn new(mut totals: v1::GroupTotals, queues: impl Iterator<Item = QueueStats>, now: Millis) -> Self {
+        let mut ranks = Vec::new();
+
+        for queue in queues {
+            totals.delivered += queue.counters.delivered;
+            if is_mqtt_session(queue.name.as_str()) {
+                continue;
+            }
+
+            totals.waiting += queue.waiting();
+            totals.dead_letters += queue.health.dead_letters();
+            totals.behind += u64::from(queue.is_behind(now));
+
+            ranks.push(Rank {
+                is_calm: !queue.is_behind(now) && !queue.has_recent_drop(now),
+                behind_key: queue.behind_key(now),
+                amounts: Reverse([
+                    queue.health.dead_letters(),
+                    queue.counters.unsettled(),
+                    queue.counters.routed,
+                ]),
+                name: queue.name,
+            });
+        }
+
+        Self { totals, ranks }
+    }
+
+    /// The `limit` queues with the lowest rank, in that order.
+    fn furthest_behind(mut self, limit: usize) -> Vec<QueueName> {
+        if self.ranks.len() > limit {
+            self.ranks.select_nth_unstable(limit);
+            self.ranks.truncate(limit);
+        }
+        self.ranks.sort_unstable();
+
+        self.ranks.into_iter().map(|rank| rank.name).collect()
+    }
 }
 
 fn group_to_proto(group: &GroupStats) -> v1::GroupStats {
@@ -169,78 +192,47 @@ fn topic_to_proto(topic: &TopicStats) -> v1::TopicStats {
     }
 }
 
-fn queue_to_proto(queue: &QueueStats) -> v1::QueueStats {
-    let counters = &queue.counters;
-    v1::QueueStats {
-        name: queue.name.to_string(),
-        consumers: u32::try_from(queue.consumers).unwrap_or(u32::MAX),
-        routed: counters.routed,
-        acked: counters.acked,
-        redelivered: counters.redelivered,
-        ready: counters.ready,
-        leased: counters.leased,
-        delayed: counters.delayed,
-        dead: counters.dead,
-        oldest_due_ms: queue.oldest_due.map(Millis::get),
-        health: Some(health_to_proto(&queue.health)),
-        activity: Some(activity_to_proto(&queue.activity, queue.health.purpose)),
-        credit: queue.credit,
-        pause: queue.pause.as_ref().map(pause_to_proto),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// Queues in the order of their rank.
-    fn summaries() -> Vec<QueueSummary> {
-        let idle = |name: &str| QueueSummary {
-            name: quorate_wire::queue(name).unwrap(),
-            routed: 0,
-            delivered: 1,
-            unleased: 0,
-            leased: 0,
-            dead: 0,
-            oldest_due: None,
-            waiting: 0,
-            dead_letters: 0,
-            has_consumers: true,
-            is_paused: false,
-            has_recent_drop: false,
-        };
-        let due = |ms| Some(Millis::new(ms));
-        vec![
-            QueueSummary { leased: 1, oldest_due: due(1_000), ..idle("stuck") },
-            QueueSummary {
-                unleased: 2,
-                waiting: 2,
-                dead_letters: 1,
-                oldest_due: due(99_000),
-                ..idle("recent")
-            },
-            QueueSummary { unleased: 4, dead_letters: 4, ..idle("failed") },
-            QueueSummary { unleased: 8, waiting: 8, ..idle("scheduled") },
-            QueueSummary { routed: 9, ..idle("used") },
-            idle("a"),
-            idle("b"),
-        ]
+    fn queues() -> Vec<QueueStats> {
+        let names = ["stuck", "recent", "failed", "scheduled", "used", "a", "b"];
+        let mut queues = names.map(|name| QueueStats::new(name.parse().unwrap()));
+        for queue in &mut queues {
+            queue.counters.delivered = 1;
+        }
+
+        let [stuck, recent, failed, scheduled, used, ..] = &mut queues;
+        stuck.counters.leased = 1;
+        stuck.oldest_due = Some(Millis::new(1_000));
+        recent.counters.ready = 2;
+        recent.health.kept_dead_letters = 1;
+        recent.oldest_due = Some(Millis::new(99_000));
+        failed.counters.ready = 4;
+        failed.health.queued_dead_letters = 4;
+        scheduled.counters.delayed = 8;
+        used.counters.routed = 9;
+
+        queues.into()
     }
 
     #[test]
     fn queues_furthest_behind_are_kept() {
-        let expected = summaries();
+        let expected: Vec<_> = queues().into_iter().map(|queue| queue.name).collect();
         for limit in 1..=expected.len() {
-            let mut kept: Vec<_> = summaries().into_iter().rev().collect();
-            keep_furthest_behind(&mut kept, limit, Millis::default());
-            assert_eq!(kept, expected[..limit]);
+            let survey =
+                Survey::new(v1::GroupTotals::default(), queues().into_iter().rev(), Millis::default());
+            assert_eq!(survey.furthest_behind(limit), expected[..limit]);
         }
     }
 
     #[test]
     fn totals_cover_all_queues() {
+        let survey = Survey::new(v1::GroupTotals::default(), queues().into_iter(), Millis::new(100_000));
         let expected =
             v1::GroupTotals { published: 0, delivered: 7, waiting: 10, dead_letters: 5, behind: 1 };
-        assert_eq!(totals(v1::GroupTotals::default(), &summaries(), Millis::new(100_000)), expected);
+        assert_eq!(survey.totals, expected);
     }
 }

@@ -7,7 +7,7 @@ use crate::observe::sessions::is_mqtt_session;
 use bytes::Bytes;
 use quorate_machine::{
     BackfillView, BindingView, ConsumerView, MarkView, NodeSession, Pause, ProducerView, QueueActivity,
-    QueueHealth, QueuePurpose, QueueView, TopicBindingView, TopicView,
+    QueueHealth, QueuePurpose, QueueStats, QueueView, TopicBindingView, TopicView,
 };
 use quorate_topology::{Declaration, Owner};
 use quorate_types::message::{Header, HeaderValue};
@@ -16,8 +16,8 @@ use quorate_types::{
 };
 use quorate_wire::v1;
 
-/// Length of `Queue.first_bindings`: enough for a row of a list to show where messages come from.
-const FIRST_BINDINGS_MAX: usize = 4;
+/// The bindings of a queue in a listing: enough for its row to show where messages come from.
+const LISTED_BINDINGS_MAX: usize = 4;
 
 pub(crate) fn producer_to_proto(cluster: ClusterId, group: GroupId, producer: &ProducerView) -> v1::Producer {
     v1::Producer {
@@ -140,14 +140,13 @@ pub(crate) fn topic_details(
     }
 }
 
-/// Describes a queue and its bindings, consumers and marks.
+/// Adds to [`queue_to_proto`] what a listing omits: all bindings, the consumers, the backfills and the marks.
 pub(crate) fn queue_details(
     group: GroupId,
     view: &QueueView,
-    declaration: &Declaration,
     consumers: &[ConsumerView],
     owner: Option<v1::QueueOwner>,
-) -> v1::DescribeQueueResponse {
+) -> v1::Queue {
     let consumer = |consumer: &ConsumerView| v1::AttachedConsumer {
         consumer: consumer.consumer.to_string(),
         node: consumer.node.get(),
@@ -169,14 +168,13 @@ pub(crate) fn queue_details(
             .map(|(topic, offset)| v1::MarkedTopic { topic: topic.to_string(), offset: *offset });
         v1::Mark { name: mark.name.to_string(), at_ms: mark.at.get(), topics: topics.collect() }
     };
-    v1::DescribeQueueResponse {
+    v1::Queue {
         owner,
-        queue: Some(queue_to_proto(group, view, declaration)),
         bindings: sorted_bindings(view).map(binding_to_proto).collect(),
         consumers: consumers.iter().map(consumer).collect(),
         backfills: view.backfills.iter().map(backfill).collect(),
         marks: view.marks.iter().map(mark).collect(),
-        ..Default::default()
+        ..queue_to_proto(group, view)
     }
 }
 
@@ -193,14 +191,14 @@ pub(crate) fn owner_to_proto(owner: Owner, sessions: &[NodeSession]) -> Option<v
     Some(v1::QueueOwner { node: session.node.get(), connection: owner.connection })
 }
 
-pub(crate) fn pause_to_proto(pause: &Pause) -> v1::Pause {
+fn pause_to_proto(pause: &Pause) -> v1::Pause {
     v1::Pause {
         user: pause.user.as_ref().map(ToString::to_string).unwrap_or_default(),
         at_ms: pause.at.get(),
     }
 }
 
-pub(crate) fn health_to_proto(health: &QueueHealth) -> v1::QueueHealth {
+fn health_to_proto(health: &QueueHealth) -> v1::QueueHealth {
     let purpose = match health.purpose {
         QueuePurpose::Work => v1::QueuePurpose::Unspecified,
         QueuePurpose::DeadLetters => v1::QueuePurpose::DeadLetters,
@@ -222,7 +220,7 @@ pub(crate) fn health_to_proto(health: &QueueHealth) -> v1::QueueHealth {
     }
 }
 
-pub(crate) fn activity_to_proto(activity: &QueueActivity, purpose: QueuePurpose) -> v1::QueueActivity {
+fn activity_to_proto(activity: &QueueActivity, purpose: QueuePurpose) -> v1::QueueActivity {
     let intervals = activity.intervals.iter().map(|(start, counts)| v1::ActivityInterval {
         start_ms: start.get(),
         routed: counts.routed,
@@ -252,12 +250,31 @@ pub(crate) fn activity_to_proto(activity: &QueueActivity, purpose: QueuePurpose)
     }
 }
 
-pub(crate) fn queue_to_proto(group: GroupId, view: &QueueView, declaration: &Declaration) -> v1::Queue {
-    let counters = &view.counters;
+/// Describes a queue as a listing shows it.
+pub(crate) fn queue_to_proto(group: GroupId, view: &QueueView) -> v1::Queue {
     v1::Queue {
-        name: view.name.to_string(),
-        declaration: Some(declaration.into()),
-        consumers: view.consumers,
+        stats: Some(queue_stats_to_proto(&view.stats, &view.activity)),
+        declaration: Some((&view.declaration).into()),
+        policies: view.declaration.policies.names(),
+        group: group.get(),
+        oldest_unsettled: view.oldest_unsettled,
+        oldest_stored_ms: view.oldest_stored.map(Millis::get),
+        next_position: view.next_position,
+        next_dead_letter: view.next_dead_letter,
+        can_replay: view.can_replay,
+        bindings: sorted_bindings(view).take(LISTED_BINDINGS_MAX).map(binding_to_proto).collect(),
+        ..v1::Queue::default()
+    }
+}
+
+pub(crate) fn queue_stats_to_proto(stats: &QueueStats, activity: &QueueActivity) -> v1::QueueStats {
+    let QueueStats { counters, dead_letters, .. } = stats;
+
+    v1::QueueStats {
+        name: stats.name.to_string(),
+        consumers: stats.consumers,
+        credit: stats.credit,
+        pause: stats.pause.as_ref().map(pause_to_proto),
         counters: Some(v1::QueueCounters {
             routed: counters.routed,
             ready: counters.ready,
@@ -271,25 +288,15 @@ pub(crate) fn queue_to_proto(group: GroupId, view: &QueueView, declaration: &Dec
             redelivered: counters.redelivered,
             dead: counters.dead,
         }),
-        oldest_unsettled: view.oldest_unsettled,
-        oldest_stored_ms: view.oldest_stored.map(Millis::get),
-        oldest_due_ms: view.oldest_due.map(Millis::get),
-        pause: view.pause.as_ref().map(pause_to_proto),
-        health: Some(health_to_proto(&view.health)),
-        activity: Some(activity_to_proto(&view.activity, view.health.purpose)),
-        policies: declaration.policies.names(),
-        can_replay: view.can_replay,
-        credit: view.credit,
-        next_position: view.next_position,
-        next_dead_letter: view.next_dead_letter,
-        first_bindings: sorted_bindings(view).take(FIRST_BINDINGS_MAX).map(binding_to_proto).collect(),
-        backlog_bytes: view.backlog_bytes,
+        backlog_bytes: stats.backlog_bytes,
+        oldest_due_ms: stats.oldest_due.map(Millis::get),
+        health: Some(health_to_proto(&stats.health)),
         dead_letters: Some(v1::DeadLetterStats {
-            bytes: view.dead_letters.bytes,
-            oldest_expires_at_ms: view.dead_letters.next_expiry.map(Millis::get),
-            full: view.dead_letters.is_full,
-            stall: view.dead_letters.stall.as_ref().map_or(0, |stall| stall_to_proto(&view.name, stall).kind),
+            bytes: dead_letters.bytes,
+            oldest_expires_at_ms: dead_letters.next_expiry.map(Millis::get),
+            full: dead_letters.is_full,
+            stall: dead_letters.stall.as_ref().map_or(0, |stall| stall_to_proto(&stats.name, stall).kind),
         }),
-        group: group.get(),
+        activity: Some(activity_to_proto(activity, stats.health.purpose)),
     }
 }

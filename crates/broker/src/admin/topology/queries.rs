@@ -34,14 +34,14 @@ pub(crate) async fn fetch_queue(
     gateway: &Gateway,
     request: &v1::DescribeQueueRequest,
     caller: Caller,
-) -> Result<v1::DescribeQueueResponse, Refusal> {
+) -> Result<v1::Queue, Refusal> {
     let name = wire::queue(&request.queue)?;
     let mut response = fetch_named(gateway, &request.vhost, Kind::QueueDetails, name.as_str()).await?;
-    let mut details = response.queue_details.pop().ok_or(OpError::QueueNotFound(name))?;
+    let mut queue = response.queues.pop().ok_or(OpError::QueueNotFound(name))?;
 
-    mark_queues(gateway, &request.vhost, details.queue.as_mut_slice()).await;
+    mark_queues(gateway, &request.vhost, std::slice::from_mut(&mut queue)).await;
 
-    as_seen_by(details, &caller, &request.vhost)
+    as_seen_by(queue, &caller, &request.vhost)
 }
 
 pub(crate) async fn fetch_producers(

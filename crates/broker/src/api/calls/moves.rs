@@ -5,10 +5,10 @@
 
 use super::{Admin, VirtualHost};
 use crate::admin::links::{self, Secrets};
-use crate::admin::topology::listing::catalog::{Catalog, Names, QueueEntry};
+use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::auth::Requirement::{self, AllRoutingKeys, Impersonate, OnAllNames, OnName};
 use crate::auth::vhost_or_default;
-use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, OpError, VhostOp};
+use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, OpError, QueueView, VhostOp};
 use quorate_topology::{QueueKind, QueueType, Route, stream_topic};
 use quorate_types::Permission::{Administer, Consume, Publish};
 use quorate_types::{DEFAULT_EXCHANGE, QueueName, Refusal, TopicName};
@@ -72,7 +72,7 @@ pub(super) async fn start(
 
     let catalog = read_ends(admin, &host, &source, target.as_ref()).await?;
     let queue = check_source(&catalog, &source)?;
-    let ready = queue.counters.ready;
+    let ready = queue.stats.counters.ready;
     target.as_ref().map(|target| target.check(&catalog)).transpose()?;
     if let Some(Target::Topic(topic)) = &target {
         check_return(admin, &host, (&source, queue), topic).await?;
@@ -161,9 +161,9 @@ async fn read_ends(
     admin.catalog(host, topics, Names::of(queues.into_iter().map(QueueName::as_str))).await
 }
 
-fn check_source<'a>(catalog: &'a Catalog, name: &QueueName) -> Result<&'a QueueEntry, Refusal> {
+fn check_source<'a>(catalog: &'a Catalog, name: &QueueName) -> Result<&'a QueueView, Refusal> {
     let has_one_consumer =
-        |queue: &QueueEntry| matches!(queue.config.kind, QueueKind::Exclusive | QueueKind::Failover);
+        |queue: &QueueView| matches!(queue.config.kind, QueueKind::Exclusive | QueueKind::Failover);
 
     let problem = match catalog.queues.get(name) {
         None if is_stream(catalog, name) => {
@@ -172,8 +172,10 @@ fn check_source<'a>(catalog: &'a Catalog, name: &QueueName) -> Result<&'a QueueE
         None => return Err(OpError::QueueNotFound(name.clone()).into()),
         Some(queue) if queue.config.queue_type.is_internal() => "it belongs to the broker",
         Some(queue) if queue.config.lifetime.owner.is_some() => "it is exclusive to another connection",
-        Some(queue) if queue.is_paused => "it is paused: resume it first",
-        Some(queue) if queue.has_exclusive_consumer || (has_one_consumer(queue) && queue.consumers > 0) => {
+        Some(queue) if queue.stats.pause.is_some() => "it is paused: resume it first",
+        Some(queue)
+            if queue.has_exclusive_consumer || (has_one_consumer(queue) && queue.stats.consumers > 0) =>
+        {
             "it delivers only to its active consumer: stop its consumers first"
         }
         Some(queue) => return Ok(queue),
@@ -185,7 +187,7 @@ fn check_source<'a>(catalog: &'a Catalog, name: &QueueName) -> Result<&'a QueueE
 async fn check_return(
     admin: &Admin,
     host: &VirtualHost,
-    (name, queue): (&QueueName, &QueueEntry),
+    (name, queue): (&QueueName, &QueueView),
     topic: &TopicName,
 ) -> Result<(), Refusal> {
     if queue.config.priority_max == 0 && queue.config.queue_type != QueueType::Quorum {

@@ -73,7 +73,7 @@ calls! {
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
-    describe_queue(v1::DescribeQueueRequest) -> v1::DescribeQueueResponse {
+    describe_queue(v1::DescribeQueueRequest) -> v1::Queue {
         needs: [AnyOnName(&request.vhost, &request.queue)],
         audit: None,
         handler: queries::fetch_queue(admin.gateway(), request, admin.caller()),

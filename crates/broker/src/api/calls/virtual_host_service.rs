@@ -135,9 +135,9 @@ fn count_contents(catalog: &Catalog) -> v1::DeleteVhostResponse {
 
     // A stream's reader shares its messages with the stream.
     for (_, queue) in catalog.queues.iter().filter(|(name, _)| !is_stream_reader(name.as_str())) {
-        let counters = &queue.counters;
+        let counters = &queue.stats.counters;
         contents.queues += u64::from(!queue.config.queue_type.is_internal());
-        contents.messages += counters.ready + counters.leased + counters.delayed + counters.dead;
+        contents.messages += counters.unsettled() + counters.dead;
     }
 
     for (name, topic) in &catalog.topics {

@@ -122,7 +122,7 @@ impl LocalGroup {
 
     /// See [`crate::VhostClient::queue_origin`].
     pub(crate) fn queue_origin(&self, cluster: ClusterId, queue: &str) -> Option<[u8; 16]> {
-        let id = self.group.read(|machine| Some(machine.vhost()?.queue_state(queue)?.id))?;
+        let id = self.group.read(|machine| machine.vhost()?.id_of_queue(queue))?;
         let hash = digest(&SHA256, format!("{cluster} {} {}", self.group.id(), id.get()).as_bytes());
 
         hash.as_ref().first_chunk().copied()

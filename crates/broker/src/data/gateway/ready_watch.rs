@@ -77,7 +77,7 @@ impl ReadyWatch {
 /// Wakes one waiter for each ready message, because each woken waiter writes to the log.
 fn wake(awaited: Vec<Awaited>, replica: &Group) {
     let ready: Vec<Option<u64>> = replica.read(|machine| {
-        awaited.iter().map(|queue| Some(machine.vhost()?.queue_state(queue.name.as_str())?.ready)).collect()
+        awaited.iter().map(|queue| machine.vhost()?.ready_count(queue.name.as_str())).collect()
     });
 
     for (queue, ready) in awaited.into_iter().zip(ready) {

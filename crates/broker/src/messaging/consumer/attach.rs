@@ -88,7 +88,7 @@ impl VhostClient {
     /// Refuses a queue that is exclusive to another connection.
     pub(super) async fn check_owner(&self, name: &QueueName) -> Result<(), Refusal> {
         let owner_in =
-            |vhost: &VhostState| vhost.queue_state(name.as_str()).map(|state| state.config.lifetime.owner);
+            |vhost: &VhostState| vhost.config_of_queue(name.as_str()).map(|config| config.lifetime.owner);
         let is_open = |owner: Option<Owner>| owner.is_none() || owner == self.owner();
         if self.read(owner_in)?.is_some_and(is_open) {
             return Ok(());

@@ -171,16 +171,19 @@ impl Supply {
                 "{queue} is a stream, and a pull keeps no position in it: consume it over AMQP or gRPC instead"
             )));
         }
-        let state = vhost.queue_state(queue.as_str()).ok_or_else(|| OpError::QueueNotFound(queue.clone()))?;
+        let config =
+            vhost.config_of_queue(queue.as_str()).ok_or_else(|| OpError::QueueNotFound(queue.clone()))?;
 
         // Two pulls would hold messages at the same time, which breaks the order that such a queue promises.
-        if state.config.kind.has_single_active_consumer() {
+        if config.kind.has_single_active_consumer() {
             let text = format!(
                 "queue {queue} allows only one active consumer: consume it over AMQP or gRPC instead"
             );
             return Err(Refusal::new(Reason::QueueExclusive, text));
         }
-        Ok(Self { ready: state.ready, expires_after: state.config.lifetime.expires_after })
+
+        let ready = vhost.ready_count(queue.as_str()).unwrap_or(0);
+        Ok(Self { ready, expires_after: config.lifetime.expires_after })
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests of the metrics page, and that it matches docs/reference/metrics.md.
 
 use super::*;
-use crate::observe::queue_report::{QueueReport, QueueSelection};
+use crate::observe::queue_selection::{QueueSelection, SelectedQueues};
 use crate::observe::stats::GroupStats;
 use quorate_consensus::{GroupStatus, Leadership, Members, Role};
 use quorate_machine::{DeadLettersView, MessageCounters, QueueStats, TopicStats, VhostStats};
@@ -32,7 +32,7 @@ fn full() -> NodeStats {
         backlog_bytes: Some(10),
         oldest_due: Some(Millis::new(5_000)),
         health: quorate_machine::QueueHealth::default(),
-        activity: quorate_machine::QueueActivity::default(),
+        last_drop: None,
         credit: 10,
         pause: None,
         dead_letters: DeadLettersView { next_expiry: Some(Millis::new(9_000)), ..DeadLettersView::default() },
@@ -67,7 +67,7 @@ fn full() -> NodeStats {
         pending_operations: 2,
         memory_bytes: 4_096,
         stats,
-        queues: QueueReport { named: vec![queue], ..QueueReport::default() },
+        queues: SelectedQueues { named: vec![queue], ..SelectedQueues::default() },
     };
     NodeStats {
         cluster: "c".to_owned(),

@@ -2,7 +2,7 @@
 
 use super::groups;
 use super::page::{Label, Page};
-use crate::observe::queue_report::AlertValues;
+use crate::observe::queue_selection::AlertValues;
 use crate::observe::stats::GroupStats;
 use quorate_machine::{Cause, Removals};
 use quorate_machine::{MessageCounters, QueueStats, TopicStats};
@@ -76,7 +76,7 @@ fn queues(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     let help = "Deliveries of the queue that ended with a nack or without a settlement, causing a redelivery";
     page.counters("quorate_queue_redelivered", help, each(|s| Some(s.counters.redelivered)))?;
     let help = "Consumers attached to the queue, on any node";
-    page.gauges("quorate_queue_consumers", help, each(|s| Some(s.consumers as u64)))?;
+    page.gauges("quorate_queue_consumers", help, each(|s| Some(s.consumers.into())))?;
     let help = "Bytes of unsettled messages in the queue; reported only if it has a byte limit";
     page.gauges("quorate_queue_backlog_bytes", help, each(|s| s.backlog_bytes))?;
     let help = "Bytes of the dead letters in the queue";

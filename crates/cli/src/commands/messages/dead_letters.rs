@@ -233,7 +233,7 @@ pub(super) fn dead_letter_cause(dead_letter: &PeekedMessage) -> Option<(String, 
 
 /// Whether a queue holds the dead letters of other queues, and keeps none of its own. The commands then work on those.
 pub(super) async fn has_only_queued_dead_letters(client: &Client, queue: &str) -> Result<bool, Failure> {
-    let health = client.describe_queue(queue).await?.queue.and_then(|queue| queue.health).unwrap_or_default();
+    let health = client.describe_queue(queue).await?.stats().health.unwrap_or_default();
 
     Ok(health.kept_dead_letters == 0 && health.queued_dead_letters > 0)
 }

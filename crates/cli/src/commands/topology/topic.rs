@@ -234,7 +234,7 @@ async fn paused_queues(client: &Client) -> Vec<String> {
     let list = tokio::time::timeout(PAUSED_LIST_TIMEOUT, client.list_queues(request)).await;
     let Ok(Ok(list)) = list else { return Vec::new() };
 
-    list.queues.into_iter().map(|queue| queue.name).collect()
+    list.queues.iter().map(|queue| queue.name().to_owned()).collect()
 }
 
 pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {

@@ -117,7 +117,7 @@ fn without_a_setting_or_a_request_every_cause_keeps_the_messages_and_is_reported
             vhost.schedule_queue(QUEUE);
 
             assert_eq!((ctx.forbidden_cause, ctx.removals.forbidden), (Some(cause), 1), "{removed:?}");
-            assert_eq!([vhost.topics[&TOPIC].messages(), vhost.queues()[0].counters.dead], [2, 2]);
+            assert_eq!([vhost.topics[&TOPIC].messages(), vhost.queues()[0].stats.counters.dead], [2, 2]);
             assert_eq!(vhost.stalls().next().unwrap().1, Stall::Withheld);
         }
     }

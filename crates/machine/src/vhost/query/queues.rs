@@ -1,12 +1,9 @@
 //! Queries on queues and their messages.
 
 use crate::op_error::{Invalid, OpError};
-use crate::vhost::Backlog;
-use crate::vhost::{
-    PeekPage, PeekStates, Queue, QueueBytes, QueueProgress, QueueState, QueueView, VhostState,
-};
+use crate::vhost::{Backlog, ObjectId, PeekPage, PeekStates, Queue, QueueBytes, QueueView, VhostState};
 use quorate_topology::QueueConfig;
-use quorate_types::{ConsumerId, Limits, Millis, QueueId, QueueName};
+use quorate_types::{Limits, QueueId, QueueName};
 use std::ops::Bound::{Excluded, Unbounded};
 
 impl VhostState {
@@ -33,16 +30,29 @@ impl VhostState {
         later.filter(|(_, one)| !one.is_deleting()).map(|(id, one)| (*id, one.name()))
     }
 
-    /// Looks up a queue by name. Unlike [`Self::queue`], this allocates nothing and visits no bindings.
-    pub fn queue_state(&self, name: &str) -> Option<QueueState<'_>> {
-        self.find_queue(name).map(Queue::state)
+    /// The ID of a queue.
+    pub fn id_of_queue(&self, name: &str) -> Option<QueueId> {
+        self.find_queue(name).map(Queue::id)
     }
 
-    /// The progress of a queue, as one of its consumers sees it.
-    pub fn queue_progress(&self, name: &str, consumer: Option<ConsumerId>) -> Option<QueueProgress> {
-        let held = consumer.map_or(0, |consumer| self.outstanding_of(consumer));
+    /// The settings of a queue. Unlike [`Self::queue`], this allocates nothing and visits no bindings.
+    pub fn config_of_queue(&self, name: &str) -> Option<&QueueConfig> {
+        self.find_queue(name).map(Queue::config)
+    }
 
-        self.find_queue(name).map(|queue| queue.progress(held))
+    /// Number of a queue's ready messages that no unfinished purge covers.
+    pub fn ready_count(&self, name: &str) -> Option<u64> {
+        self.find_queue(name).map(Queue::ready_after_purge)
+    }
+
+    /// Number of a queue's attached consumers that are not passive.
+    pub fn consumer_count(&self, name: &str) -> Option<usize> {
+        self.find_queue(name).map(Queue::consumer_count)
+    }
+
+    /// The position below which a queue delivers no message again.
+    pub fn lowest_unsettled(&self, name: &str) -> Option<u64> {
+        self.find_queue(name).map(Queue::lowest_unsettled)
     }
 
     /// The settings of a queue, even if it was deleted and only its dead letters remain.
@@ -58,11 +68,6 @@ impl VhostState {
     /// Whether a key-ordered queue has ready messages for which its key window has no room.
     pub fn is_key_window_full(&self, name: &str, limits: &Limits) -> bool {
         self.find_queue(name).is_some_and(|queue| queue.is_key_window_full(limits))
-    }
-
-    /// See [`crate::QueueView::oldest_stored`].
-    pub fn oldest_stored(&self, name: &str) -> Option<Millis> {
-        self.find_queue(name)?.oldest_stored(&self.topics)
     }
 
     /// The size of a queue. Examines at most `blocks_max` blocks for each state, and assumes that the remaining messages have
@@ -97,11 +102,8 @@ impl VhostState {
     }
 
     fn view_queue(&self, queue: &Queue) -> QueueView {
-        queue.view(
-            self.health_of(queue),
-            queue.view_dead_letters(&self.queues),
-            &self.topics,
-            &self.consumers,
-        )
+        let declaration = self.declarations.get(ObjectId::Queue(queue.id()));
+
+        queue.view(self.stats_of(queue), declaration, &self.topics, &self.consumers)
     }
 }

@@ -2,11 +2,8 @@
 //! bounded.
 
 use crate::message::cause::Removals;
-use crate::message::counters::MessageCounters;
-use crate::vhost::{
-    DeadLettersView, Pause, Queue, QueueActivity, QueueHealth, QueueLength, QueueSummary, Topic, VhostState,
-};
-use quorate_types::{Millis, QueueName, TopicName};
+use crate::vhost::{Queue, QueueActivity, QueueLength, QueueStats, Topic, VhostState};
+use quorate_types::{QueueName, TopicName};
 
 /// Point-in-time statistics of a virtual host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,31 +47,6 @@ pub struct TopicStats {
     pub message_ids: u64,
 }
 
-/// Statistics of a queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QueueStats {
-    /// The queue's name.
-    pub name: QueueName,
-    /// Number of attached consumers.
-    pub consumers: usize,
-    /// Message counts by state and outcome.
-    pub counters: MessageCounters,
-    /// Bytes of all unsettled messages, if the backlog has a byte limit.
-    pub backlog_bytes: Option<u64>,
-    /// See [`crate::QueueView::oldest_due`].
-    pub oldest_due: Option<Millis>,
-    /// The purpose of the queue, and its failed messages.
-    pub health: QueueHealth,
-    /// The events of the last minute.
-    pub activity: QueueActivity,
-    /// Number of messages that the consumers can hold together. Consumers on standby do not count.
-    pub credit: u64,
-    /// Set while deliveries are paused.
-    pub pause: Option<Pause>,
-    /// The dead letters retained in the queue.
-    pub dead_letters: DeadLettersView,
-}
-
 impl VhostState {
     /// Returns the virtual host's statistics, with details for at most `topics_max` topics.
     pub fn stats(&self, topics_max: usize) -> VhostStats {
@@ -111,25 +83,20 @@ impl VhostState {
     }
 
     /// Statistics of one queue.
-    pub fn queue_stats(&self, name: &QueueName) -> Option<QueueStats> {
-        self.find_queue(name.as_str()).map(|queue| self.stats_of(queue))
+    pub fn queue_stats(&self, name: &str) -> Option<QueueStats> {
+        self.find_queue(name).map(|queue| self.stats_of(queue))
     }
 
-    /// Summaries of all queues, in order of creation.
-    pub fn queue_summaries(&self, now: Millis) -> Vec<QueueSummary> {
-        let mut summaries = Vec::with_capacity(self.queue_names.len());
-        summaries.extend(self.live_queues().map(|queue| self.summarize(queue, now)));
-        summaries
+    /// The events of a queue in the last minute.
+    pub fn queue_activity(&self, name: &str) -> Option<&QueueActivity> {
+        self.find_queue(name).map(Queue::activity)
     }
 
-    /// The summary of one queue.
-    pub fn queue_summary(&self, name: &str, now: Millis) -> Option<QueueSummary> {
-        self.find_queue(name).map(|queue| self.summarize(queue, now))
-    }
+    /// The lengths of all queues except the internal ones, in order of creation.
+    pub fn queue_lengths(&self, needs_ages: bool) -> impl Iterator<Item = (&QueueName, QueueLength)> {
+        let declared = self.live_queues().filter(|queue| !queue.config().queue_type.is_internal());
 
-    /// The counts of all queues except the internal ones, in order of creation.
-    pub fn queue_lengths(&self) -> impl Iterator<Item = QueueLength<'_>> {
-        self.live_queues().filter(|queue| !queue.config().queue_type.is_internal()).map(Queue::length)
+        declared.map(move |queue| (queue.name(), queue.length(needs_ages, &self.topics)))
     }
 
     /// Number of queues that were ever created, including internal ones.
@@ -142,16 +109,12 @@ impl VhostState {
         self.last_queue_id.saturating_sub(self.queue_names.len() as u64)
     }
 
-    fn stats_of(&self, queue: &Queue) -> QueueStats {
+    pub(super) fn stats_of(&self, queue: &Queue) -> QueueStats {
         queue.stats(
             self.health_of(queue),
             queue.view_dead_letters(&self.queues),
             &self.topics,
             &self.consumers,
         )
-    }
-
-    fn summarize(&self, queue: &Queue, now: Millis) -> QueueSummary {
-        queue.summary(self.health_of(queue), now, &self.topics, &self.consumers)
     }
 }

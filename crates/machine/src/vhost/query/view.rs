@@ -1,11 +1,11 @@
 //! The point-in-time views of topics, queues and consumers that queries return.
 
-use crate::message::counters::MessageCounters;
 use crate::message::provenance::Provenance;
 use crate::op::ConsumerMode;
-use crate::vhost::{DeadLettersView, Pause, QueueActivity, QueueHealth, UnroutedKey};
-use quorate_topology::{QueueConfig, TopicConfig};
+use crate::vhost::{QueueActivity, QueueStats, UnroutedKey};
+use quorate_topology::{Declaration, QueueConfig, TopicConfig};
 use quorate_types::{ConsumerId, MarkName, Millis, NodeId, QueueId, QueueName, Selector, TopicId, TopicName};
+use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
 /// A binding from a topic to a queue.
@@ -85,57 +85,45 @@ pub struct BackfillView {
     pub is_paused: bool,
 }
 
-/// A point-in-time view of a queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The full description of a queue at one point in time.
+///
+/// Its serialized form omits the lists, so that its size does not grow with the bindings or the events of the queue.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueView {
+    /// The name, the counters and the health of the queue.
+    pub stats: QueueStats,
     /// The queue's ID.
     pub id: QueueId,
-    /// The queue's name.
-    pub name: QueueName,
-    /// The queue's settings.
+    /// The settings and the policies.
+    pub declaration: Declaration,
+    /// The behaviour that follows from the declaration.
     pub config: QueueConfig,
-    /// Set while deliveries are paused.
-    pub pause: Option<Pause>,
-    /// Number of attached consumers that are not passive.
-    pub consumers: u32,
     /// The active consumer, if the queue's kind has one: the highest-ranked consumer, or the previously active
     /// one while that is attached and still holds messages.
     pub active: Option<ConsumerId>,
-    /// Message counts by state and outcome.
-    pub counters: MessageCounters,
-    /// Bytes of all unsettled messages, if the backlog has a byte limit.
-    pub backlog_bytes: Option<u64>,
+    /// Whether the only consumer keeps others out.
+    pub has_exclusive_consumer: bool,
     /// Position of the oldest message that is not settled.
     pub oldest_unsettled: Option<u64>,
     /// Log time at which the oldest unsettled message was stored.
     pub oldest_stored: Option<Millis>,
-    /// Log time at which the oldest ready or leased message became due: when it was stored, reached its scheduled time, or
-    /// was redriven. A retry does not reset it, and priorities do not affect it. `None` in a queue that delays messages
-    /// or holds only dead letters. For the reader of a stream, it is the time since which the reader has had no credit.
-    ///
-    /// Only the front of the queue is examined. A replayed message, or a message behind many scheduled messages, may be
-    /// older than this time. Among consecutive messages with different delays, the time can be too late by the longest
-    /// of the delays.
-    pub oldest_due: Option<Millis>,
-    /// The purpose of the queue, and its failed messages.
-    pub health: QueueHealth,
-    /// The events of the last minute.
-    pub activity: QueueActivity,
     /// Whether a bound topic retains settled messages, which a seek can deliver again.
     pub can_replay: bool,
-    /// Number of messages that the consumers can hold together. Consumers on standby do not count.
-    pub credit: u64,
     /// Position of the next message that is routed to the queue.
     pub next_position: u64,
     /// Number of the next dead letter.
     pub next_dead_letter: u64,
-    /// The dead letters retained in the queue.
-    pub dead_letters: DeadLettersView,
+    /// The events of the last minute.
+    #[serde(skip)]
+    pub activity: QueueActivity,
     /// The queue's bindings, ordered by topic ID and selector.
+    #[serde(skip)]
     pub bindings: Vec<BindingView>,
     /// Backfills that have not reached the end of their topic.
+    #[serde(skip)]
     pub backfills: Vec<BackfillView>,
     /// The queue's marks, ordered by name.
+    #[serde(skip)]
     pub marks: Vec<MarkView>,
 }
 

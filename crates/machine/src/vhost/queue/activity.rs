@@ -5,7 +5,7 @@ use crate::message::cause::Cause;
 use crate::rows::RowKey;
 use crate::vhost::{Queue, QueuePurpose};
 use quorate_topology::QueueType;
-use quorate_types::{ACTIVITY_INTERVAL, BEHIND_AFTER, Millis, RECENT_LOSS};
+use quorate_types::{ACTIVITY_INTERVAL, BEHIND_AFTER, Millis};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -80,11 +80,11 @@ impl EventCounts {
 }
 
 impl QueueActivity {
-    /// Whether a message was [dropped](Cause::is_drop) within [`RECENT_LOSS`].
-    pub fn has_recent_drop(&self, now: Millis) -> bool {
-        self.losses
-            .iter()
-            .any(|loss| loss.cause.is_drop() && !loss.is_dead_letter && now < loss.last_at.after(RECENT_LOSS))
+    /// See [`crate::QueueStats::last_drop`].
+    pub(super) fn last_drop(&self) -> Option<Millis> {
+        let drops = self.losses.iter().filter(|loss| loss.cause.is_drop() && !loss.is_dead_letter);
+
+        drops.map(|loss| loss.last_at).max()
     }
 
     fn record(&mut self, totals: EventCounts, now: Millis) {

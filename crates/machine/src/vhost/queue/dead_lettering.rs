@@ -15,12 +15,13 @@ use crate::vhost::{
 };
 use quorate_topology::{DeadLetterLimits, QueueType, WhenFull};
 use quorate_types::{Millis, TopicId};
+use serde::{Deserialize, Serialize};
 
 /// The steps of finding the size of a run, which takes two searches in packed pages.
 const STEPS_PER_RUN: u64 = 50;
 
 /// A point-in-time summary of a queue's dead letters. Their count is in [`crate::MessageCounters`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLettersView {
     /// The stored size of all dead letters.
     pub bytes: u64,

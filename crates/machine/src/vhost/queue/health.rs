@@ -6,12 +6,13 @@
 use crate::Death;
 use crate::vhost::{Queue, QueuePurpose, Topics};
 use quorate_types::Millis;
+use serde::{Deserialize, Serialize};
 
-/// The most blocks of a queue that are examined for dead letters. It bounds the cost of a summary.
+/// The most blocks of a queue that are examined for dead letters. It bounds the cost of its statistics.
 const BLOCKS_EXAMINED_MAX: usize = 16;
 
 /// The purpose of a queue and the numbers of its failed messages.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueHealth {
     /// The purpose of the queue.
     pub purpose: QueuePurpose,

@@ -7,10 +7,10 @@ use super::Queue;
 use quorate_types::Millis;
 use serde::{Deserialize, Serialize};
 
-/// The most runs, and the most destinations, that are examined for one queue. It bounds the cost of a summary.
+/// The most runs, and the most destinations, that are examined for one queue. It bounds the cost of its statistics.
 pub(crate) const EXAMINED_MAX: usize = 16;
 /// The purpose of a queue.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueuePurpose {
     /// Its messages wait for consumers.
     #[default]

@@ -162,7 +162,7 @@ impl Queue {
     }
 
     /// Number of ready messages that no unfinished purge covers.
-    pub(super) fn ready_after_purge(&self) -> u64 {
+    pub(crate) fn ready_after_purge(&self) -> u64 {
         if self.purge_below == 0 {
             return self.counters.ready;
         }

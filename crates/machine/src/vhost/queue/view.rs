@@ -1,22 +1,21 @@
-//! Describes one queue: its view, its statistics, its summary and its size.
+//! Describes one queue: its view, its statistics and its size.
 
 use super::packed_runs::BYTES;
 use crate::vhost::{
-    Consumers, DeadLettersView, Mark, MarkView, MarkedOffset, MoveState, Queue, QueueBytes, QueueHealth,
-    QueueLength, QueueProgress, QueuePurpose, QueueState, QueueStats, QueueSummary, QueueView, ReadyRun,
-    Topics,
+    Consumers, DeadLettersView, Mark, MarkView, MarkedOffset, MoveState, Queue, QueueActivity, QueueBytes,
+    QueueHealth, QueueLength, QueuePurpose, QueueStats, QueueView, ReadyRun, Topics,
 };
-use quorate_topology::LINK_QUEUE_PREFIX;
+use quorate_topology::{Declaration, LINK_QUEUE_PREFIX};
 use quorate_types::{MarkName, Millis};
 
-/// The most ready runs, and the most leases, that a search for the oldest message examines. It bounds the cost of a summary.
+/// The most ready runs, and the most leases, that a search for the oldest message examines. It bounds the cost of statistics.
 const RUNS_EXAMINED_MAX: usize = 8;
 
 impl Queue {
     pub(crate) fn view(
         &self,
-        health: QueueHealth,
-        dead_letters: DeadLettersView,
+        stats: QueueStats,
+        declaration: &Declaration,
         topics: &Topics,
         consumers: &Consumers,
     ) -> QueueView {
@@ -24,24 +23,18 @@ impl Queue {
         let bound = sources.clone().filter(|topic| topic.is_bound_to(self.id));
 
         QueueView {
+            stats,
             id: self.id,
-            name: self.name.clone(),
+            declaration: declaration.clone(),
             config: self.config.clone(),
-            pause: self.pause.clone(),
-            consumers: u32::try_from(self.consumers.len()).unwrap_or(u32::MAX),
             active: self.working_consumer(consumers),
-            counters: self.counters,
-            backlog_bytes: self.tracks_bytes().then_some(self.backlog_bytes()),
+            has_exclusive_consumer: self.has_exclusive_consumer(consumers),
             oldest_unsettled: self.first_run().map(|(position, _)| position),
             oldest_stored: self.oldest_stored(topics),
-            oldest_due: self.oldest_due(health.purpose, topics, consumers),
-            health,
-            activity: self.activity.clone(),
             can_replay: bound.clone().any(|topic| topic.has_retention() || topic.config().compacted),
-            credit: self.total_credit(consumers),
             next_position: self.next_position,
             next_dead_letter: self.dead_letters.next_number,
-            dead_letters,
+            activity: self.activity.clone(),
             bindings: bound.flat_map(|topic| topic.view_bindings(self)).collect(),
             backfills: sources.filter_map(|topic| topic.view_backfill(self)).collect(),
             marks: self.marks.iter().map(|(name, mark)| view_mark(name, mark, topics)).collect(),
@@ -57,68 +50,37 @@ impl Queue {
     ) -> QueueStats {
         QueueStats {
             name: self.name.clone(),
-            consumers: self.consumers.len(),
+            consumers: u32::try_from(self.consumers.len()).unwrap_or(u32::MAX),
+            credit: self.total_credit(consumers),
+            pause: self.pause.clone(),
             counters: self.counters,
             backlog_bytes: self.tracks_bytes().then_some(self.backlog_bytes()),
             oldest_due: self.oldest_due(health.purpose, topics, consumers),
+            last_drop: self.activity.last_drop(),
             health,
-            activity: self.activity.clone(),
-            credit: self.total_credit(consumers),
-            pause: self.pause.clone(),
             dead_letters,
         }
     }
 
-    pub(crate) fn summary(
-        &self,
-        health: QueueHealth,
-        now: Millis,
-        topics: &Topics,
-        consumers: &Consumers,
-    ) -> QueueSummary {
-        let counters = &self.counters;
-
-        QueueSummary {
-            name: self.name.clone(),
-            routed: counters.routed,
-            delivered: counters.delivered,
-            unleased: counters.ready + counters.delayed,
-            leased: counters.leased,
-            dead: counters.dead,
-            oldest_due: self.oldest_due(health.purpose, topics, consumers).filter(|_| !health.is_parked(now)),
-            has_recent_drop: self.activity.has_recent_drop(now),
-            waiting: counters.ready + counters.delayed - health.queued_dead_letters,
-            dead_letters: health.dead_letters(),
-            has_consumers: !self.consumers.is_empty(),
-            is_paused: self.pause.is_some(),
-        }
+    pub(crate) fn activity(&self) -> &QueueActivity {
+        &self.activity
     }
 
-    pub(crate) fn length(&self) -> QueueLength<'_> {
+    pub(crate) fn length(&self, needs_age: bool, topics: &Topics) -> QueueLength {
+        let messages = self.counters.messages(self.dead_letters.unmoved());
+
         QueueLength {
-            name: &self.name,
-            counters: &self.counters,
-            unmoved: self.dead_letters.unmoved(),
-            consumers: self.consumers.len(),
+            messages,
+            ready: self.counters.ready,
+            unacked: self.counters.leased,
+            consumers: self.consumers.len() as u64,
+            oldest_stored: if needs_age && messages > 0 { self.oldest_stored(topics) } else { None },
         }
     }
 
-    pub(crate) fn state(&self) -> QueueState<'_> {
-        QueueState {
-            id: self.id,
-            config: &self.config,
-            ready: self.ready_after_purge(),
-            acked: self.counters.acked,
-            consumers: u32::try_from(self.consumers.len()).unwrap_or(u32::MAX),
-        }
-    }
-
-    /// The progress as a consumer sees it that holds `held` messages.
-    pub(crate) fn progress(&self, held: u64) -> QueueProgress {
-        QueueProgress {
-            lowest_unsettled: self.first_run().map_or(self.next_position, |(position, _)| position),
-            waiting: self.ready_after_purge() + held,
-        }
+    /// See [`crate::VhostState::lowest_unsettled`].
+    pub(crate) fn lowest_unsettled(&self) -> u64 {
+        self.first_run().map_or(self.next_position, |(position, _)| position)
     }
 
     /// See [`crate::VhostStats::violations`].
@@ -148,13 +110,13 @@ impl Queue {
     }
 
     /// See [`QueueView::oldest_stored`].
-    pub(crate) fn oldest_stored(&self, topics: &Topics) -> Option<Millis> {
+    fn oldest_stored(&self, topics: &Topics) -> Option<Millis> {
         let (_, run) = self.first_run()?;
 
         stored_at(topics, &run.messages())
     }
 
-    /// See [`crate::QueueView::oldest_due`].
+    /// See [`crate::QueueStats::oldest_due`].
     fn oldest_due(&self, purpose: QueuePurpose, topics: &Topics, consumers: &Consumers) -> Option<Millis> {
         let leased = || earliest_due(topics, self.leases.values().map(|lease| lease.to_ready(lease.attempt)));
 

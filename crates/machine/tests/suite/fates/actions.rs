@@ -61,7 +61,7 @@ impl Host {
                 self.attach(&queue, credit, mode);
             }
             48..70 => self.lead(),
-            70..77 => self.configure(Entity::Queue(queue.name)),
+            70..77 => self.configure(Entity::Queue(queue.stats.name)),
             77..79 => {
                 let name = self.pick(&["t", "u", "v", STREAM_TOPIC]);
                 self.configure(if name == STREAM_TOPIC {
@@ -89,7 +89,7 @@ impl Host {
 
         self.run(VhostOp::Attach {
             consumer,
-            queue: queue.name.clone(),
+            queue: queue.stats.name.clone(),
             credit,
             priority: 0,
             identity,
@@ -250,7 +250,7 @@ impl Host {
 
     /// Does one of the things that an operator can do to a queue.
     fn operate(&mut self, view: QueueView) {
-        let queue: QueueName = view.name.clone();
+        let queue: QueueName = view.stats.name.clone();
         let all = vec![DeadLetterRange::ALL];
         let mut requests = Requests::default();
 
@@ -301,7 +301,7 @@ impl Host {
                 requests.cancelled = Some((id, offset));
                 VhostOp::Cancel { topic: source.view.name.clone(), offset }.into()
             }
-            9 => VhostOp::SetPaused { queue, paused: view.pause.is_none(), user: None }.into(),
+            9 => VhostOp::SetPaused { queue, paused: view.stats.pause.is_none(), user: None }.into(),
             _ => {
                 let Some(binding) = self.pick_if_any(&view.bindings) else { return };
                 VhostOp::Unbind { topic: binding.topic, queue, selector: binding.selector }.into()

@@ -39,7 +39,7 @@ impl Host {
             self.snapshot
                 .queues
                 .iter()
-                .map(|queue| (&queue.view.name, queue.copies.first()))
+                .map(|queue| (&queue.view.stats.name, queue.copies.first()))
                 .collect::<Vec<_>>()
         );
         self.check_disk();
@@ -55,7 +55,7 @@ impl Host {
                 assert!(
                     self.may_wait(queue, copy),
                     "a move waits without a reason: {}, {copy:?}",
-                    queue.view.name
+                    queue.view.stats.name
                 );
             }
         }
@@ -97,7 +97,7 @@ impl Host {
 
     fn check_waiting_is_free(&mut self) {
         let counters =
-            |host: &Self| Vec::from_iter(host.snapshot.queues.iter().map(|queue| queue.view.counters));
+            |host: &Self| Vec::from_iter(host.snapshot.queues.iter().map(|queue| queue.view.stats.counters));
         let before = counters(self);
         let moves = self.moves;
 
@@ -141,7 +141,7 @@ impl Host {
                     definition: route.clone(),
                     ..AppliedPolicies::default()
                 }));
-                let object = Entity::Queue(view.name.clone());
+                let object = Entity::Queue(view.stats.name.clone());
                 self.run(VhostOp::Configure {
                     object,
                     changes: Settings::new(),
@@ -150,9 +150,9 @@ impl Host {
                 });
             }
             if !queue_type.is_internal() {
-                self.run(common::configure_queue(view.name.as_str(), changes));
+                self.run(common::configure_queue(view.stats.name.as_str(), changes));
             }
-            if let Some(topic) = delayed_topic(view.name.as_str()) {
+            if let Some(topic) = delayed_topic(view.stats.name.as_str()) {
                 // One of these fits the topic's routing.
                 for filter in ["#", "all:1"] {
                     self.run(common::bind(topic, LAST_STOP, filter));
@@ -170,11 +170,13 @@ impl Host {
             self.run(VhostOp::UnbindTopic { from, to, selector });
         }
 
-        for view in self.driver.state().queues().into_iter().filter(|view| view.name.as_str() != LAST_STOP) {
+        for view in
+            self.driver.state().queues().into_iter().filter(|view| view.stats.name.as_str() != LAST_STOP)
+        {
             for binding in view.bindings.into_iter().filter(|binding| binding.topic.as_str() == topic) {
                 self.run(VhostOp::Unbind {
                     topic: binding.topic,
-                    queue: view.name.clone(),
+                    queue: view.stats.name.clone(),
                     selector: binding.selector,
                 });
             }
@@ -186,7 +188,7 @@ impl Host {
         self.screen(false);
 
         for view in self.driver.state().queues() {
-            self.run(VhostOp::SetPaused { queue: view.name.clone(), paused: false, user: None });
+            self.run(VhostOp::SetPaused { queue: view.stats.name.clone(), paused: false, user: None });
             self.attach(&view, 1_000, ConsumerMode::Normal);
         }
     }

@@ -243,7 +243,7 @@ impl Drop for Host {
         }
 
         for queue in &self.snapshot.queues {
-            let name = queue.view.name.as_str();
+            let name = queue.view.stats.name.as_str();
             println!(
                 "queue {} {name}: {:?}",
                 queue.view.id,

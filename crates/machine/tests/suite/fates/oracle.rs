@@ -187,7 +187,7 @@ impl Change<'_> {
     }
 
     fn check_deletion(&self, queue: &QueueContent) {
-        let name = queue.view.name.as_str();
+        let name = queue.view.stats.name.as_str();
         let config = &queue.view.config;
         let owes_a_move = queue.copies.iter().any(|copy| {
             copy.awaits_move() && self.ledger.settings_of(queue, copy)[0].dead_letter_at_least_once
@@ -210,7 +210,7 @@ impl Change<'_> {
     }
 
     fn check_queue(&self, queue: &QueueContent, later: &QueueContent) {
-        let name = &queue.view.name;
+        let name = &queue.view.stats.name;
         let by_position =
             BTreeMap::from_iter(later.copies.iter().map(|copy| ((copy.is_dead(), copy.position), copy)));
         let new = Vec::from_iter(later.copies.iter().filter(|copy| is_new(queue, copy)));
@@ -456,7 +456,7 @@ impl Change<'_> {
             || self.replays(queue)
             || (may_be_refused && is_full)
             || (may_miss_sessions && self.is_full_session(queue))
-            || cycle.contains(&queue.view.name.as_str())
+            || cycle.contains(&queue.view.stats.name.as_str())
             || (config.message_id_window.is_some()
                 && message.options.message_id.is_some()
                 && cycle.is_empty())
@@ -538,12 +538,12 @@ fn is_new(earlier: &QueueContent, copy: &QueuedCopy) -> bool {
 }
 
 fn is_absent(queue: &QueueContent) -> bool {
-    queue.view.config.queue_type.is_mqtt() && queue.view.consumers == 0
+    queue.view.config.queue_type.is_mqtt() && queue.view.stats.consumers == 0
 }
 
 /// Whether this is the session that subscribes with QoS 0.
 fn is_careless(queue: &QueueContent) -> bool {
-    queue.view.name.as_str().contains(super::actions::CARELESS_DEVICE)
+    queue.view.stats.name.as_str().contains(super::actions::CARELESS_DEVICE)
 }
 
 pub(super) fn needs_route(copy: &QueuedCopy) -> bool {
@@ -563,8 +563,8 @@ fn cycle_with<'a>(queue: &'a QueueContent, copy: &'a QueuedCopy, is_delayed: boo
     if let PeekedState::Dead { reason, .. } = copy.state
         && queue.view.config.queue_type != QueueType::Delay
     {
-        deaths.retain(|other| (other.0, other.1) != (queue.view.name.as_str(), reason));
-        deaths.insert(0, (queue.view.name.as_str(), reason, false, earlier.is_empty()));
+        deaths.retain(|other| (other.0, other.1) != (queue.view.stats.name.as_str(), reason));
+        deaths.insert(0, (queue.view.stats.name.as_str(), reason, false, earlier.is_empty()));
     }
 
     let automatic =
@@ -588,6 +588,6 @@ pub(super) fn leads_nowhere(snapshot: &Snapshot, routes: &Routes, cycle: &[&str]
             is_dead_end
                 || is_careless(queue)
                 || queue.is_restricted
-                || cycle.contains(&queue.view.name.as_str())
+                || cycle.contains(&queue.view.stats.name.as_str())
         })
 }

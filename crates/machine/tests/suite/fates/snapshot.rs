@@ -59,7 +59,7 @@ impl Snapshot {
     }
 
     pub(super) fn queue_named(&self, name: &str) -> Option<&QueueContent> {
-        self.queues.iter().find(|queue| queue.view.name.as_str() == name)
+        self.queues.iter().find(|queue| queue.view.stats.name.as_str() == name)
     }
 
     pub(super) fn topic(&self, id: TopicId) -> Option<&TopicContent> {
@@ -80,7 +80,7 @@ impl QueueContent {
         let mut copies = Vec::new();
 
         for states in [PeekStates::ALL, PeekStates::DEAD] {
-            for run in driver.state().peek(&view.name, 0, u64::MAX, states).unwrap().runs {
+            for run in driver.state().peek(&view.stats.name, 0, u64::MAX, states).unwrap().runs {
                 let messages = read(driver, run.topic, run.offset, run.count);
                 assert_eq!(messages.len() as u64, run.count, "a queued message is not stored");
 

@@ -168,7 +168,7 @@ fn compare(mut queues: [PlainQueue; 2], actions: Vec<Action>) {
         );
 
         // The remaining messages are in their last millisecond.
-        let counters = driver.queue(name).counters;
+        let counters = driver.queue(name).stats.counters;
         let expiring = if queue.limit.when_full == WhenFull::DeadLetterOldest { counters.ready } else { 0 };
         assert_eq!(counters.dead + expiring, queue.dead);
     }
@@ -216,7 +216,7 @@ fn new_byte_limit_evicts_by_the_measured_sizes() {
         common::configure_queue("q", Settings::new().max_length_bytes(9).overflow("drop-head")),
     );
     driver.machine = driver.reloaded();
-    assert_eq!(driver.queue("q").counters.ready, 4);
+    assert_eq!(driver.queue("q").stats.counters.ready, 4);
 
     let queue = driver.state().unmeasured(None, 10).unwrap().queue;
     let runs = vec![
@@ -225,7 +225,7 @@ fn new_byte_limit_evicts_by_the_measured_sizes() {
     ];
     driver.run_leader(VhostOp::Measure { queue, runs }).0.unwrap();
 
-    assert_eq!(driver.queue("q").counters.ready, 3);
+    assert_eq!(driver.queue("q").stats.counters.ready, 3);
     assert!(!driver.state().has_unmeasured());
     driver.check();
 }

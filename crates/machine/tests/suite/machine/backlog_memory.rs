@@ -74,8 +74,10 @@ impl Backlog {
     /// Calls `publish` until [`MESSAGES`] wait, and asserts that each takes at most `bytes_max` bytes.
     #[track_caller]
     fn assert_bytes_per_message(mut self, bytes_max: usize, publish: impl Fn(&mut Self)) {
-        let waiting =
-            |backlog: &Self| backlog.driver.state().queue_summary("s", Default::default()).unwrap().unleased;
+        let waiting = |backlog: &Self| {
+            let counters = backlog.driver.state().queue_stats("s").unwrap().counters;
+            counters.ready + counters.delayed
+        };
         publish(&mut self);
         let bytes_before = self.bytes();
         let waiting_before = waiting(&self);

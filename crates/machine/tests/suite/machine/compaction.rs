@@ -165,7 +165,7 @@ fn check_actions(actions: Vec<Action>, age: Option<u64>, transitions_max: u32) {
 /// Purges all queues, waits until tombstones can expire, and reads the topic from the start. The reader must
 /// receive messages in order, and end up with the newest value of each key and without deleted keys.
 fn check_late_reader(driver: &mut Driver, session: SessionId, published: &Published) {
-    let names: Vec<_> = driver.state().queues().iter().map(|s| s.name.clone()).collect();
+    let names: Vec<_> = driver.state().queues().iter().map(|s| s.stats.name.clone()).collect();
     for queue in names {
         driver.run_ok(session, VhostOp::Purge { queue, before: None });
     }

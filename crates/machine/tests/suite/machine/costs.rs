@@ -61,7 +61,7 @@ fn bound_of_a_publish_covers_all_patterns_that_are_accepted() {
     assert!(driver.machine.steps_of(&step.envelope.op) <= bound);
 
     driver.run_step(&step).0.unwrap();
-    assert_eq!(driver.queue("s").counters.ready, 1);
+    assert_eq!(driver.queue("s").stats.counters.ready, 1);
 }
 
 #[test]

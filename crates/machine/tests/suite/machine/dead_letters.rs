@@ -54,7 +54,9 @@ fn one_wide_range_selects_exactly_the_dead_letters_up_to_its_end() {
         (true, |positions| common::discard_queued(queue_name("triage"), positions)),
     ] {
         let (mut driver, session) = twenty_dead_letters(use_topic);
-        let left = |driver: &Driver| driver.queue("s").counters.dead + driver.queue("triage").counters.ready;
+        let left = |driver: &Driver| {
+            driver.queue("s").stats.counters.dead + driver.queue("triage").stats.counters.ready
+        };
         assert_eq!((run_in_steps(&mut driver, session, op, 14), left(&driver)), (15, 5));
         assert_eq!(run_in_steps(&mut driver, session, op, 14), 0, "the remaining five are above the range");
         assert_eq!((run_in_steps(&mut driver, session, op, 1 << 40), left(&driver)), (5, 0));
@@ -76,8 +78,8 @@ fn seek_removes_dead_letters_of_messages_that_were_routed_twice() {
     let (consumer, _) = driver.attach(session, 1, "s", 10);
     driver.settle(consumer, 0, 4, 1, Verdict::Reject);
     driver.settle(consumer, 6, 6, 1, Verdict::Reject);
-    assert_eq!(driver.queue("s").counters.dead, 6);
+    assert_eq!(driver.queue("s").stats.counters.dead, 6);
     driver.run_ok(session, VhostOp::Seek { queue: queue_name("s"), to: SeekTo::Start(Start::Offset(3)) });
-    assert_eq!(driver.queue("s").counters.dead, 4, "offsets 3 and 4 are delivered again");
+    assert_eq!(driver.queue("s").stats.counters.dead, 4, "offsets 3 and 4 are delivered again");
     driver.check();
 }

@@ -112,7 +112,7 @@ impl Host {
     }
 
     fn routed(&self, name: &str) -> u64 {
-        self.driver.queue(name).counters.routed
+        self.driver.queue(name).stats.counters.routed
     }
 }
 
@@ -144,7 +144,7 @@ fn dead_letter_waits_for_its_destinations_and_reaches_each_once() {
     host.publish(5, MessageOptions::default(), BODY);
     host.wait(10);
     host.wait(30 * 24 * 3_600_000);
-    assert_eq!(host.driver.queue("source").dead_letters.unmoved, 5);
+    assert_eq!(host.driver.queue("source").stats.dead_letters.unmoved, 5);
 
     host.queue("small", "dead", limited(2));
     host.queue("large", "dead", limited(100));
@@ -166,7 +166,7 @@ fn dead_letter_waits_for_its_destinations_and_reaches_each_once() {
         );
         host.run(VhostOp::Purge { queue: queue_name("small"), before: None });
     }
-    assert_eq!(host.driver.queue("source").counters.dead, 0);
+    assert_eq!(host.driver.queue("source").stats.counters.dead, 0);
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn dead_letter_that_must_arrive_waits_if_it_could_only_continue_a_cycle() {
         host.wait(10);
 
         let source = host.driver.queue("source");
-        assert_eq!([source.counters.dead, source.dead_letters.unmoved], [2, 2]);
+        assert_eq!([source.stats.counters.dead, source.stats.dead_letters.unmoved], [2, 2]);
     }
 }
 
@@ -198,7 +198,7 @@ fn dead_letter_with_a_key_waits_for_a_queue_of_a_compacted_topic() {
     let op = common::move_dead_letters(host.driver.state(), 100, |_, _| ("s".into(), keyed)).unwrap();
     host.driver.run_leader(op).0.unwrap();
 
-    assert_eq!(host.driver.queue("source").dead_letters.unmoved, 1);
+    assert_eq!(host.driver.queue("source").stats.dead_letters.unmoved, 1);
 }
 
 #[test]
@@ -275,7 +275,7 @@ fn redrive_leaves_no_message_in_a_delay_queue() {
     host.wait(10);
 
     host.run(common::redrive_to_origin(queue_name("work"), vec![DeadLetterRange::ALL]));
-    assert_eq!(host.driver.queue("work").counters.ready, 5);
+    assert_eq!(host.driver.queue("work").stats.counters.ready, 5);
 }
 
 #[test]
@@ -304,14 +304,14 @@ fn delayed_message_follows_the_bindings_at_its_due_time() {
     host.queue("late", "t", QueueConfig::default());
 
     host.wait(4_000);
-    assert_eq!(host.driver.queue("amq.delayed.t").counters.delayed, 3);
+    assert_eq!(host.driver.queue("amq.delayed.t").stats.counters.delayed, 3);
     assert_eq!(host.routed("late"), 0);
     host.wait(1_000);
     assert_eq!(host.routed("late"), 3);
 
     assert_eq!(host.refusal(common::delete_queue("amq.delayed.t")), Some(Reason::InvalidArgument));
     host.run(VhostOp::DeleteTopic { topic: topic("t"), if_unused: false });
-    assert!(host.driver.state().queue_state("amq.delayed.t").is_none());
+    assert!(host.driver.state().queue_stats("amq.delayed.t").is_none());
 }
 
 #[test]
@@ -375,7 +375,7 @@ fn stream_keeps_its_limits_and_its_newest_messages_despite_a_stalled_reader() {
     // A waiting reader gets even a burst beyond the limit.
     host.driver.attach(host.session, 1, "reader", 1_000);
     host.driver.publish(host.session, "t", &[("s", 50), ("other", 1), ("s", 50)]);
-    assert_eq!(host.driver.queue("reader").counters.leased, 101);
+    assert_eq!(host.driver.queue("reader").stats.counters.leased, 101);
 }
 
 #[test]
@@ -547,7 +547,7 @@ fn dead_letter_waits_after_its_delay_unless_another_queue_has_it() {
 
         host.run(common::delete_queue("work"));
         host.wait_with_delays(5_000);
-        let stall = host.driver.queue("amq.delayed.later").dead_letters.stall;
+        let stall = host.driver.queue("amq.delayed.later").stats.dead_letters.stall;
         assert_eq!(stall, (!has_other_queue).then(|| Stall::Unrouted(topic("later"))));
 
         host.queue("work", "later", limited(1));
@@ -574,7 +574,7 @@ fn dead_letter_for_two_busy_queues_is_not_overtaken_forever() {
         host.run(VhostOp::Purge { queue: queue_name(name), before: None });
         host.wait(0);
         host.offer(name, 1);
-        assert_eq!(host.driver.queue("source").dead_letters.unmoved, unmoved);
+        assert_eq!(host.driver.queue("source").stats.dead_letters.unmoved, unmoved);
     }
 }
 
@@ -612,7 +612,7 @@ fn dead_letter_enters_no_delay_that_leads_nowhere() {
         let queue = host.driver.queue("source").id;
 
         host.driver.run_leader(VhostOp::MoveDeadLetters { queue, runs: vec![read] }).0.unwrap();
-        assert_eq!(host.driver.queue("source").dead_letters.stall, stall);
+        assert_eq!(host.driver.queue("source").stats.dead_letters.stall, stall);
     }
 }
 
@@ -659,11 +659,11 @@ fn waiting_dead_letters_name_their_obstacle_and_need_no_work() {
     host.run(common::configure_queue("source", Settings::new().expires(Duration::from_millis(50))));
     host.publish(1_000, MessageOptions::default(), BODY);
     host.wait(10);
-    assert_eq!(host.driver.queue("source").dead_letters.stall, Some(Stall::Unrouted(topic("dead"))));
+    assert_eq!(host.driver.queue("source").stats.dead_letters.stall, Some(Stall::Unrouted(topic("dead"))));
 
     host.queue("small", "dead", limited(2));
     host.wait(100);
-    assert_eq!(host.driver.queue("source").dead_letters.stall, Some(Stall::Full(queue_name("small"))));
+    assert_eq!(host.driver.queue("source").stats.dead_letters.stall, Some(Stall::Full(queue_name("small"))));
 
     host.queue("unrelated", "dead", QueueConfig::default());
     assert_eq!(
@@ -807,7 +807,7 @@ proptest! {
                 host.run(VhostOp::Purge { queue: queue_name(&format!("q{purged}")), before: None });
             }
             for (number, (_, max)) in destinations.iter().enumerate() {
-                if host.driver.queue(&format!("q{number}")).counters.ready < *max {
+                if host.driver.queue(&format!("q{number}")).stats.counters.ready < *max {
                     taken[number].insert(id);
                 }
             }
@@ -848,7 +848,7 @@ proptest! {
             // A queue that fills up while a dead letter waits for another one takes that dead letter.
             let excess = u64::from(queues.len() > 1);
             for (name, (_, max)) in queues.iter().zip(&destinations) {
-                prop_assert!(host.driver.queue(name).counters.ready <= max + excess);
+                prop_assert!(host.driver.queue(name).stats.counters.ready <= max + excess);
             }
         }
 
@@ -862,7 +862,7 @@ proptest! {
         for name in ["t1", "t3"] {
             prop_assert_eq!(host.driver.topic_view(name).messages, published, "{}", name);
         }
-        prop_assert_eq!(host.driver.queue("source").counters.dead, 0);
+        prop_assert_eq!(host.driver.queue("source").stats.counters.dead, 0);
     }
 }
 
@@ -879,5 +879,5 @@ fn large_eviction_waits_for_its_moves() {
         host.driver.publish(host.session, "t", &[("a", 1), ("b", 1)].repeat(5_000));
     }
     host.driver.advance(1);
-    assert_eq!(host.driver.queue("source").counters.dead, 10_000);
+    assert_eq!(host.driver.queue("source").stats.counters.dead, 10_000);
 }

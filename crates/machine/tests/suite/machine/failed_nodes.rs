@@ -61,7 +61,7 @@ fn silent_node_keeps_its_leases_and_gets_new_ones_after_it_recovers() {
     nodes.set_failure(Some(NodeFailure { last_index: 0, has_exited: false }));
     let late = nodes.attach_to_failing(2, 1);
     nodes.publish();
-    assert_eq!(nodes.driver.queue("s").counters.leased, 1);
+    assert_eq!(nodes.driver.queue("s").stats.counters.leased, 1);
 
     assert_eq!(positions(&nodes.set_failure(None), late), [(1, 1)]);
 }
@@ -78,7 +78,7 @@ fn exit_frees_only_the_leases_of_consumers_that_cannot_attach_again() {
     nodes.set_failure(Some(NodeFailure { last_index: u64::MAX, has_exited: true }));
     nodes.driver.advance(0);
 
-    assert_eq!(nodes.driver.queue("s").counters.ready, 10);
+    assert_eq!(nodes.driver.queue("s").stats.counters.ready, 10);
     assert_eq!(nodes.driver.state().outstanding_of(resumable), 10);
     assert_eq!(nodes.driver.consumers().len(), 1);
 }
@@ -94,6 +94,6 @@ fn lease_that_began_after_the_failure_pays_no_attempt() {
 
     nodes.set_failure(Some(NodeFailure { last_index, has_exited: true }));
 
-    let counters = nodes.driver.queue("s").counters;
+    let counters = nodes.driver.queue("s").stats.counters;
     assert_eq!([counters.dead, counters.ready], [1, 1]);
 }

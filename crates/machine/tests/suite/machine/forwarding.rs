@@ -36,7 +36,7 @@ fn work_of_a_publish_does_not_grow_with_bindings_that_it_does_not_match() {
 
     driver.bodies = [common::BODY_WITH_HEADER; 2];
     driver.publish(session, "t0", &[("t7", 1)]);
-    assert_eq!(driver.queue("s").counters.ready, 1);
+    assert_eq!(driver.queue("s").stats.counters.ready, 1);
 }
 
 #[test]
@@ -161,5 +161,5 @@ fn dead_letter_stays_pending_if_a_new_binding_needs_its_headers() {
     assert!(driver.state().has_pending_dead_letters());
 
     driver.move_dead_letters();
-    assert_eq!(driver.queue("failed").counters.ready, 1);
+    assert_eq!(driver.queue("failed").stats.counters.ready, 1);
 }

@@ -61,7 +61,7 @@ fn leases_that_expire_together_are_all_redelivered() {
     many_leases(&mut driver, session);
     driver.time += LEASE_MS;
     finish_timer_tasks(&mut driver);
-    let counters = driver.queue("s").counters;
+    let counters = driver.queue("s").stats.counters;
     assert_eq!((counters.redelivered, counters.leased, counters.ready), (MANY, MANY, 0));
 }
 
@@ -74,7 +74,7 @@ fn all_leases_of_an_expired_node_are_requeued() {
     driver.check();
     finish_timer_tasks(&mut driver);
     let session = driver.open_node_session(1, 2);
-    let counters = driver.queue("s").counters;
+    let counters = driver.queue("s").stats.counters;
     assert_eq!((counters.ready, counters.leased, counters.redelivered), (MANY, 0, MANY));
     let mut all = Vec::new();
     for number in [3, 4] {
@@ -94,7 +94,7 @@ fn deleting_a_queue_with_many_leases_drops_its_blocks() {
     finish_timer_tasks(&mut driver);
     assert_eq!(driver.machine.live_blocks(), Vec::<u64>::new());
     driver.subscribe(session, "s", "t", "#");
-    assert_eq!(driver.queue("s").counters.routed, 0);
+    assert_eq!(driver.queue("s").stats.counters.routed, 0);
 }
 
 #[test]
@@ -106,13 +106,13 @@ fn queue_can_be_deleted_while_leases_of_a_dead_node_are_requeued() {
     driver.attach(session, 3, "few", 10);
     driver.publish(session, "u", &[("a", 1)]);
     driver.run_leader(SessionOp::ExpireNode { session }).0.unwrap();
-    assert_eq!(driver.queue("few").counters.leased, 1, "requeueing must still be in progress");
+    assert_eq!(driver.queue("few").stats.counters.leased, 1, "requeueing must still be in progress");
     let other = driver.open_node_session(2, 1);
     driver.run_ok(other, common::delete_queue("few"));
     driver.check();
     assert_eq!(driver.reloaded().image(), driver.machine.image());
     finish_timer_tasks(&mut driver);
-    assert_eq!(driver.queue("s").counters.ready, MANY);
+    assert_eq!(driver.queue("s").stats.counters.ready, MANY);
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn messages_are_not_delivered_while_being_purged() {
     driver.run_ok(session, bind("u", "s", "a"));
     publish_separate_runs(&mut driver, session, "u");
     driver.run_ok(session, VhostOp::Purge { queue: queue_name("s"), before: None });
-    assert_ne!(driver.queue("s").counters.ready, 0, "the purge must still be in progress");
+    assert_ne!(driver.queue("s").stats.counters.ready, 0, "the purge must still be in progress");
     driver.publish(session, "u", &[("a", 1)]);
     let (first, effects) = driver.attach(session, 1, "s", 10);
     let mut got = positions(&effects, first);
@@ -173,7 +173,7 @@ fn large_purge_spares_messages_that_are_requeued_later() {
     let (reply, _) = driver.run(session, VhostOp::Purge { queue: queue_name("s"), before: None });
     assert!(matches!(reply, Ok(Answer::Purged { .. })));
     finish_timer_tasks(&mut driver);
-    let counters = driver.queue("s").counters;
+    let counters = driver.queue("s").stats.counters;
     assert_eq!((counters.ready, counters.leased, counters.purged), (0, 5, 29_995));
     let (result, effects) = driver.settle(consumer, 0, 4, 1, Verdict::Nack);
     assert_eq!(result.settled, 5);
@@ -191,18 +191,18 @@ fn large_purge_before_a_position_counts_each_message_once_and_keeps_later_messag
         reply
     };
     assert_eq!(purge(&mut driver, MANY - 100), Ok(Answer::Purged { messages: MANY - 100 }));
-    assert!(driver.queue("s").counters.ready > 100, "the purge must still be in progress");
+    assert!(driver.queue("s").stats.counters.ready > 100, "the purge must still be in progress");
     assert_eq!(purge(&mut driver, 5), Ok(Answer::Purged { messages: 0 }));
     assert_eq!(purge(&mut driver, MANY - 10), Ok(Answer::Purged { messages: 90 }));
     finish_timer_tasks(&mut driver);
     let view = driver.queue("s");
-    assert_eq!((view.counters.ready, view.oldest_unsettled), (10, Some(MANY - 10)));
+    assert_eq!((view.stats.counters.ready, view.oldest_unsettled), (10, Some(MANY - 10)));
 
     publish_separate_runs(&mut driver, session, "t");
     assert_eq!(purge(&mut driver, u64::MAX), Ok(Answer::Purged { messages: MANY + 10 }));
     driver.publish(session, "t", &[("a", 1)]);
     finish_timer_tasks(&mut driver);
-    assert_eq!(driver.queue("s").counters.ready, 1, "a message published during the purge stays");
+    assert_eq!(driver.queue("s").stats.counters.ready, 1, "a message published during the purge stays");
 }
 
 #[test]
@@ -210,11 +210,11 @@ fn purge_before_a_position_does_not_shorten_a_seek() {
     let (mut driver, session) = setup();
     publish_separate_runs(&mut driver, session, "t");
     driver.run_ok(session, VhostOp::Seek { queue: queue_name("s"), to: SeekTo::Start(Start::Latest) });
-    assert!(driver.queue("s").counters.ready > 1, "the seek must still be in progress");
+    assert!(driver.queue("s").stats.counters.ready > 1, "the seek must still be in progress");
     let (reply, _) = driver.run(session, VhostOp::Purge { queue: queue_name("s"), before: Some(MANY - 1) });
     assert_eq!(reply, Ok(Answer::Purged { messages: 0 }));
     finish_timer_tasks(&mut driver);
-    assert_eq!(driver.queue("s").counters.purged, MANY);
+    assert_eq!(driver.queue("s").stats.counters.purged, MANY);
 }
 
 #[test]
@@ -240,14 +240,14 @@ fn large_backfill_proceeds_in_steps_and_keeps_order() {
     driver.run_ok(session, common::create_queue("s", config));
     let (consumer, _) = driver.attach(session, 1, "s", 10_000);
     let mut effects = driver.run_ok(session, bind_from("t", "s", &["#"], Start::Offset(0)));
-    assert!(driver.queue("s").counters.routed < MANY, "one entry must not finish the backfill");
+    assert!(driver.queue("s").stats.counters.routed < MANY, "one entry must not finish the backfill");
     // A message that is published during the backfill is routed after the older messages.
     effects.extend(driver.publish(session, "t", &[("a", 1)]));
-    assert!(driver.queue("s").counters.routed < MANY);
+    assert!(driver.queue("s").stats.counters.routed < MANY);
     let (ticks, more) = finish_timer_tasks(&mut driver);
     assert!(ticks > 0);
     effects.extend(more);
-    assert_eq!(driver.queue("s").counters.routed, MANY + 1);
+    assert_eq!(driver.queue("s").stats.counters.routed, MANY + 1);
     let got: Vec<u64> = positions(&effects, consumer).into_iter().map(|(position, _)| position).collect();
     assert_eq!(got, (0..10_000).collect::<Vec<_>>());
 
@@ -261,7 +261,7 @@ fn large_backfill_proceeds_in_steps_and_keeps_order() {
         driver.check();
         steps += 1;
     }
-    assert_eq!((steps, driver.queue("z").counters.routed), (2, MANY + 1));
+    assert_eq!((steps, driver.queue("z").stats.counters.routed), (2, MANY + 1));
 }
 
 #[test]
@@ -282,13 +282,13 @@ fn large_seek_pauses_delivery_and_then_delivers_in_order() {
     (0..MANY).for_each(|_| drop(driver.publish(session, "t", &[("a", 1)])));
     let [first, second] = consumers;
     driver.settle(first, 0, 99, 1, Verdict::Ack);
-    let acked = driver.queue("s").counters.acked;
+    let acked = driver.queue("s").stats.counters.acked;
 
     let (reply, _) =
         driver.run(session, VhostOp::Seek { queue: queue_name("s"), to: SeekTo::Start(Start::Offset(10)) });
     assert_eq!(reply, Ok(Answer::Purged { messages: MANY - acked }));
     driver.check();
-    assert_ne!(driver.queue("s").counters.leased, 0, "one entry must not remove all leases");
+    assert_ne!(driver.queue("s").stats.counters.leased, 0, "one entry must not remove all leases");
     // The remaining leases are already revoked: settling them or detaching their consumer has no effect on the
     // messages.
     let held = driver.state().leases_of(second)[0];
@@ -301,7 +301,7 @@ fn large_seek_pauses_delivery_and_then_delivers_in_order() {
     driver.check();
     assert_eq!(driver.reloaded().image(), driver.machine.image());
     let (_, effects) = finish_timer_tasks(&mut driver);
-    let counters = driver.queue("s").counters;
+    let counters = driver.queue("s").stats.counters;
     assert_eq!((counters.dead_lettered, counters.acked, counters.purged), (0, acked, MANY - acked));
     assert_eq!((counters.routed, counters.leased), (2 * MANY - 10, 10_000));
     let got = common::delivered(&effects, second);
@@ -328,7 +328,7 @@ fn seek_and_purge_during_a_seek_leave_consistent_counters() {
             driver.check();
         }
     }
-    let counters = driver.queue("s").counters;
+    let counters = driver.queue("s").stats.counters;
     assert_eq!(counters.purged + counters.leased + counters.ready, counters.routed);
     assert_eq!(counters.leased, MANY - 1, "all messages from the second seek's offset on are leased");
 }
@@ -377,7 +377,7 @@ fn mark_during_purge() -> u64 {
         .map(|op| driver.step(session, op));
     driver.apply(&steps);
     driver.check();
-    assert_ne!(driver.queue("s").counters.ready, 0, "the purge must still be in progress");
+    assert_ne!(driver.queue("s").stats.counters.ready, 0, "the purge must still be in progress");
     driver.queue("v").marks[0].offsets[0].1
 }
 
@@ -414,10 +414,10 @@ fn overflow_during_purge() -> (u64, u64) {
     ];
     driver.apply(&steps);
     driver.check();
-    assert_ne!(driver.queue("s").counters.ready, 0, "the purge must still be in progress");
+    assert_ne!(driver.queue("s").stats.counters.ready, 0, "the purge must still be in progress");
 
     driver.move_dead_letters();
-    let counters = driver.queue("one").counters;
+    let counters = driver.queue("one").stats.counters;
     (counters.dead, counters.dropped)
 }
 
@@ -457,7 +457,7 @@ fn dead_letter_cycle_of_full_queues_ends_and_drops_nothing() {
     driver.move_dead_letters();
     driver.check();
 
-    let [one, two] = ["one", "two"].map(|name| driver.queue(name).counters);
+    let [one, two] = ["one", "two"].map(|name| driver.queue(name).stats.counters);
     assert_eq!((one.ready, two.ready), (MANY, MANY));
     assert!(one.dead_lettered >= MANY && two.dead_lettered >= MANY, "{one:?} {two:?}");
     assert_eq!((one.dead + two.dead, one.dropped + two.dropped), (1, 0));
@@ -474,10 +474,10 @@ fn backfill_with_a_backlog_limit_drops_the_oldest_in_steps() {
     let config = QueueConfig { backlog, ..QueueConfig::default() };
     driver.run_ok(session, common::create_queue("s", config));
     driver.run_ok(session, bind_from("t", "s", &["#"], Start::Offset(0)));
-    let mut before = driver.queue("s").counters.routed;
+    let mut before = driver.queue("s").stats.counters.routed;
     while !driver.queue("s").backfills.is_empty() {
         drop(driver.run_leader(Op::Tick));
-        let counters = driver.queue("s").counters;
+        let counters = driver.queue("s").stats.counters;
         // Each routed message can evict another, so the entry's budget also limits how many messages it routes.
         let routed = counters.routed - before;
         assert!(routed <= u64::from(Limits::default().transitions_max) + 3, "an entry routed {routed}");

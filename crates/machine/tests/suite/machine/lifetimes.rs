@@ -38,7 +38,7 @@ fn publish_separate_runs(driver: &mut Driver, session: SessionId, count: usize) 
 }
 
 fn names(driver: &Driver) -> Vec<String> {
-    driver.state().queues().iter().map(|view| view.name.to_string()).collect()
+    driver.state().queues().iter().map(|view| view.stats.name.to_string()).collect()
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn queue_expires_only_after_all_its_expired_messages_are_dead_lettered() {
     driver.move_dead_letters();
 
     assert_eq!(names(&driver), ["worker"]);
-    assert_eq!(driver.queue("worker").counters.ready, 20);
+    assert_eq!(driver.queue("worker").stats.counters.ready, 20);
 }
 
 #[test]
@@ -152,19 +152,19 @@ fn counts_leave_out_passive_consumers_and_messages_that_a_purge_covers() {
     let (consumer, _) = driver.attach(session, 2, "s", 1);
     driver.run_ok(session, VhostOp::MakePassive { consumer });
 
-    let state = driver.state().queue_state("s").unwrap();
-    assert_eq!((state.ready, state.consumers), (18, 1));
+    assert_eq!(driver.state().ready_count("s"), Some(18));
+    assert_eq!(driver.state().consumer_count("s"), Some(1));
     assert_eq!(driver.state().stats(1).consumers, 1);
-    assert_eq!(driver.queue("s").credit, 1);
+    assert_eq!(driver.queue("s").stats.credit, 1);
 
     driver.run_ok(session, VhostOp::Purge { queue: queue_name("s"), before: None });
-    assert!(driver.queue("s").counters.ready > 0, "the purge must be unfinished");
-    assert_eq!(driver.state().queue_state("s").unwrap().ready, 0);
+    assert!(driver.queue("s").stats.counters.ready > 0, "the purge must be unfinished");
+    assert_eq!(driver.state().ready_count("s"), Some(0));
 
     let conditions = DeleteConditions { if_empty: true, ..Default::default() };
     let (reply, _) = driver.run(session, VhostOp::DeleteQueue { queue: queue_name("s"), conditions });
     assert_eq!(reply, Ok(Answer::Purged { messages: 0 }));
-    assert_eq!(driver.state().queue_state("s"), None);
+    assert_eq!(driver.state().config_of_queue("s"), None);
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn passive_consumer_holds_more_than_any_credit_but_no_more_than_a_detach_can_req
     assert_eq!(reason(&driver.run(session, VhostOp::Pull { consumer }).0), Some(Reason::LimitReached));
 
     driver.run_ok(session, VhostOp::Detach { consumer, written: 10, is_lost: false });
-    assert_eq!(driver.queue("s").counters.ready, 20);
+    assert_eq!(driver.queue("s").stats.counters.ready, 20);
 }
 
 #[test]
@@ -248,9 +248,9 @@ fn largest_prefetch_of_separate_leases_is_granted_and_requeued() {
 
     // The leases of an ended session are requeued over several entries.
     driver.run_leader(SessionOp::ExpireNode { session: other }).0.unwrap();
-    assert!(driver.queue("s").counters.leased > 0);
+    assert!(driver.queue("s").stats.counters.leased > 0);
     driver.advance(0);
-    assert_eq!(driver.queue("s").counters.ready, u64::from(PREFETCH));
+    assert_eq!(driver.queue("s").stats.counters.ready, u64::from(PREFETCH));
 }
 
 #[test]
@@ -265,11 +265,11 @@ fn leases_beyond_the_work_of_one_operation_are_requeued_by_ticks() {
     }
 
     driver.run_ok(session, VhostOp::Detach { consumer, written: 190, is_lost: false });
-    assert!(driver.queue("s").counters.leased > 0);
+    assert!(driver.queue("s").stats.counters.leased > 0);
     driver.machine = driver.reloaded();
     driver.advance(0);
 
-    let counters = driver.queue("s").counters;
+    let counters = driver.queue("s").stats.counters;
     assert_eq!((counters.ready, counters.redelivered), (200, 190));
     assert!(driver.consumers().is_empty());
 }
@@ -356,5 +356,5 @@ fn burst_reaches_all_waiting_consumers_before_it_expires() {
 
     driver.publish(session, "t", &[("s", 1)]);
     driver.advance(5);
-    assert_eq!(driver.queue("q30").counters.leased, 1);
+    assert_eq!(driver.queue("q30").stats.counters.leased, 1);
 }

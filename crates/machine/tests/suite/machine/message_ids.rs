@@ -123,7 +123,7 @@ fn discarded_message_makes_no_other_message_of_its_commit_a_duplicate() {
 
             let step = driver.step(session, op);
             let refusal = common::reason(&driver.run_step(&common::Step { fragment, ..step }).0);
-            let routed = driver.queue("q").counters.routed;
+            let routed = driver.queue("q").stats.counters.routed;
 
             if refusal.is_none() {
                 assert_eq!(routed, wanted.len() as u64, "{messages:?}, split at {split}");
@@ -155,7 +155,7 @@ fn commit_stores_an_id_once_whichever_topics_it_passes() {
 
             let step = driver.step(session, op);
             driver.run_step(&common::Step { fragment, ..step }).0.unwrap();
-            assert_eq!(driver.queue("q").counters.routed, 1, "{topics:?}, first to {first_key}");
+            assert_eq!(driver.queue("q").stats.counters.routed, 1, "{topics:?}, first to {first_key}");
         }
     }
 }
@@ -184,6 +184,6 @@ fn window_remembers_an_id_only_if_a_queue_behind_it_has_the_message() {
         let step = driver.step(session, op);
         driver.run_step(&common::Step { fragment, ..step }).0.unwrap();
 
-        assert_eq!(["audit", "far", "q"].map(|name| driver.queue(name).counters.routed), [3, 1, 0]);
+        assert_eq!(["audit", "far", "q"].map(|name| driver.queue(name).stats.counters.routed), [3, 1, 0]);
     }
 }

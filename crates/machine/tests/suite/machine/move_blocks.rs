@@ -156,13 +156,13 @@ fn trickle(messages: u64, settings: QueueConfig) -> (Driver, SessionId) {
 fn single_messages_are_moved_and_released_when_settled() {
     let limit = quorate_topology::BacklogLimit { bytes_max: Some(1 << 20), ..Default::default() };
     let (mut driver, session) = trickle(1_000, QueueConfig { backlog: limit, ..QueueConfig::default() });
-    let bytes = driver.queue("s").backlog_bytes;
+    let bytes = driver.queue("s").stats.backlog_bytes;
     assert_eq!(driver.state().movable_entries(), 1_000);
 
     assert!(move_blocks(&mut driver, u64::MAX));
     assert_eq!(driver.state().retained_entries(), 1);
     assert_eq!(driver.state().movable_entries(), 0, "the new entry is large enough to stay");
-    assert_eq!(driver.queue("s").backlog_bytes, bytes);
+    assert_eq!(driver.queue("s").stats.backlog_bytes, bytes);
     assert_eq!(driver.reloaded().image(), driver.machine.image());
 
     let (consumer, _) = driver.attach(session, 1, "s", 1_000);

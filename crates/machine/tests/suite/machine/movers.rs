@@ -41,7 +41,7 @@ fn crashed_mover_uses_up_no_attempt_and_deletes_no_queue() {
         let (mut driver, consumer) = start_move(mode);
 
         driver.run_ok(consumer.session, VhostOp::Detach { consumer, written: 3, is_lost: false });
-        assert_eq!(driver.queue("from").counters.ready, 3);
+        assert_eq!(driver.queue("from").stats.counters.ready, 3);
         driver.check();
     }
 }
@@ -64,5 +64,5 @@ fn mover_evicts_no_message_from_a_full_queue() {
         let step = driver.commit_step(consumer.session, vec![settle], &[("t", vec![("to", count)])]);
         assert_eq!(reason(&driver.run_step(&step).0), expected);
     }
-    assert_eq!(driver.queue("to").counters.ready, 2);
+    assert_eq!(driver.queue("to").stats.counters.ready, 2);
 }

@@ -44,7 +44,7 @@ fn scan(driver: &mut Driver) {
 fn assert_paused(driver: &Driver) {
     let queue = driver.queue("s");
 
-    assert_eq!(queue.counters.ready, u64::from(RUNS_MAX));
+    assert_eq!(queue.stats.counters.ready, u64::from(RUNS_MAX));
     assert!(queue.backfills[0].is_paused);
     assert!(!driver.state().has_scan());
 }
@@ -64,7 +64,7 @@ fn replay_pauses_and_delivers_everything_in_order_as_a_consumer_settles() {
     while !driver.state().leases_of(consumer).is_empty() {
         driver.settle_part(consumer, 0, 0, Verdict::Ack);
         scan(&mut driver);
-        assert!(driver.queue("s").counters.ready < u64::from(RUNS_MAX) + MESSAGES_PER_SCAN);
+        assert!(driver.queue("s").stats.counters.ready < u64::from(RUNS_MAX) + MESSAGES_PER_SCAN);
     }
 
     let acked: Vec<u64> = driver
@@ -108,6 +108,6 @@ fn paused_replay_of_a_removed_binding_continues_after_a_restore() {
     scan(&mut restored);
 
     let queue = restored.queue("s");
-    assert_eq!(queue.counters.leased, MESSAGES / 2);
+    assert_eq!(queue.stats.counters.leased, MESSAGES / 2);
     assert!(queue.backfills.is_empty());
 }

@@ -105,7 +105,7 @@ fn state_with_several_pages_of_each_kind_is_restored() {
 
     let (restored, _) = backup_and_restore(&driver, 1_000, 10_000);
     let topic = restored.topic_view("t");
-    let counters = restored.queue("s").counters;
+    let counters = restored.queue("s").stats.counters;
     assert_eq!([topic.message_ids, topic.keys], [MESSAGES; 2]);
     assert_eq!([counters.dead, counters.ready], [1_000, MESSAGES - 1_000]);
 }
@@ -283,7 +283,7 @@ fn vhost_is_complete_after_an_interrupted_creation() {
     driver.check();
 
     let (restored, _) = backup_and_restore(&driver, 1_000, 10_000);
-    assert_eq!(restored.queue("s").counters.ready, 2);
+    assert_eq!(restored.queue("s").stats.counters.ready, 2);
 }
 
 #[test]

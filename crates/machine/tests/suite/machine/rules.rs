@@ -31,9 +31,9 @@ fn rule_1_message_reaches_every_matching_queue_once() {
     let log_id = driver.machine.applied().unwrap();
     let appended = Appended { first_offset: 0, count: 4, routed: 2, ..Appended::default() };
     assert_eq!(reply, Ok(Answer::Published { outcomes: vec![Ok(appended)], log_id }));
-    assert_eq!(driver.queue("s").counters.routed, 4);
-    assert_eq!(driver.queue("packed").counters.routed, 3, "two matching bindings are one delivery");
-    assert_eq!(driver.queue("other").counters.routed, 0);
+    assert_eq!(driver.queue("s").stats.counters.routed, 4);
+    assert_eq!(driver.queue("packed").stats.counters.routed, 3, "two matching bindings are one delivery");
+    assert_eq!(driver.queue("other").stats.counters.routed, 0);
     driver.check();
 }
 
@@ -52,7 +52,7 @@ fn rule_2_acked_message_is_never_redelivered() {
     driver.settle(second, 0, 3, 3, Verdict::Ack);
     let late = driver.advance(3_600_000);
     assert!(late.iter().all(|e| !matches!(e, Effect::Deliver(_))));
-    assert_eq!(driver.queue("s").counters.acked, 4);
+    assert_eq!(driver.queue("s").stats.counters.acked, 4);
     driver.check();
 }
 
@@ -82,7 +82,7 @@ fn rule_3_a_settle_with_a_stale_lease_is_refused() {
     driver.settle(first, 0, 0, 1, Verdict::Nack);
     assert_eq!(driver.state().leases_of(first)[0].attempt, 2);
     assert_eq!(driver.settle(first, 0, 0, 1, Verdict::Ack).0, stale, "an earlier attempt");
-    assert_eq!(driver.queue("s").counters.acked, 0);
+    assert_eq!(driver.queue("s").stats.counters.acked, 0);
     let everything = driver.settle(first, 0, u64::MAX, 2, Verdict::Ack).0;
     assert_eq!((everything.settled, everything.stale), (1, u64::MAX - 1));
     driver.check();
@@ -105,7 +105,7 @@ fn rule_3_a_settle_under_another_session_is_refused() {
     }
     let unnumbered = driver.run_leader(VhostOp::Settle { consumer, settlements }).0;
     assert!(unnumbered.is_err());
-    assert_eq!(driver.queue("s").counters.leased, 1);
+    assert_eq!(driver.queue("s").stats.counters.leased, 1);
     driver.check();
 }
 
@@ -217,7 +217,7 @@ fn rule_7_an_entry_carries_settles_and_publishes_together() {
     let applied = driver.apply(&[settle, publish]);
     assert!(applied.replies.iter().all(|reply| common::flatten(reply.clone()).is_ok()));
     assert_eq!(positions(&applied.effects, consumer), [(1, 1)]);
-    assert_eq!(driver.queue("s").counters.acked, 1);
+    assert_eq!(driver.queue("s").stats.counters.acked, 1);
     driver.check();
 }
 
@@ -408,7 +408,7 @@ fn rule_8_node_restart_closes_the_old_session_and_requeues_its_leases() {
     let stale = Op::Session(SessionOp::OpenNodeSession { node: NodeId::new(1), boot: BootId::new(0) });
     assert_eq!(reason(&driver.run_leader(stale).0), Some(Reason::StaleBoot));
     let session = driver.open_node_session(1, 2);
-    assert_eq!(driver.queue("s").counters.ready, 5);
+    assert_eq!(driver.queue("s").stats.counters.ready, 5);
     let (late, _) = driver.run(consumer.session, VhostOp::Detach { consumer, written: 0, is_lost: false });
     assert_eq!(reason(&late), Some(Reason::SessionNotFound));
     let (next, effects) = driver.attach(session, 1, "s", 5);
@@ -426,7 +426,7 @@ fn rule_9_every_routed_message_is_in_exactly_one_state() {
     driver.run_ok(session, VhostOp::SetCredit { consumer, credit: 1 });
     let (reply, _) = driver.run(session, VhostOp::Purge { queue: queue_name("s"), before: None });
     assert_eq!(reply, Ok(Answer::Purged { messages: 1 }));
-    let counters = driver.queue("s").counters;
+    let counters = driver.queue("s").stats.counters;
     assert_eq!(
         (counters.routed, counters.ready, counters.leased, counters.dead, counters.acked, counters.purged),
         (10, 0, 6, 1, 2, 1)

@@ -1,7 +1,7 @@
 //! Tests that a virtual host's stats agree with its views, and list no more topics than requested.
 
-use crate::common::{Driver, bind, create_queue, queue_name, topic};
-use quorate_machine::{QueueStats, TopicStats, VhostOp};
+use crate::common::{Driver, bind, create_queue, topic};
+use quorate_machine::{TopicStats, VhostOp};
 use quorate_topology::{BacklogLimit, QueueConfig};
 
 fn setup() -> Driver {
@@ -43,23 +43,8 @@ fn stats_agree_with_views() {
     // Topics are listed in order of creation.
     assert_eq!(stats.topics, [topic_stats("z"), topic_stats("m")]);
     assert_eq!(stats.topics[0].published, 5);
-    let queue_stats = |name: &str| {
-        let view = driver.queue(name);
-        QueueStats {
-            name: queue_name(name),
-            consumers: view.consumers as usize,
-            counters: view.counters,
-            backlog_bytes: view.backlog_bytes,
-            oldest_due: view.oldest_due,
-            health: view.health,
-            activity: view.activity,
-            credit: view.credit,
-            pause: view.pause,
-            dead_letters: view.dead_letters,
-        }
-    };
     let queues: Vec<_> = driver.state().all_queue_stats().collect();
-    assert_eq!(queues, [queue_stats("weighs"), queue_stats("plain")]);
+    assert_eq!(queues, ["weighs", "plain"].map(|name| driver.queue(name).stats));
     assert_eq!((stats.unsettled, stats.consumers, stats.violations), (9, 1, 0));
     assert!(queues[0].backlog_bytes.is_some_and(|bytes| bytes > 0));
     assert_eq!(stats.live_blocks, driver.state().stats(0).live_blocks);

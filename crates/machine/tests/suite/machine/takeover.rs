@@ -79,7 +79,7 @@ fn rule_5_takeover_requeues_remaining_leases_of_an_expired_node() {
     let (mut driver, [one, two]) = two_nodes(limits);
     consumer_with_many_leases(&mut driver, one, 40);
     assert_eq!(driver.run_leader(SessionOp::ExpireNode { session: one }).0, Ok(Answer::Done));
-    assert!(driver.queue("s").counters.leased > 0, "one entry must not requeue all leases");
+    assert!(driver.queue("s").stats.counters.leased > 0, "one entry must not requeue all leases");
     let effects = driver.run_ok(two, attach(two, 1, 1, 2));
     let consumer = ConsumerId { session: two, number: 1 };
     let positions: Vec<u64> = delivered(&effects, consumer).iter().map(|(position, ..)| *position).collect();
@@ -106,7 +106,7 @@ fn takeover_keeps_the_leases_that_the_consumer_still_holds() {
     assert_eq!(delivered(&effects, consumer), [(0, 1, 2), (3, 3, 2)]);
     driver.check();
     driver.settle(consumer, 1, 2, 1, Verdict::Ack);
-    assert_eq!(driver.queue("s").counters.acked, 2);
+    assert_eq!(driver.queue("s").stats.counters.acked, 2);
 }
 
 #[test]
@@ -178,6 +178,6 @@ fn rule_3_replaced_consumer_cannot_settle_in_the_takeover_entry() {
     let consumer = ConsumerId { session: two, number: 1 };
     let (reply, _) = driver.run(two, settle(consumer, 1));
     assert!(matches!(&reply, Ok(Answer::Settled { results }) if results[0].settled == 0), "{reply:?}");
-    assert_eq!(driver.queue("s").counters.acked, 2);
+    assert_eq!(driver.queue("s").stats.counters.acked, 2);
     driver.check();
 }

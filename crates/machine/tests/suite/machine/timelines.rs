@@ -45,7 +45,7 @@ fn returning_consumer_keeps_no_lease() {
     // In the lost history, the consumer has received another message at this position.
     begin_timeline(&mut driver, 0);
     driver.publish(session, "t", &[("k", 1)]);
-    assert_eq!(driver.queue("q").counters.ready, 1);
+    assert_eq!(driver.queue("q").stats.counters.ready, 1);
 
     let (_, effects) = driver.run(session, attach(2, vec![LeaseRange { first: 0, last: 0, attempt: 1 }]));
     assert!(effects.iter().any(|effect| matches!(effect, quorate_machine::Effect::Deliver { .. })));

@@ -132,7 +132,8 @@ fn eviction_beyond_the_entry_budget_continues_in_ticks() {
     for _ in 0..100 {
         driver.publish(session, "t", &[("a", 1)]);
     }
-    let dropped = |driver: &Driver| names.iter().map(|name| driver.queue(name).counters.dropped).sum::<u64>();
+    let dropped =
+        |driver: &Driver| names.iter().map(|name| driver.queue(name).stats.counters.dropped).sum::<u64>();
 
     // This publish displaces 100 blocks from each queue.
     driver.publish(session, "t", &[("a", 100)]);
@@ -166,7 +167,7 @@ fn grants_beyond_the_entry_budget_continue_in_ticks() {
             VhostOp::SetPaused { queue: common::queue_name("s"), paused: false, user: None },
         );
         for leased in [20, 40, 60] {
-            assert_eq!(driver.queue("s").counters.leased, leased, "{kind:?}");
+            assert_eq!(driver.queue("s").stats.counters.leased, leased, "{kind:?}");
             driver.check();
             assert_eq!(driver.machine.next_due(), Some(driver.machine.now()));
             assert_eq!(driver.reloaded().next_due(), driver.machine.next_due());
@@ -294,7 +295,7 @@ fn dead_letters_beyond_the_budget_of_an_operation_are_moved_by_the_next() {
 
     driver.move_dead_letters();
     assert_eq!(driver.topic_view("failed").next_offset, 100);
-    assert_eq!(driver.queue("s").counters.dead_lettered, 100);
+    assert_eq!(driver.queue("s").stats.counters.dead_lettered, 100);
 }
 
 /// The least CPU time of three attempts to apply a step. This is for work that steps do not count.

@@ -154,8 +154,8 @@ impl Pair {
     /// Checks that the same queues exist, with the same use, and that every pulled message was delivered.
     fn compare_lifetimes(&self) {
         for name in QUEUES {
-            let state = self.driver.state().queue_state(name);
-            let found = state.map(|state| (state.ready, state.consumers as usize));
+            let state = self.driver.state();
+            let found = state.ready_count(name).zip(state.consumer_count(name));
 
             let queue = self.model.queues.get(name);
             let expected = queue.map(|queue| (queue.ready(), self.model.active_consumers(name).count()));
@@ -207,11 +207,11 @@ impl Pair {
                     .filter_map(|message| message.size)
                     .sum::<u64>()
             });
-            assert_eq!(view.backlog_bytes, bytes, "bytes of {name}");
+            assert_eq!(view.stats.backlog_bytes, bytes, "bytes of {name}");
             let oldest = queue.messages.iter().find(|m| m.state.is_unsettled());
             let stored = oldest.map(|m| self.model.timestamps[&(m.topic, m.offset)]);
             assert_eq!(view.oldest_stored.map(Millis::get), stored, "oldest timestamp of {name}");
-            let counters = view.counters;
+            let counters = view.stats.counters;
             let (found, expected) = (
                 [
                     counters.routed,

@@ -103,7 +103,7 @@ fn producer_reopened_within_an_entry_continues_after_all_its_operations() {
     ];
     let scenario = Scenario { entries, transitions_max: 10_000, queue: plain_queue_config() };
 
-    let counters = run_scenario(&scenario).driver.queue("s0").counters;
+    let counters = run_scenario(&scenario).driver.queue("s0").stats.counters;
     assert_eq!(counters.routed, 2);
     assert_eq!(counters.acked, 1, "the second commit must be applied");
 }
@@ -149,14 +149,14 @@ proptest! {
         prop_assert_eq!(restored.machine.clone().into_backup().map(|mut copy| copy.finish()), hash);
         let unsettled = |driver: &Driver| -> Vec<_> {
             let of = |s: &quorate_machine::QueueView| {
-                let counters = s.counters;
-                (s.name.clone(), counters.routed, counters.acked, counters.ready + counters.leased, counters.delayed)
+                let counters = s.stats.counters;
+                (s.stats.name.clone(), counters.routed, counters.acked, counters.ready + counters.leased, counters.delayed)
             };
             unowned(driver).iter().map(of).collect()
         };
         prop_assert_eq!(unsettled(&restored), unsettled(&runner.driver));
         let pauses = |driver: &Driver| -> Vec<_> {
-            unowned(driver).into_iter().map(|s| s.pause).collect()
+            unowned(driver).into_iter().map(|s| s.stats.pause).collect()
         };
         prop_assert_eq!(pauses(&restored), pauses(&runner.driver));
         let names = |machine: &Machine| machine.producers().map(|p| (p.name, p.last_sequence)).collect::<Vec<_>>();

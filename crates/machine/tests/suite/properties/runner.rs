@@ -93,19 +93,24 @@ impl ScenarioRunner {
     /// messages are exempt, and so are limits that a requeue can exceed.
     fn check_limits(&self, before: &[QueueView]) {
         let after = self.driver.state().queues();
-        let dead_lettered = |all: &[QueueView]| all.iter().map(|s| s.counters.dead_lettered).sum::<u64>();
+        let dead_lettered =
+            |all: &[QueueView]| all.iter().map(|s| s.stats.counters.dead_lettered).sum::<u64>();
         if dead_lettered(&after) > dead_lettered(before) {
             return;
         }
         let size = |s: &QueueView| {
-            let messages = s.counters.ready + s.counters.leased + s.counters.delayed;
-            (messages, s.backlog_bytes.unwrap_or_default())
+            let messages = s.stats.counters.ready + s.stats.counters.leased + s.stats.counters.delayed;
+            (messages, s.stats.backlog_bytes.unwrap_or_default())
         };
         for is in after.iter().filter(|is| !is.config.backlog.excludes_leased) {
             let Some(was) = before.iter().find(|was| was.id == is.id) else { continue };
             let (was, (messages, bytes), limit) = (size(was), size(is), is.config.backlog);
-            assert!(messages <= limit.messages_max.unwrap_or(u64::MAX).max(was.0), "{} overflows", is.name);
-            assert!(bytes <= limit.bytes_max.unwrap_or(u64::MAX).max(was.1), "{} overflows", is.name);
+            assert!(
+                messages <= limit.messages_max.unwrap_or(u64::MAX).max(was.0),
+                "{} overflows",
+                is.stats.name
+            );
+            assert!(bytes <= limit.bytes_max.unwrap_or(u64::MAX).max(was.1), "{} overflows", is.stats.name);
         }
     }
 

@@ -7,12 +7,11 @@ use crate::vhost::host_settings::HostSettings;
 use futures::future::BoxFuture;
 use quorate_consensus::run_blocking;
 use quorate_machine::{
-    ConsumerMode, Entity, MessageCounters, QueueBytes, VhostConfig, VhostProperties, VhostSetting,
-    VhostState, delay_queue,
+    Entity, QueueBytes, QueueView, VhostConfig, VhostProperties, VhostSetting, VhostState, delay_queue,
 };
-use quorate_topology::{Declaration, Policy, PolicyKind, QueueConfig, Route, TopicConfig, stream_topic};
+use quorate_topology::{Declaration, Policy, PolicyKind, Route, TopicConfig, stream_topic};
 use quorate_types::mqtt::is_reserved_queue;
-use quorate_types::{Millis, QueueName, Reason, Refusal, TopicName};
+use quorate_types::{QueueName, Reason, Refusal, TopicName};
 use quorate_wire::peer::list_query::Kind;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,8 +29,11 @@ const SIZE_BLOCKS_MAX: usize = 10_000;
 pub struct Catalog {
     /// The topics that were read, by name.
     pub topics: BTreeMap<TopicName, TopicEntry>,
-    /// The queues that were read, by name.
-    pub queues: BTreeMap<QueueName, QueueEntry>,
+    /// The queues that were read, by name. They have no activity, bindings, backfills or marks, because a catalog is always
+    /// serialized. The bindings are in [`TopicEntry::routes`].
+    pub queues: BTreeMap<QueueName, QueueView>,
+    /// The size of the messages in each of these queues.
+    pub queue_bytes: BTreeMap<QueueName, QueueBytes>,
     /// Set only in the answer to a query for the settings of the virtual host.
     vhost: Option<(VhostProperties, Vec<Arc<Policy>>)>,
 }
@@ -57,33 +59,6 @@ pub struct TopicEntry {
     pub bytes: u64,
     /// Number of messages that the topic holds until they are due.
     pub delayed: u64,
-}
-
-/// A queue in a [`Catalog`].
-#[derive(Serialize, Deserialize)]
-pub struct QueueEntry {
-    /// The behaviour that follows from the declaration.
-    pub config: QueueConfig,
-    /// The settings and the policies.
-    pub declaration: Declaration,
-    /// Number of messages in each state.
-    pub counters: MessageCounters,
-    /// Number of attached consumers.
-    pub consumers: u32,
-    /// Number of dead letters that are on their way to the dead-letter topic.
-    pub unmoved: u64,
-    /// Whether an operator has paused the deliveries.
-    pub is_paused: bool,
-    /// The size of the messages.
-    pub bytes: QueueBytes,
-    /// When the oldest unsettled message was stored.
-    pub oldest_stored: Option<Millis>,
-    /// Number of messages that the consumers can hold together.
-    pub credit: u64,
-    /// The ID of the active consumer, if only one is active at a time.
-    pub active_consumer: Option<String>,
-    /// Whether the only consumer keeps others out.
-    pub has_exclusive_consumer: bool,
 }
 
 /// The topics, or the queues, to read. Names that do not exist are left out.
@@ -121,15 +96,11 @@ impl Catalog {
 
             let topics = match topics {
                 Names::Only(names) => names,
-                Names::All => source.ask(gateway, query(Kind::TopicNames, "", Vec::new())).await?.topic_names,
+                Names::All => source.ask(gateway, query(Kind::TopicNames, "", Vec::new())).await?.names,
             };
             let queues = match queues {
                 Names::Only(names) => names,
-                Names::All => {
-                    let summaries =
-                        source.ask(gateway, query(Kind::Summaries, "", Vec::new())).await?.summaries;
-                    summaries.into_iter().map(|summary| summary.name).collect()
-                }
+                Names::All => source.ask(gateway, query(Kind::QueueNames, "", Vec::new())).await?.names,
             };
 
             let mut catalog = Self::default();
@@ -139,6 +110,7 @@ impl Catalog {
                     let part = Self::decode(&response.catalog)?;
                     catalog.topics.extend(part.topics);
                     catalog.queues.extend(part.queues);
+                    catalog.queue_bytes.extend(part.queue_bytes);
 
                     tokio::task::yield_now().await;
                 }
@@ -202,10 +174,11 @@ impl Catalog {
                 view.topic_bindings.into_iter().map(|binding| Route::ToTopic(binding.to, binding.selector));
 
             let holder = delay_queue(view.name.as_str())
-                .and_then(|name| state.queue_summary(name.as_str(), Default::default()));
+                .and_then(|name| state.queue_stats(name.as_str()))
+                .map(|stats| stats.counters);
             let entry = TopicEntry {
                 config: view.config,
-                delayed: holder.map_or(0, |holder| holder.unleased + holder.dead),
+                delayed: holder.map_or(0, |holder| holder.ready + holder.delayed + holder.dead),
                 declaration: state.topic_declaration(view.name.as_str()).cloned().unwrap_or_default(),
                 routes: to_queues.chain(to_topics).collect(),
                 received: view.published,
@@ -224,24 +197,11 @@ impl Catalog {
         let mut catalog = Self::default();
 
         for view in names.iter().filter_map(|name| state.queue(&QueueName::parse(name).ok()?)) {
-            let only_consumer =
-                (view.consumers == 1).then(|| state.consumers_of_queue(&view.name).pop()).flatten();
-            let entry = QueueEntry {
-                config: view.config,
-                unmoved: view.dead_letters.unmoved,
-                is_paused: view.pause.is_some(),
-                declaration: state.queue_declaration(view.name.as_str()).cloned().unwrap_or_default(),
-                counters: view.counters,
-                consumers: view.consumers,
-                bytes: state
-                    .queue_bytes(view.name.as_str(), SIZE_BLOCKS_MAX / names.len())
-                    .unwrap_or_default(),
-                oldest_stored: view.oldest_stored,
-                credit: view.credit,
-                active_consumer: view.active.map(|id| id.to_string()),
-                has_exclusive_consumer: only_consumer.is_some_and(|one| one.mode == ConsumerMode::Exclusive),
-            };
-            catalog.queues.insert(view.name, entry);
+            let name = view.stats.name.clone();
+            let bytes = state.queue_bytes(name.as_str(), SIZE_BLOCKS_MAX / names.len());
+
+            catalog.queue_bytes.insert(name.clone(), bytes.unwrap_or_default());
+            catalog.queues.insert(name, view);
         }
 
         catalog

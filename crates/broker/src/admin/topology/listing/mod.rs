@@ -1,6 +1,6 @@
 //! Serves `Admin.ListTopics` and `Admin.ListQueues`.
 //!
-//! A listing takes two steps. It first fetches names or small summaries, and selects the page from them.
+//! A listing takes two steps. It first fetches all names in the requested order, and selects the page from them.
 //! It then fetches full descriptions for that page only.
 
 pub(crate) mod catalog;
@@ -65,10 +65,9 @@ pub(crate) fn fetch_topics<'a>(
         let kind =
             if request.dead_letter_topics_only { Kind::DeadLetterTopicNames } else { Kind::TopicNames };
 
-        let mut names =
-            source.ask(gateway, query(kind, &request.name_contains, Vec::new())).await?.topic_names;
+        let mut names = source.ask(gateway, query(kind, &request.name_contains, Vec::new())).await?.names;
         names.retain(|name| visible.contains(name));
-        let page = selection::topics(&names, request);
+        let page = selection::topics(names, request);
 
         let topics =
             fetch_page(gateway, &source, Kind::Topics, &page, |r| r.topics, |topic| &topic.name).await?;
@@ -87,19 +86,20 @@ pub(crate) fn fetch_queues<'a>(
     caller: Caller,
 ) -> BoxFuture<'a, Result<v1::ListQueuesResponse, Refusal>> {
     Box::pin(async move {
-        let query = query(Kind::Summaries, &request.name_contains, distinct_names(&request.names)?);
+        let names = distinct_names(&request.names)?;
         let visible = VisibleNames::new(&caller, caller.grants()?, &request.vhost);
         let source = Source::find(gateway, &request.vhost).await?;
         let is_listed =
             |name: &str| (!request.names.is_empty() || !is_mqtt_session(name)) && visible.contains(name);
 
-        let all = source.ask(gateway, query).await?.summaries;
-        let listed = all.into_iter().filter(|summary| is_listed(&summary.name));
-        let summaries: Vec<_> =
-            listed.map(|summary| replica::summary_from_proto(&summary)).collect::<Result<_, _>>()?;
-        let page = selection::queues(&summaries, request, gateway.leader_clock().wall())?;
+        let query = ListQuery {
+            now_ms: gateway.leader_clock().wall().get(),
+            ..selection::queue_query(request, names, is_listed)?
+        };
+        let page = selection::queues(source.ask(gateway, query).await?, request.limit, is_listed);
 
-        let mut queues = fetch_page(gateway, &source, Kind::Queues, &page, |r| r.queues, |s| &s.name).await?;
+        let mut queues =
+            fetch_page(gateway, &source, Kind::Queues, &page, |r| r.queues, v1::Queue::name).await?;
         mark_queues(gateway, &request.vhost, &mut queues).await;
 
         Ok(v1::ListQueuesResponse {
@@ -121,14 +121,14 @@ async fn fetch_page<T>(
     kind: Kind,
     page: &Page,
     items_of: fn(ListResponse) -> Vec<T>,
-    name_of: fn(&T) -> &String,
+    name_of: fn(&T) -> &str,
 ) -> Result<Vec<T>, Refusal> {
     if page.names.is_empty() {
         return Ok(Vec::new());
     }
 
     let mut items = items_of(source.ask(gateway, query(kind, "", page.names.clone())).await?);
-    let rows: BTreeMap<&String, usize> = page.names.iter().zip(0..).collect();
+    let rows: BTreeMap<&str, usize> = page.names.iter().map(String::as_str).zip(0..).collect();
     items.sort_by_cached_key(|item| rows.get(name_of(item)).copied());
 
     if items.is_empty() && page.has_more() {

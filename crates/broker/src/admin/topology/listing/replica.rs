@@ -1,17 +1,19 @@
 //! Answers the queries of a listing or a description from one replica, for this node or for another.
 
 use super::catalog::Catalog;
+use super::selection::Ranking;
 use crate::admin::topology::convert::{
     owner_to_proto, producer_to_proto, queue_details, queue_to_proto, topic_details, topic_to_proto,
 };
 use crate::admin::topology::paging::page;
 use quorate_consensus::{Group, run_blocking};
-use quorate_machine::{Machine, QueueSummary, TopicView, VhostState, delay_queue};
+use quorate_machine::{Machine, QueueStats, QueueView, TopicView, VhostState, delay_queue};
 use quorate_topology::{Declaration, Settings};
-use quorate_types::{ClusterId, GroupId, Millis, QueueName, Reason, Refusal, TopicName};
+use quorate_types::{ClusterId, GroupId, QueueName, Reason, Refusal, TopicName};
 use quorate_wire::peer::list_query::Kind;
-use quorate_wire::peer::{self, ListQuery, ListResponse};
+use quorate_wire::peer::{ListQuery, ListResponse};
 use quorate_wire::{self as wire, v1};
+use std::collections::BTreeMap;
 
 /// Answers a query. Reading the state machine blocks it from applying entries, so the topics and queues of a page are
 /// converted to protobuf after the read.
@@ -29,32 +31,28 @@ pub(crate) fn answer(
 
 fn build_response(cluster: ClusterId, replica: &Group, query: &ListQuery) -> Result<ListResponse, Refusal> {
     let names = || query.names.iter().map(String::as_str);
-    let matches = |name: &str| name.contains(&query.name_contains);
     let matching = |topics: Vec<TopicName>| {
-        topics.iter().map(TopicName::as_str).filter(|name| matches(name)).map(str::to_owned).collect()
+        topics
+            .iter()
+            .map(TopicName::as_str)
+            .filter(|name| name.contains(&query.name_contains))
+            .map(str::to_owned)
+            .collect()
     };
 
     let group = replica.id();
     let mut response = ListResponse::default();
     match query.kind() {
-        Kind::Summaries => {
-            let now = replica.estimated_time();
-            let summaries = read(replica, |state| {
-                if query.names.is_empty() {
-                    state.queue_summaries(now)
-                } else {
-                    names().filter_map(|name| state.queue_summary(name, now)).collect()
-                }
-            });
-            response.summaries =
-                summaries.iter().filter(|s| matches(s.name.as_str())).map(summary_to_proto).collect();
+        Kind::QueueNames => {
+            response = read(replica, |state| Ranking::new(selected(state, query), query)).into_response()
         }
+        Kind::Unsettled => response.unsettled = unsettled(replica, query),
         Kind::Queues => response.queues = queues(replica, &query.names)?,
         Kind::TopicNames => {
-            response.topic_names = matching(read(replica, |state| state.topic_names().cloned().collect()));
+            response.names = matching(read(replica, |state| state.topic_names().cloned().collect()));
         }
         Kind::DeadLetterTopicNames => {
-            response.topic_names =
+            response.names =
                 matching(read(replica, |state| state.dead_letter_topic_names().cloned().collect()));
         }
         Kind::Topics => response.topics = topics(replica, &query.names),
@@ -78,7 +76,7 @@ fn build_response(cluster: ClusterId, replica: &Group, query: &ListQuery) -> Res
         Kind::QueueDetails => {
             for name in names().map(wire::queue) {
                 let name = name?;
-                response.queue_details.extend(replica.read(|machine| describe_queue(machine, group, &name)));
+                response.queues.extend(replica.read(|machine| describe_queue(machine, group, &name)));
             }
         }
         Kind::Producers => {
@@ -101,20 +99,34 @@ fn build_response(cluster: ClusterId, replica: &Group, query: &ListQuery) -> Res
     Ok(response)
 }
 
-fn queues(replica: &Group, names: &[String]) -> Result<Vec<v1::Queue>, Refusal> {
-    let names: Vec<QueueName> = names.iter().map(|name| wire::queue(name)).collect::<Result<_, _>>()?;
-    let views = read(replica, |state| {
-        let with_declaration = |name: &QueueName| {
-            state.queue(name).zip(state.queue_declaration(name.as_str()).map(without_annotations))
-        };
-        names.iter().filter_map(with_declaration).collect()
+/// The queues that a query selects by their names.
+fn selected(state: &VhostState, query: &ListQuery) -> impl Iterator<Item = QueueStats> {
+    let all = query.names.is_empty().then(|| state.all_queue_stats()).into_iter().flatten();
+    let named = query.names.iter().filter_map(|name| state.queue_stats(name));
+
+    all.chain(named).filter(|queue| queue.name.as_str().contains(&query.name_contains))
+}
+
+fn unsettled(replica: &Group, query: &ListQuery) -> BTreeMap<String, u64> {
+    let counts: Vec<_> = read(replica, |state| {
+        selected(state, query).map(|queue| (queue.name, queue.counters.unsettled())).collect()
     });
 
-    Ok(views.iter().map(|(view, declaration)| queue_to_proto(replica.id(), view, declaration)).collect())
+    counts.iter().map(|(name, count)| (name.to_string(), *count)).collect()
+}
+
+fn queues(replica: &Group, names: &[String]) -> Result<Vec<v1::Queue>, Refusal> {
+    let names: Vec<QueueName> = names.iter().map(|name| wire::queue(name)).collect::<Result<_, _>>()?;
+    let views: Vec<_> = read(replica, |state| {
+        let views = names.iter().filter_map(|name| state.queue(name));
+        views.map(|view| QueueView { declaration: without_annotations(&view.declaration), ..view }).collect()
+    });
+
+    Ok(views.iter().map(|view| queue_to_proto(replica.id(), view)).collect())
 }
 
 fn topics(replica: &Group, names: &[String]) -> Vec<v1::Topic> {
-    let views = read(replica, |state| {
+    let views: Vec<_> = read(replica, |state| {
         let with_declaration = |view: TopicView| {
             state.topic_declaration(view.name.as_str()).map(without_annotations).map(|found| (view, found))
         };
@@ -133,56 +145,24 @@ fn describe_topic(machine: &Machine, group: GroupId, name: &TopicName) -> Option
     let mut details = topic_details(group, &view, &stored);
 
     // Messages that are due count as dead letters until they are routed.
-    let holder = delay_queue(name.as_str()).and_then(|queue| state.queue(&queue));
+    let holder = delay_queue(name.as_str()).and_then(|queue| state.queue_stats(queue.as_str()));
     details.delayed_messages =
         holder.map_or(0, |queue| queue.counters.ready + queue.counters.delayed + queue.counters.dead);
     Some(details)
 }
 
-fn describe_queue(machine: &Machine, group: GroupId, name: &QueueName) -> Option<v1::DescribeQueueResponse> {
+fn describe_queue(machine: &Machine, group: GroupId, name: &QueueName) -> Option<v1::Queue> {
     let state = machine.vhost()?;
     let view = state.queue(name)?;
     let owner = view.config.lifetime.owner.and_then(|owner| owner_to_proto(owner, &machine.node_sessions()));
 
-    let stored = state.queue_declaration(name.as_str()).cloned().unwrap_or_default();
-    let mut details = queue_details(group, &view, &stored, &state.consumers_of_queue(name), owner);
+    let mut details = queue_details(group, &view, &state.consumers_of_queue(name), owner);
     details.key_window_full = state.is_key_window_full(name.as_str(), machine.limits());
     Some(details)
 }
 
-fn read<T>(replica: &Group, items: impl FnOnce(&VhostState) -> Vec<T>) -> Vec<T> {
-    replica.read(|machine| machine.vhost().map(items)).unwrap_or_default()
-}
-
-fn summary_to_proto(summary: &QueueSummary) -> peer::QueueSummary {
-    peer::QueueSummary {
-        name: summary.name.as_str().to_owned(),
-        unleased: summary.unleased,
-        leased: summary.leased,
-        dead: summary.dead,
-        oldest_due_ms: summary.oldest_due.map(Millis::get),
-        dead_letters: summary.dead_letters,
-        has_consumers: summary.has_consumers,
-        paused: summary.is_paused,
-    }
-}
-
-pub(super) fn summary_from_proto(summary: &peer::QueueSummary) -> Result<QueueSummary, Refusal> {
-    Ok(QueueSummary {
-        name: wire::queue(&summary.name)?,
-        // A listing neither filters nor sorts by these counters, so they are not sent.
-        routed: 0,
-        delivered: 0,
-        waiting: 0,
-        has_recent_drop: false,
-        unleased: summary.unleased,
-        leased: summary.leased,
-        dead: summary.dead,
-        oldest_due: summary.oldest_due_ms.map(Millis::new),
-        dead_letters: summary.dead_letters,
-        has_consumers: summary.has_consumers,
-        is_paused: summary.paused,
-    })
+fn read<T: Default>(replica: &Group, query: impl FnOnce(&VhostState) -> T) -> T {
+    replica.read(|machine| machine.vhost().map(query)).unwrap_or_default()
 }
 
 /// The annotations of a whole page would not fit into a response.

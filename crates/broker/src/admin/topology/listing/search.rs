@@ -128,22 +128,23 @@ async fn find(
         objects.insert((ObjectKind::VirtualHost, virtual_host.to_owned()), None);
     }
 
-    for queue in ask(gateway, view.group, query(Kind::Summaries, text, Vec::new())).await?.summaries {
-        if !visible.contains(&queue.name) || is_stream_reader(&queue.name) {
+    for (name, messages) in
+        ask(gateway, view.group, query(Kind::Unsettled, text, Vec::new())).await?.unsettled
+    {
+        if !visible.contains(&name) || is_stream_reader(&name) {
             continue;
         }
 
-        if !is_mqtt_session(&queue.name) {
-            objects.insert((ObjectKind::Queue, queue.name), Some(queue.unleased + queue.leased));
+        if !is_mqtt_session(&name) {
+            objects.insert((ObjectKind::Queue, name), Some(messages));
         } else if let Some(client) =
-            ClientId::of_queue(&queue.name).filter(|id| !text.is_empty() && id.as_str().contains(text))
+            ClientId::of_queue(&name).filter(|id| !text.is_empty() && id.as_str().contains(text))
         {
-            objects
-                .insert((ObjectKind::MqttSession, client.to_string()), Some(queue.unleased + queue.leased));
+            objects.insert((ObjectKind::MqttSession, client.to_string()), Some(messages));
         }
     }
 
-    for topic in ask(gateway, view.group, query(Kind::TopicNames, text, Vec::new())).await?.topic_names {
+    for topic in ask(gateway, view.group, query(Kind::TopicNames, text, Vec::new())).await?.names {
         let (kind, name) = match stream_name(&topic) {
             Some(stream) => (ObjectKind::Stream, stream),
             None => (ObjectKind::Exchange, topic.as_str()),

@@ -11,7 +11,7 @@ mod tests;
 
 pub use meter::AmqpMeter;
 pub(crate) use meter::{AmqpTotals, Churn};
-pub(crate) use queues::{QueueFigures, QueueTable};
+pub(crate) use queues::QueueTable;
 
 use super::page::Page;
 use crate::environment::OpenFiles;

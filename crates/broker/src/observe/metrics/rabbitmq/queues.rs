@@ -2,7 +2,7 @@
 
 use super::{Endpoint, Families};
 use crate::observe::metrics::page::Page;
-use quorate_types::Millis;
+use quorate_machine::QueueLength;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,32 +11,11 @@ use std::sync::Arc;
 /// The most queues that a node names. With five series each, the page has about 2 MB.
 const NAMED_MAX: usize = 5_000;
 
-/// The figures of one queue, or their sums.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct QueueFigures {
-    pub(crate) messages: u64,
-    pub(crate) ready: u64,
-    pub(crate) unacked: u64,
-    pub(crate) consumers: u64,
-    /// When the oldest message was stored.
-    pub(crate) oldest_stored: Option<Millis>,
-}
-
-impl QueueFigures {
-    fn add(&mut self, other: Self) {
-        self.messages += other.messages;
-        self.ready += other.ready;
-        self.unacked += other.unacked;
-        self.consumers += other.consumers;
-        self.oldest_stored = self.oldest_stored.into_iter().chain(other.oldest_stored).min();
-    }
-}
-
 #[derive(Debug)]
 struct NamedQueue {
     virtual_host: Arc<str>,
     name: String,
-    figures: QueueFigures,
+    length: QueueLength,
 }
 
 /// Receives the queues that a node reports, and keeps the names of the longest ones.
@@ -44,10 +23,10 @@ struct NamedQueue {
 pub(crate) struct QueueTable {
     named_max: usize,
     count: u64,
-    sum: QueueFigures,
+    sum: QueueLength,
     named: Vec<NamedQueue>,
     /// For each virtual host, the sums over its other queues.
-    unnamed: BTreeMap<Arc<str>, QueueFigures>,
+    unnamed: BTreeMap<Arc<str>, QueueLength>,
 }
 
 impl QueueTable {
@@ -58,15 +37,15 @@ impl QueueTable {
     }
 
     /// Adds a queue. Among equally long queues, the earlier ones keep their names.
-    pub(crate) fn add(&mut self, virtual_host: &Arc<str>, name: &str, figures: QueueFigures) {
+    pub(crate) fn add(&mut self, virtual_host: &Arc<str>, name: &str, length: QueueLength) {
         self.count += 1;
-        self.sum.add(figures);
+        self.sum.add(length);
 
         if self.named_max > 0 {
             self.named.push(NamedQueue {
                 virtual_host: Arc::clone(virtual_host),
                 name: name.to_owned(),
-                figures,
+                length,
             });
         }
         if self.named.len() > 2 * self.named_max {
@@ -76,10 +55,10 @@ impl QueueTable {
 
     /// Must be called after the last queue.
     pub(crate) fn keep_longest(&mut self) {
-        self.named.sort_by_key(|queue| Reverse(queue.figures.messages));
+        self.named.sort_by_key(|queue| Reverse(queue.length.messages));
 
         for queue in self.named.split_off(self.named_max.min(self.named.len())) {
-            self.unnamed.entry(queue.virtual_host).or_default().add(queue.figures);
+            self.unnamed.entry(queue.virtual_host).or_default().add(queue.length);
         }
     }
 
@@ -101,8 +80,8 @@ impl QueueTable {
 
     /// Writes the series of each queue. Their names begin with `prefix`.
     pub(super) fn write_each(&self, page: &mut Page<'_>, prefix: &str, families: Families) -> fmt::Result {
-        let mut write = |name: &str, help: &str, value: fn(&QueueFigures) -> Option<u64>| {
-            let samples = self.rows().filter_map(|(labels, figures)| Some((labels, value(figures)?)));
+        let mut write = |name: &str, help: &str, value: fn(&QueueLength) -> Option<u64>| {
+            let samples = self.rows().filter_map(|(labels, length)| Some((labels, value(length)?)));
             page.gauges(&format!("{prefix}_queue_{name}"), help, samples)
         };
 
@@ -121,15 +100,14 @@ impl QueueTable {
         Ok(())
     }
 
-    /// The labels and figures of each series. No queue has the empty name.
-    fn rows(&self) -> impl Iterator<Item = ([(&'static str, &str); 2], &QueueFigures)> {
-        let named =
-            self.named.iter().map(|queue| (&*queue.virtual_host, queue.name.as_str(), &queue.figures));
-        let unnamed = self.unnamed.iter().map(|(virtual_host, figures)| (&**virtual_host, "", figures));
+    /// The labels and length of each series. No queue has the empty name.
+    fn rows(&self) -> impl Iterator<Item = ([(&'static str, &str); 2], &QueueLength)> {
+        let named = self.named.iter().map(|queue| (&*queue.virtual_host, queue.name.as_str(), &queue.length));
+        let unnamed = self.unnamed.iter().map(|(virtual_host, length)| (&**virtual_host, "", length));
 
         named
             .chain(unnamed)
-            .map(|(virtual_host, name, figures)| ([("vhost", virtual_host), ("queue", name)], figures))
+            .map(|(virtual_host, name, length)| ([("vhost", virtual_host), ("queue", name)], length))
     }
 }
 

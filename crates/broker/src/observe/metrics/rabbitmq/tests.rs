@@ -1,5 +1,6 @@
 use super::*;
 use parking_lot::Mutex;
+use quorate_machine::QueueLength;
 use quorate_wire::ChannelUse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ fn page(endpoint: Endpoint, queue_count: u64) -> String {
         queues.add(
             &"/".into(),
             &format!("q{ready}"),
-            QueueFigures { messages: ready, ready, ..Default::default() },
+            QueueLength { messages: ready, ready, ..Default::default() },
         );
     }
     queues.keep_longest();

@@ -292,13 +292,17 @@ mod tests {
     fn queues_are_sorted_by_their_oldest_ready_or_leased_message() {
         let queue = |name: &str, oldest_due_ms, queued_dead_letters| v1::QueueStats {
             name: name.to_owned(),
-            ready: 1,
+            counters: Some(v1::QueueCounters { ready: 1, ..Default::default() }),
             oldest_due_ms,
             health: Some(v1::QueueHealth { queued_dead_letters, ..Default::default() }),
             ..Default::default()
         };
         let queues = vec![
-            v1::QueueStats { name: "scheduled".to_owned(), delayed: 9, ..Default::default() },
+            v1::QueueStats {
+                name: "scheduled".to_owned(),
+                counters: Some(v1::QueueCounters { delayed: 9, ..Default::default() }),
+                ..Default::default()
+            },
             queue("failed", None, 1),
             queue("recent", Some(99_000), 0),
             queue("stuck", Some(5_000), 0),
@@ -316,13 +320,13 @@ mod tests {
         let queues = vec![
             v1::QueueStats {
                 name: "busy".to_owned(),
-                ready: 9,
+                counters: Some(v1::QueueCounters { ready: 9, ..Default::default() }),
                 oldest_due_ms: Some(99_000),
                 ..Default::default()
             },
             v1::QueueStats {
                 name: "losing".to_owned(),
-                routed: 1,
+                counters: Some(v1::QueueCounters { routed: 1, ..Default::default() }),
                 health: Some(health),
                 ..Default::default()
             },

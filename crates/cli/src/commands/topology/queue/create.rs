@@ -54,7 +54,7 @@ pub(super) async fn run(client: &Client, args: CreateArgs, output: Output) -> Re
         return output.result(format!("stream {name} is ready"), &request);
     }
 
-    if let Some(queue) = client.describe_queue(&name).await.unwrap_or_default().queue {
+    if let Ok(queue) = client.describe_queue(&name).await {
         let actual = queue.settings();
         note_ineffective(&settings, &actual, Family::Queue, output);
 

@@ -51,7 +51,7 @@ pub(super) async fn run(client: &Client, args: ListArgs, output: Output) -> Resu
     // A stream has none of the states. Its consumers have them.
     if args.state.is_none() {
         queues.extend(client.streams(&request.name_contains).await?.into_iter().map(stream_as_queue));
-        queues.sort_by_cached_key(|queue| (rank(queue, args.sort), queue.name.clone()));
+        queues.sort_by_cached_key(|queue| (rank(queue, args.sort), queue.name().to_owned()));
         queues.truncate(request.limit as usize);
     }
     super::show::list(&queues, output)
@@ -65,12 +65,16 @@ fn stream_as_queue(topic: v1::Topic) -> v1::Queue {
         leased: topic.unacked,
         ..Default::default()
     };
-
-    v1::Queue {
+    let stats = v1::QueueStats {
         name: stream_name(&topic.name).unwrap_or(&topic.name).to_owned(),
-        declaration: topic.declaration,
         counters: Some(counters),
         consumers: topic.bound_queues,
+        ..Default::default()
+    };
+
+    v1::Queue {
+        stats: Some(stats),
+        declaration: topic.declaration,
         group: topic.group,
         policies: topic.policies,
         ..Default::default()
@@ -102,7 +106,7 @@ async fn fetch<E, F: Future<Output = Result<v1::ListQueuesResponse, E>>>(
         if !page.has_more || (is_by_name && queues.len() >= limit) {
             break;
         }
-        request.after = queues.last().map(|last| last.name.clone()).unwrap_or_default();
+        request.after = queues.last().map(|last| last.name().to_owned()).unwrap_or_default();
     }
     // The sort is stable, so queues of equal rank stay in order of name.
     queues.sort_by_key(|queue| rank(queue, order));
@@ -114,8 +118,8 @@ async fn fetch<E, F: Future<Output = Result<v1::ListQueuesResponse, E>>>(
 fn rank(queue: &v1::Queue, order: QueueOrder) -> u64 {
     match order {
         QueueOrder::Unspecified => 0,
-        QueueOrder::Oldest => queue.oldest_due_ms.unwrap_or(u64::MAX),
-        QueueOrder::Unsettled => u64::MAX - queue.counters.unwrap_or_default().unsettled(),
+        QueueOrder::Oldest => queue.stats().oldest_due_ms.unwrap_or(u64::MAX),
+        QueueOrder::Unsettled => u64::MAX - queue.counters().unsettled(),
     }
 }
 
@@ -132,10 +136,10 @@ mod tests {
             (_, "") => (&[("c", 1), ("b", 2)], true),
             _ => (&[], false),
         };
-        let queues = rows.iter().map(|&(name, due_ms)| v1::Queue {
-            name: name.to_owned(),
-            oldest_due_ms: Some(due_ms),
-            ..Default::default()
+        let queues = rows.iter().map(|&(name, due_ms)| {
+            let stats =
+                v1::QueueStats { name: name.to_owned(), oldest_due_ms: Some(due_ms), ..Default::default() };
+            v1::Queue { stats: Some(stats), ..Default::default() }
         });
         v1::ListQueuesResponse { queues: queues.collect(), has_more, ..Default::default() }
     }
@@ -143,7 +147,7 @@ mod tests {
     async fn names(order: QueueOrder, limit: u32) -> String {
         let request = v1::ListQueuesRequest { order: order.into(), limit, ..Default::default() };
         let listed = fetch(request, |request| std::future::ready(Ok::<_, Infallible>(page(&request)))).await;
-        listed.unwrap().into_iter().map(|queue| queue.name).collect()
+        listed.unwrap().iter().map(v1::Queue::name).collect()
     }
 
     #[tokio::test]

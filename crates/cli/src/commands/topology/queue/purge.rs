@@ -6,8 +6,8 @@ use quorate_client::{Client, v1};
 
 /// Fails with the number of messages that the purge would delete.
 pub(super) async fn refuse_deletion(client: &Client, name: &str, before: Option<u64>) -> Result<(), Failure> {
-    let queue = client.describe_queue(name).await?.queue.unwrap_or_default();
-    let counters = queue.counters.unwrap_or_default();
+    let queue = client.describe_queue(name).await?;
+    let counters = queue.counters();
     let waiting = counters.ready + counters.delayed;
 
     let deleted = match before.filter(|end| *end < queue.next_position) {

@@ -105,7 +105,7 @@ struct Goal {
 impl Goal {
     /// The number of messages that still have to be removed or routed. A paused backfill waits for consumers, so its
     /// messages do not count.
-    fn remaining(&self, current: &v1::DescribeQueueResponse) -> u64 {
+    fn remaining(&self, current: &v1::Queue) -> u64 {
         let counters = current.counters();
         let to_remove =
             self.routed_before.saturating_sub(counters.routed.saturating_sub(counters.unsettled()));

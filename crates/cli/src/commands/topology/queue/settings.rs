@@ -56,7 +56,7 @@ pub(super) async fn configure(client: &Client, args: ConfigureArgs, output: Outp
 
 async fn note_effect(client: &Client, name: &str, given: &Settings, output: Output) {
     if !given.is_empty()
-        && let Some(queue) = client.describe_queue(name).await.unwrap_or_default().queue
+        && let Ok(queue) = client.describe_queue(name).await
     {
         note_ineffective(given, &queue.settings(), Family::Queue, output);
     }

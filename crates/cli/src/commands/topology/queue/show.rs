@@ -11,87 +11,83 @@ use quorate_client::{Client, syntax, v1};
 use quorate_topology::{Family, QueueConfig};
 use serde::Serialize;
 
-/// A message about a queue, with the state that the text output shows.
+/// A queue, with the state that the text output shows.
 #[derive(Serialize)]
-struct WithState<M> {
+struct WithState<'a> {
     #[serde(flatten)]
-    message: WithSettings<M>,
+    queue: WithSettings<&'a v1::Queue>,
     state: String,
 }
 
-impl<M> WithState<M> {
-    fn new(message: M, queue: &v1::Queue) -> Self {
-        Self {
-            message: WithSettings::new(message, &queue.settings(), Family::Queue),
-            state: state_of_row(queue),
-        }
+impl<'a> WithState<'a> {
+    fn new(queue: &'a v1::Queue) -> Self {
+        Self { queue: WithSettings::new(queue, &queue.settings(), Family::Queue), state: state_of_row(queue) }
     }
 }
 
 #[derive(Serialize)]
-struct Description {
+struct Description<'a> {
     #[serde(flatten)]
-    description: v1::DescribeQueueResponse,
+    queue: WithState<'a>,
     clients: ConsumerClients,
     links: Vec<v1::Link>,
 }
 
 pub(super) fn list(queues: &[v1::Queue], output: Output) -> Result<(), Failure> {
-    let documents = queues.iter().map(|queue| WithState::new(queue, queue));
+    let documents = queues.iter().map(WithState::new);
 
     output.result(table_of(COLUMNS, queues), &Vec::from_iter(documents))
 }
 
 pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
-    let description = client.describe_queue(name).await?;
-    let clients = ConsumerClients::fetch(client, name, &description.consumers).await;
+    let queue = client.describe_queue(name).await?;
+    let clients = ConsumerClients::fetch(client, name, &queue.consumers).await;
     // The description is useful even if the links cannot be listed.
     let links = client.links_of_queue(name).await.unwrap_or_default();
-    let queue = description.queue.clone().unwrap_or_default();
-    let counters = queue.counters.unwrap_or_default();
+    let stats = queue.stats();
     let config = queue.config();
     let mut lines = Vec::new();
     let mut line = |label: &str, value: String| lines.push(format!("{label:<15}{value}"));
-    line("queue", queue.name.clone());
+    line("queue", queue.name().to_owned());
     line("type", queue.type_name().to_owned());
     line("state", state_text(&queue));
     links.iter().for_each(|one| line("consumed by", link::summary(one)));
-    if let Some(pause) = &queue.pause {
+    if let Some(pause) = &stats.pause {
         line("paused", pause_text(pause));
     }
     line("priorities", priorities_text(&config));
-    if description.key_window_full {
+    if queue.key_window_full {
         line("key window", "FULL: later keys wait until earlier messages are settled".to_owned());
     }
-    line("consumers", queue.consumers.to_string());
+    line("consumers", stats.consumers.to_string());
     line("unsettled", unsettled_text(&queue));
     line("next position", queue.next_position.to_string());
     line("group", queue.group.to_string());
-    if let Some(bytes) = queue.backlog_bytes {
+    if let Some(bytes) = stats.backlog_bytes {
         line("backlog size", syntax::format_rounded_size(bytes));
     }
-    if let Some(text) = queue.dead_letters.as_ref().and_then(dead_letters_text) {
+    if let Some(text) = stats.dead_letters.as_ref().and_then(dead_letters_text) {
         line("dead letters", text);
     }
-    if let Some(v1::QueueOwner { node, connection }) = description.owner {
+    if let Some(v1::QueueOwner { node, connection }) = queue.owner {
         line("deleted", format!("when its owner, connection {connection} of node {node}, closes"));
     }
-    for (label, count) in named_counters(&counters) {
+    for (label, count) in named_counters(&stats.counters()) {
         line(label, count.to_string());
     }
-    for binding in &description.bindings {
+    for binding in &queue.bindings {
         line("binding", format!("{} {}", binding.topic, syntax::format_binding(binding)));
     }
     // A backfill routes retained messages after a bind or seek. A mark is a saved position.
-    for v1::Backfill { topic, offset, next_offset, paused } in &description.backfills {
+    for v1::Backfill { topic, offset, next_offset, paused } in &queue.backfills {
         let state = if *paused { ", as consumers take the ready messages" } else { "" };
         line("catching up", format!("{topic} from {offset} to {next_offset}{state}"));
     }
-    for mark in &description.marks {
+    for mark in &queue.marks {
         let offsets = mark.topics.iter().map(|t| format!("{} {}", t.topic, t.offset));
         line("mark", format!("{}: {}", mark.name, offsets.collect::<Vec<_>>().join(", ")));
     }
-    for consumer in &description.consumers {
+    for consumer in &queue.consumers {
         let v1::AttachedConsumer { node, outstanding, credit, priority, .. } = consumer;
         let name = &consumer.consumer;
         let active = if consumer.active { ", active" } else { "" };
@@ -104,7 +100,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         lines.join("\n"),
         settings_text(&queue.settings(), Family::Queue, &queue.policies)
     );
-    output.result(text, &WithState::new(Description { description, clients, links }, &queue))
+    output.result(text, &Description { queue: WithState::new(&queue), clients, links })
 }
 
 fn priorities_text(config: &QueueConfig) -> String {
@@ -117,7 +113,7 @@ fn priorities_text(config: &QueueConfig) -> String {
 
 /// The state, with the number of dead letters, and with the destination of a delay queue.
 fn state_text(queue: &v1::Queue) -> String {
-    let health = queue.health.unwrap_or_default();
+    let health = queue.stats().health.unwrap_or_default();
     let mut text = current_state(queue);
 
     let config = queue.config();
@@ -203,17 +199,17 @@ fn named_counters(counters: &v1::QueueCounters) -> [(&'static str, u64); 11] {
 }
 
 const COLUMNS: &[Column<v1::Queue>] = &[
-    ("QUEUE", |queue| queue.name.clone()),
+    ("QUEUE", |queue| queue.name().to_owned()),
     ("TYPE", v1::Queue::type_name),
     ("POLICY", |queue| policies_cell(&queue.policies)),
-    ("READY", |queue| queue.counters.unwrap_or_default().ready.to_string()),
-    ("UNACKED", |queue| queue.counters.unwrap_or_default().leased.to_string()),
-    ("DEAD", |queue| queue.health.unwrap_or_default().dead_letters().to_string()),
-    ("ACKED", |queue| queue.counters.unwrap_or_default().acked.to_string()),
-    ("REDELIVERED", |queue| queue.counters.unwrap_or_default().redelivered.to_string()),
-    ("CONSUMERS", |queue| queue.consumers.to_string()),
+    ("READY", |queue| queue.counters().ready.to_string()),
+    ("UNACKED", |queue| queue.counters().leased.to_string()),
+    ("DEAD", |queue| queue.stats().health.unwrap_or_default().dead_letters().to_string()),
+    ("ACKED", |queue| queue.counters().acked.to_string()),
+    ("REDELIVERED", |queue| queue.counters().redelivered.to_string()),
+    ("CONSUMERS", |queue| queue.stats().consumers.to_string()),
     ("GROUP", |queue| queue.group.to_string()),
-    ("OLDEST", |queue| queue.oldest_due_ms.map_or_else(|| "-".to_owned(), time::format_seconds)),
+    ("OLDEST", |queue| queue.stats().oldest_due_ms.map_or_else(|| "-".to_owned(), time::format_seconds)),
     ("STATE", state_of_row),
 ];
 

@@ -105,8 +105,7 @@ impl Host {
             Some(links) => (links, self.client.queues().await?),
             None => Default::default(),
         };
-        let local: BTreeMap<&str, &v1::Queue> =
-            local.iter().map(|queue| (queue.name.as_str(), queue)).collect();
+        let local: BTreeMap<&str, &v1::Queue> = local.iter().map(|queue| (queue.name(), queue)).collect();
 
         let mut steps = Vec::new();
         for queue in &snapshot.queues {
@@ -148,7 +147,7 @@ impl Host {
 
         for step in steps.iter_mut().filter(|step| step.treatment == Treatment::Drain) {
             let name = &step.queue.name;
-            let may_delay = step.destination.is_some_and(|queue| queue.consumers == 0)
+            let may_delay = step.destination.is_some_and(|queue| queue.stats().consumers == 0)
                 && !source.forced.contains(name)
                 && !self.draining.contains(name);
 
@@ -282,7 +281,7 @@ pub(super) fn choose_linked<'s, 'a>(steps: &'s [Step<'a>], links_max: usize) -> 
         steps.iter().filter(|step| step.treatment.wants_link() || keeps_link(step)).collect();
 
     linked.sort_by_key(|step| {
-        let has_consumers = step.destination.is_some_and(|queue| queue.consumers > 0);
+        let has_consumers = step.destination.is_some_and(|queue| queue.stats().consumers > 0);
         let has_work = step.queue.messages > Some(0) && (has_consumers || step.treatment == Treatment::Drain);
 
         let would_expire = has_consumers && step.queue.has("expires");

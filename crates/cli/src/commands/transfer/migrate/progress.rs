@@ -117,10 +117,9 @@ impl HostProgress {
 
 impl QueueProgress {
     pub(super) fn new(step: &Step<'_>) -> Self {
-        let consumers = step.destination.map_or(0, |queue| queue.consumers);
+        let consumers = step.destination.map_or(0, |queue| queue.stats().consumers);
         let has_other_policy = step.treatment == Treatment::AwaitPolicy;
-        let has_messages_here =
-            step.destination.and_then(|queue| queue.counters).is_some_and(|counters| counters.ready > 0);
+        let has_messages_here = step.destination.is_some_and(|queue| queue.counters().ready > 0);
         let lacks_consumer = consumers == 0 && has_messages_here && step.treatment == Treatment::OnDemand;
         let link_state = step.link.map(|link| link.state());
         let error = step.link.and_then(|link| link.error.as_ref()).map_or("", |error| &error.message);

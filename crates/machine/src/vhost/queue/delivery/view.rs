@@ -1,5 +1,6 @@
 //! Describes the consumers of one queue, and the leases that they hold.
 
+use crate::op::ConsumerMode;
 use crate::op::applied::LeaseRun;
 use crate::vhost::{Consumer, ConsumerView, Consumers, Queue};
 use quorate_types::{ConsumerId, SessionId};
@@ -45,6 +46,13 @@ impl Queue {
         let former = self.consumers.iter().copied().find(holds_messages);
         let former = former.filter(|_| !holds_messages(&first) && self.counters.leased > 0);
         Some(former.unwrap_or(first))
+    }
+
+    /// See [`crate::QueueView::has_exclusive_consumer`].
+    pub(crate) fn has_exclusive_consumer(&self, consumers: &Consumers) -> bool {
+        let mut attached = self.consumers.iter().filter_map(|id| consumers.get(id));
+
+        self.consumers.len() == 1 && attached.any(|consumer| consumer.mode == ConsumerMode::Exclusive)
     }
 
     /// Number of messages that the consumers can hold together. Consumers on standby do not count.

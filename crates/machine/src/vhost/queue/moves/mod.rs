@@ -14,10 +14,11 @@ pub(crate) use retry::Retry;
 use crate::vhost::sets::{set_member, wrapping_after};
 use crate::vhost::{MoveState, Queue, Queues};
 use quorate_types::{QueueId, QueueName, TopicName};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Why dead letters cannot leave their queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stall {
     /// This destination is full.
     Full(QueueName),

@@ -90,7 +90,7 @@ fn a_dead_letter_returns_from_another_queue_to_its_session() {
         Settings::new().with("dead-letter-exchange", dead_letter_topic.as_ref().map(TopicName::as_str)),
     );
     vhost.driver.move_dead_letters();
-    assert_eq!(vhost.driver.queue("parked").counters.ready, 1);
+    assert_eq!(vhost.driver.queue("parked").stats.counters.ready, 1);
 
     vhost.run(common::redrive_to_origin(QueueName::parse("parked").unwrap(), vec![ALL])).unwrap();
     assert_eq!(deliverable(&mut vhost), [1, 3, 2]);
@@ -130,7 +130,7 @@ fn expire_in_a_queue(vhost: &mut Fixture, numbers: &[u64]) -> u64 {
     numbers.iter().for_each(|number| vhost.send(publisher, "in", *number));
     vhost.driver.advance(2_000);
     vhost.driver.move_dead_letters();
-    vhost.driver.queue(client_id("source").queue_name().as_str()).counters.dead
+    vhost.driver.queue(client_id("source").queue_name().as_str()).stats.counters.dead
 }
 
 #[test]
@@ -161,6 +161,6 @@ fn dead_letters_of_a_session_make_room_instead_of_refusing_new_messages() {
     let mut vhost = Fixture::new();
     with_expired_message(&mut vhost, keeping_dead_letters());
 
-    let session = vhost.driver.state().queue_state(client_id("a").queue_name().as_str()).unwrap();
-    assert!(!session.config.dead_letters.keeps_all);
+    let config = vhost.driver.state().config_of_queue(client_id("a").queue_name().as_str()).unwrap();
+    assert!(!config.dead_letters.keeps_all);
 }

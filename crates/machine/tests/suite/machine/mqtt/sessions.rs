@@ -171,13 +171,13 @@ fn a_shared_subscription_lasts_until_its_last_session_leaves() {
     vhost.restart();
     vhost.unsubscribe(second, SHARED).unwrap();
     vhost.restore();
-    assert_eq!(vhost.driver.queue(queue.as_str()).counters.ready, 1);
+    assert_eq!(vhost.driver.queue(queue.as_str()).stats.counters.ready, 1);
     assert_eq!(vhost.session("a").unwrap().waiting, 0);
 
     vhost.run(common::delete_queue(queue.as_str())).unwrap();
     let resumed = vhost.connect("a");
     vhost.send(resumed, "t/x", 2);
-    assert_eq!(vhost.driver.queue(queue.as_str()).counters.ready, 1);
+    assert_eq!(vhost.driver.queue(queue.as_str()).stats.counters.ready, 1);
 
     vhost.delete("a").unwrap();
     assert!(vhost.driver.state().queue(&queue).is_none());

@@ -178,16 +178,20 @@ fn vhost(vhost: &VhostState, lines: &mut Vec<String>) {
     }
     for queue in vhost.queues() {
         let oldest = queue.oldest_unsettled.map_or("none".to_owned(), |p| p.to_string());
-        lines.push(format!("queue {}: {} oldest {oldest}", queue.name, format_counters(&queue.counters)));
-        lines.extend(annotations::lines(vhost.queue_declaration(queue.name.as_str())));
-        if let Some(pause) = &queue.pause {
+        lines.push(format!(
+            "queue {}: {} oldest {oldest}",
+            queue.stats.name,
+            format_counters(&queue.stats.counters)
+        ));
+        lines.extend(annotations::lines(vhost.queue_declaration(queue.stats.name.as_str())));
+        if let Some(pause) = &queue.stats.pause {
             let user = pause.user.as_ref().map(|user| format!(" by {user}")).unwrap_or_default();
             lines.push(format!("  paused{user} at {}", pause.at.get()));
         }
-        if queue.dead_letters.is_full {
+        if queue.stats.dead_letters.is_full {
             lines.push("  dead letters are full".to_owned());
         }
-        if let Some(bytes) = queue.backlog_bytes {
+        if let Some(bytes) = queue.stats.backlog_bytes {
             lines.push(format!("  backlog {bytes} bytes"));
         }
         for at in &queue.backfills {
@@ -198,7 +202,7 @@ fn vhost(vhost: &VhostState, lines: &mut Vec<String>) {
             lines.push(format!("  mark {} at {}: {}", mark.name, mark.at.get(), join(offsets, ", ")));
         }
         if let Some(active) = queue.active {
-            let line = vhost.consumers_of_queue(&queue.name).into_iter().map(|c| c.consumer);
+            let line = vhost.consumers_of_queue(&queue.stats.name).into_iter().map(|c| c.consumer);
             lines.push(format!("  active {active} of {}", join(line, " ")));
         }
     }

@@ -4,12 +4,12 @@
 //! of each group share one set of series. An alert therefore fires for any queue, usually with its name.
 
 use quorate_machine::QueueStats;
-use quorate_types::{BEHIND_AFTER, GroupId, Millis};
+use quorate_types::{GroupId, Millis};
 use std::collections::BTreeMap;
 
-/// The queues of one group.
+/// The queues of one group that have their own series, and the sums over the others.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct QueueReport {
+pub(crate) struct SelectedQueues {
     pub(crate) named: Vec<QueueStats>,
     pub(crate) unnamed: AlertValues,
 }
@@ -66,15 +66,13 @@ enum Priority {
 
 impl Priority {
     fn of(queue: &QueueStats, now: Millis) -> Self {
-        let values = AlertValues::of(queue);
-
-        if values.has_full_dead_letters {
+        if queue.dead_letters.is_full {
             Self::HasFullDeadLetters
         } else if queue.health.dead_letters() > 0 {
             Self::HasDeadLetters
-        } else if values.oldest_due.is_some_and(|due| due.after(BEHIND_AFTER) < now) {
+        } else if queue.is_behind(now) {
             Self::Behind
-        } else if values.failed > 0 {
+        } else if queue.health.failed > 0 {
             Self::HasFailedMessages
         } else if queue.counters.routed > 0 {
             Self::Used
@@ -98,12 +96,12 @@ pub(crate) struct QueueSelection {
     now: Millis,
     named: BTreeMap<Rank, QueueStats>,
     counts: BTreeMap<(GroupId, Priority), usize>,
-    reports: BTreeMap<GroupId, QueueReport>,
+    groups: BTreeMap<GroupId, SelectedQueues>,
 }
 
 impl QueueSelection {
     pub(crate) fn new(named_max: usize, now: Millis) -> Self {
-        Self { named_max, now, named: BTreeMap::new(), counts: BTreeMap::new(), reports: BTreeMap::new() }
+        Self { named_max, now, named: BTreeMap::new(), counts: BTreeMap::new(), groups: BTreeMap::new() }
     }
 
     /// Adds a queue. The queues of one group must be added in the same order at every scrape.
@@ -120,16 +118,16 @@ impl QueueSelection {
         if self.named.len() > self.named_max
             && let Some((rank, lowest)) = self.named.pop_last()
         {
-            self.reports.entry(rank.group).or_default().unnamed.merge(AlertValues::of(&lowest));
+            self.groups.entry(rank.group).or_default().unnamed.merge(AlertValues::of(&lowest));
         }
     }
 
-    /// The report of each group that has a queue.
-    pub(crate) fn finish(mut self) -> BTreeMap<GroupId, QueueReport> {
+    /// The selection of each group that has a queue.
+    pub(crate) fn finish(mut self) -> BTreeMap<GroupId, SelectedQueues> {
         for (rank, queue) in self.named {
-            self.reports.entry(rank.group).or_default().named.push(queue);
+            self.groups.entry(rank.group).or_default().named.push(queue);
         }
 
-        self.reports
+        self.groups
     }
 }

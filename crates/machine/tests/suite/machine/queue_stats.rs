@@ -1,13 +1,13 @@
-//! Tests the rule for queues that are behind, and the other values of a summary.
+//! Tests the rule for queues that are behind, and the other statistics of a queue.
 
 use std::time::Duration;
 
 use crate::common::{Driver, bind, create_queue, delete_queue, discard_queued, queue_name, redrive, topic};
 use quorate_machine::{
-    ConsumerMode, DeadLetterRange, MessageOptions, QueuePurpose, QueueSummary, Verdict, VhostOp,
+    ConsumerMode, DeadLetterRange, MessageOptions, QueuePurpose, QueueStats, Verdict, VhostOp,
 };
 use quorate_topology::{QueueConfig, QueueKind, QueueType};
-use quorate_types::{ConsumerId, Millis, SessionId};
+use quorate_types::{BEHIND_AFTER, ConsumerId, Millis, SessionId};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -25,18 +25,13 @@ fn schedule(driver: &mut Driver, session: SessionId, delay_ms: u64) {
     driver.run_step(&step).0.unwrap();
 }
 
-fn summary(driver: &Driver, name: &str) -> QueueSummary {
-    driver.state().queue_summary(name, driver.machine.now()).unwrap()
+fn stats(driver: &Driver, name: &str) -> QueueStats {
+    driver.state().queue_stats(name).unwrap()
 }
 
 /// Age of the oldest ready or leased message, in whole seconds.
 fn age_secs(driver: &Driver, name: &str) -> Option<u64> {
-    driver
-        .state()
-        .queue_stats(&summary(driver, name).name)
-        .unwrap()
-        .oldest_due
-        .map(|due| (driver.time - due.get()) / 1_000)
+    stats(driver, name).oldest_due.map(|due| (driver.time - due.get()) / 1_000)
 }
 
 #[test]
@@ -48,11 +43,11 @@ fn scheduled_message_ages_from_its_due_time() {
     assert_eq!(age_secs(&driver, "s"), None);
     driver.advance(HOUR_MS);
     assert_eq!(age_secs(&driver, "s"), Some(5));
-    assert!(driver.queue("s").health.is_parked(driver.machine.now()));
+    assert!(driver.queue("s").stats.health.is_parked(driver.machine.now()));
 
     let (consumer, _) = driver.attach(session, 1, "s", 10);
-    assert!(!summary(&driver, "s").is_behind(Millis::new(driver.time)));
-    assert!(summary(&driver, "s").is_behind(Millis::new(driver.time + 56_000)));
+    assert!(!stats(&driver, "s").is_behind(Millis::new(driver.time)));
+    assert!(stats(&driver, "s").is_behind(Millis::new(driver.time + 56_000)));
     assert_eq!(driver.state().leases_of(consumer).len(), 1, "messages with the same delay form one run");
     assert_eq!(age_secs(&driver, "s"), Some(5));
     driver.settle(consumer, 0, 0, 1, Verdict::Ack);
@@ -76,7 +71,7 @@ fn redriven_dead_letter_ages_from_the_redrive() {
     let (consumer, _) = driver.attach(session, 1, "s", 1);
     driver.settle(consumer, 0, 0, 1, Verdict::Reject);
     driver.advance(HOUR_MS);
-    assert_eq!((age_secs(&driver, "s"), summary(&driver, "s").dead_letters), (None, 1));
+    assert_eq!((age_secs(&driver, "s"), stats(&driver, "s").health.dead_letters()), (None, 1));
     let numbers = vec![DeadLetterRange { first: 0, last: 0 }];
     driver.run_ok(session, redrive(queue_name("s"), numbers));
     assert_eq!(age_secs(&driver, "s"), Some(0));
@@ -94,7 +89,7 @@ fn messages_with_different_delays_form_one_run_that_ages_from_its_first_message(
         assert_eq!(age_secs(&driver, "s"), Some(age), "later messages must not hide a stuck queue");
     }
     let reloaded = driver.reloaded();
-    assert_eq!(reloaded.vhost().unwrap().queue_summary("s", reloaded.now()), Some(summary(&driver, "s")));
+    assert_eq!(reloaded.vhost().unwrap().queue_stats("s"), Some(stats(&driver, "s")));
 
     let (consumer, _) = driver.attach(session, 1, "s", 10);
     assert_eq!(driver.state().leases_of(consumer).len(), 1);
@@ -120,11 +115,13 @@ fn reject_into_t(driver: &mut Driver, session: SessionId) {
     driver.move_dead_letters();
 }
 
-/// Whether the queue is behind in an hour, and its numbers of waiting messages and dead letters.
+/// Whether the queue is behind in an hour unless it is parked now, and its numbers of waiting messages and dead letters.
 fn backlog(driver: &Driver, name: &str) -> (bool, u64, u64) {
     driver.check();
-    let summary = summary(driver, name);
-    (summary.is_behind(Millis::new(driver.time + HOUR_MS)), summary.waiting, summary.dead_letters)
+    let stats = stats(driver, name);
+    let behind_from = stats.behind_key(driver.machine.now()).after(BEHIND_AFTER);
+
+    (behind_from < Millis::new(driver.time + HOUR_MS), stats.waiting(), stats.health.dead_letters())
 }
 
 /// Creates the topic `later`, and its queue `delay`, whose messages expire into the topic `target` after two hours.
@@ -150,7 +147,7 @@ fn rejected_message_is_a_dead_letter_whatever_the_bindings_are() {
     driver.run_ok(session, bind("jobs", "s", "#"));
 
     assert_eq!(backlog(&driver, "s"), (false, 0, 1));
-    assert_eq!(driver.queue("s").health.purpose, QueuePurpose::DeadLetters);
+    assert_eq!(driver.queue("s").stats.health.purpose, QueuePurpose::DeadLetters);
     assert_eq!(driver.state().dead_letter_topic_names().count(), 0);
 }
 
@@ -179,14 +176,14 @@ fn delayed_message_has_not_failed_and_is_not_discarded() {
     driver.publish(session, "t", &[("a", 1)]);
     driver.publish(session, "later", &[("a", 1)]);
 
-    let release = driver.queue("delay").health.next_release.unwrap();
+    let release = driver.queue("delay").stats.health.next_release.unwrap();
     assert_eq!(backlog(&driver, "delay"), (false, 1, 0));
     assert!(release.get().abs_diff(driver.time + 2 * HOUR_MS) < 1_000);
 
     end_delay(&mut driver);
     driver.run_ok(session, discard_queued(queue_name("s"), vec![DeadLetterRange::ALL]));
     assert_eq!(backlog(&driver, "s"), (false, 2, 0), "the queue is parked");
-    assert_eq!(driver.queue("delay").health.failed, 0);
+    assert_eq!(driver.queue("delay").stats.health.failed, 0);
 }
 
 #[test]
@@ -198,9 +195,9 @@ fn work_queue_with_the_settings_of_a_delay_queue_is_behind_and_its_messages_fail
     assert_eq!(backlog(&driver, "delay"), (true, 2, 0));
 
     end_delay(&mut driver);
-    assert_eq!(driver.queue("delay").health.purpose, QueuePurpose::Work);
-    assert!(driver.queue("delay").health.failed >= 2);
-    assert_eq!(backlog(&driver, "s"), (false, 0, driver.queue("s").counters.routed));
+    assert_eq!(driver.queue("delay").stats.health.purpose, QueuePurpose::Work);
+    assert!(driver.queue("delay").stats.health.failed >= 2);
+    assert_eq!(backlog(&driver, "s"), (false, 0, driver.queue("s").stats.counters.routed));
 }
 
 #[test]
@@ -215,7 +212,7 @@ fn queue_that_delays_the_retries_of_a_loop_holds_no_dead_letters() {
 }
 
 fn purpose(driver: &Driver, name: &str) -> QueuePurpose {
-    driver.queue(name).health.purpose
+    driver.queue(name).stats.health.purpose
 }
 
 /// Attaches a consumer of the queue `delay` in any mode.
@@ -238,7 +235,7 @@ fn queue_without_any_worker_is_behind_and_its_messages_fail() {
     assert_eq!(backlog(&driver, "delay"), (true, 3, 0));
 
     end_delay(&mut driver);
-    assert_eq!(driver.queue("delay").health.failed, 3);
+    assert_eq!(driver.queue("delay").stats.health.failed, 3);
     assert_eq!(backlog(&driver, "s"), (false, 0, 3));
 
     driver.attach(session, 1, "s", 1);
@@ -361,5 +358,5 @@ fn credit_of_standby_consumers_does_not_count() {
     for (number, name, credit) in [(1, "s", 3), (2, "s", 5), (3, "failover", 3), (4, "failover", 5)] {
         driver.attach(session, number, name, credit);
     }
-    assert_eq!(["s", "failover"].map(|name| driver.queue(name).credit), [8, 3]);
+    assert_eq!(["s", "failover"].map(|name| driver.queue(name).stats.credit), [8, 3]);
 }
