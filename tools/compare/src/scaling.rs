@@ -1,4 +1,4 @@
-//! `compare scaling`: measures how virtual hosts divide the work of publishing among the nodes.
+//! `compare scaling`: measures how virtual hosts divide the work of AMQP publishers and consumers among the nodes.
 //!
 //! One machine cannot show the throughput of a larger cluster, because the nodes share its cores. With a machine for
 //! each node, the busiest node sets the limit. So this measures that node's CPU time for each message of the whole cluster.
@@ -6,117 +6,129 @@
 use crate::brokers::{Paths, READY_TIMEOUT};
 use crate::report::cell;
 use crate::results::Spread;
+use crate::targets::{Amqp, QueueType};
 use anyhow::{Result, ensure};
-use quorate_bench::{Load, Quorate, StopCondition, run};
-use quorate_client::{Client, ClientOptions, Settings};
+use futures::future::try_join_all;
+use quorate_bench::{Load, StopCondition, Target, run};
+use quorate_client::{Client, ClientOptions, v1};
 use quorate_processes::{ClusterSpec, LocalCluster, Ports};
-use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+const NODES: [u16; 3] = [3, 6, 9];
+const VHOSTS: [usize; 4] = [1, 3, 6, 9];
 const VHOST_PREFIX: &str = "scaling-";
 
+/// Each of the three replicas of a virtual host serves one publisher and one consumer.
+const CLIENTS: u32 = 3;
+/// The unconfirmed messages of a publisher, and the prefetch of a consumer.
+const WINDOW: u32 = 1_000;
+
 /// A node starts to hand groups over five seconds after their election, and moves one per second.
-const BALANCE_TIMEOUT: Duration = Duration::from_secs(20);
+const BALANCE_INTERVAL: Duration = Duration::from_secs(7);
+const BALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The size of a cluster, and the number of its virtual hosts that have a publisher.
-#[derive(Clone, Copy, Debug)]
-struct Size {
-    nodes: u16,
-    vhosts: u32,
-}
-
-const SIZES: [Size; 4] = [
-    Size { nodes: 3, vhosts: 1 },
-    Size { nodes: 3, vhosts: 3 },
-    Size { nodes: 6, vhosts: 6 },
-    Size { nodes: 9, vhosts: 9 },
-];
-
-/// CPU time for each confirmed message, in microseconds.
+/// CPU time for each message, in microseconds.
 #[derive(Clone, Copy, Debug)]
 struct Cost {
     busiest_node: f64,
     all_nodes: f64,
 }
 
-/// Measures each size `rounds` times, and returns a Markdown table.
+/// Measures each number of virtual hosts on each number of nodes `rounds` times, and returns a Markdown table.
 pub(crate) async fn table(rounds: u32, duration: Duration, paths: &Paths) -> Result<String> {
-    let mut costs = SIZES.map(|_| Vec::new());
-    for _ in 0..rounds {
-        for (size, costs) in SIZES.iter().zip(&mut costs) {
-            costs.push(measure(*size, duration, paths).await?);
-        }
-    }
-
     let mut text = "| nodes | virtual hosts | busiest node, µs per message | all nodes, µs per message |\n|---:|---:|---:|---:|\n".to_owned();
-    for (Size { nodes, vhosts }, costs) in SIZES.iter().zip(costs) {
-        let busiest = cell(Spread::of(costs.iter().map(|cost| cost.busiest_node).collect()), 2);
-        let all = cell(Spread::of(costs.iter().map(|cost| cost.all_nodes).collect()), 2);
-        text += &format!("| {nodes} | {vhosts} | {busiest} | {all} |\n");
-    }
 
+    for nodes in NODES {
+        text += &rows(nodes, rounds, duration, paths).await?;
+    }
     Ok(text)
 }
 
-/// Starts a cluster, and runs one publisher in each virtual host.
-async fn measure(size: Size, duration: Duration, paths: &Paths) -> Result<Cost> {
+/// Starts a cluster, and measures it with more and more virtual hosts.
+async fn rows(nodes: u16, rounds: u32, duration: Duration, paths: &Paths) -> Result<String> {
     let directory = paths.new_data_directory("scaling")?;
     let mut cluster = LocalCluster::new(&ClusterSpec {
         binary: paths.quorate_binary()?,
         directory: directory.path().to_owned(),
-        ports: Ports::find_free(size.nodes)?,
+        ports: Ports::find_free(nodes)?,
         arguments: Vec::new(),
     });
     cluster.start_all()?;
     cluster.wait_ready(READY_TIMEOUT, |_, _| {}).await?;
-
     let client = Client::connect(&cluster.addresses(), ClientOptions::default()).await?;
-    let load = Load { producers: size.vhosts, until: StopCondition::Elapsed(duration), ..Load::default() };
 
-    let mut vhost_clients = Vec::new();
-    for number in 0..size.vhosts {
-        let name = format!("{VHOST_PREFIX}{number}");
-        client.create_vhost(&name).await?;
-
-        let vhost_client = client.vhost(&name);
-        for topic in &load.layout().topics {
-            vhost_client.create_topic(topic, Settings::new().retention_bytes(1 << 40)).await?;
+    let mut text = String::new();
+    for vhosts in VHOSTS {
+        // Creating a virtual host that exists changes nothing.
+        for number in 0..vhosts {
+            client.create_vhost(&format!("{VHOST_PREFIX}{number}")).await?;
         }
-        vhost_clients.push(vhost_client);
+        let groups = wait_for_balanced_leaders(&client).await?;
+
+        let mut costs = Vec::new();
+        for _ in 0..rounds {
+            costs.push(measure(&cluster, &groups, duration).await?);
+        }
+
+        let busiest = cell(Spread::of(costs.iter().map(|cost| cost.busiest_node).collect()), 2);
+        let all = cell(Spread::of(costs.iter().map(|cost| cost.all_nodes).collect()), 2);
+        text += &format!("| {nodes} | {vhosts} | {busiest} | {all} |\n");
     }
+    Ok(text)
+}
 
-    wait_for_balanced_leaders(&client, size).await?;
+/// Publishes to a new quorum queue in the virtual host of each group, and consumes from it.
+async fn measure(cluster: &LocalCluster, groups: &[v1::Group], duration: Duration) -> Result<Cost> {
+    let load = Load {
+        producers: CLIENTS,
+        window: WINDOW,
+        until: StopCondition::Elapsed(duration),
+        queues: 1,
+        consumers: CLIENTS,
+        credit: WINDOW,
+        ..Load::default()
+    };
+    let targets = Vec::from_iter(groups.iter().map(|group| target_of(cluster, group)));
 
-    let target = Quorate::new(vhost_clients);
-    let before = cpu_seconds(&cluster)?;
-    let report = run(&target, &load, |_| {}).await?;
-    let after = cpu_seconds(&cluster)?;
+    let layout = load.layout();
+    try_join_all(targets.iter().map(|target| target.prepare(&layout))).await?;
 
-    let messages = report.publish.messages.max(1) as f64;
+    let before = cpu_seconds(cluster)?;
+    let reports = try_join_all(targets.iter().map(|target| run(target, &load, |_| {}))).await?;
+    let after = cpu_seconds(cluster)?;
+    try_join_all(targets.iter().map(|target| target.remove(&layout))).await?;
+
+    let messages = reports.iter().map(|report| report.publish.messages).sum::<u64>().max(1) as f64;
     let costs = after.iter().zip(&before).map(|(after, before)| (after - before) * 1e6 / messages);
     Ok(Cost { busiest_node: costs.clone().fold(0.0, f64::max), all_nodes: costs.sum() })
 }
 
-/// Waits until each virtual host has its leader on another node.
-async fn wait_for_balanced_leaders(client: &Client, size: Size) -> Result<()> {
+/// Connects to the nodes that have a replica of the group.
+fn target_of(cluster: &LocalCluster, group: &v1::Group) -> Amqp {
+    let nodes = (1..).zip(cluster.amqp_addresses());
+    let addresses = nodes.filter(|(id, _)| group.voters.contains(id)).map(|(_, address)| address);
+
+    Amqp::new(addresses.collect(), QueueType::Quorum).in_virtual_host(group.vhost.clone())
+}
+
+/// Waits until the leaders of the measured virtual hosts no longer move, and returns their groups.
+async fn wait_for_balanced_leaders(client: &Client) -> Result<Vec<v1::Group>> {
     let deadline = Instant::now() + BALANCE_TIMEOUT;
+    let mut earlier_leaders = Vec::new();
 
     loop {
-        let groups = client.status().await?.groups;
-        let vhosts = groups.iter().filter(|group| group.vhost.starts_with(VHOST_PREFIX));
-        let leaders: BTreeSet<_> = vhosts.map(|group| group.leader).filter(|leader| *leader != 0).collect();
+        let mut groups = client.status().await?.groups;
+        groups.retain(|group| group.vhost.starts_with(VHOST_PREFIX));
 
-        if leaders.len() == size.vhosts as usize {
-            return Ok(());
+        let leaders = Vec::from_iter(groups.iter().map(|group| group.leader));
+        if leaders == earlier_leaders {
+            return Ok(groups);
         }
-        ensure!(
-            Instant::now() < deadline,
-            "only {} nodes lead the {} virtual hosts",
-            leaders.len(),
-            size.vhosts
-        );
-        sleep(Duration::from_millis(250)).await;
+        ensure!(Instant::now() < deadline, "the leaders of the virtual hosts still move");
+
+        earlier_leaders = leaders;
+        sleep(BALANCE_INTERVAL).await;
     }
 }
 

@@ -42,6 +42,7 @@ pub(crate) enum QueueType {
 #[derive(Debug)]
 pub(crate) struct Amqp {
     addresses: Vec<String>,
+    virtual_host: String,
     queue_type: QueueType,
     /// The queues of the load for which a consumer already reads the stream.
     consumed_queues: Mutex<BTreeSet<String>>,
@@ -51,7 +52,12 @@ impl Amqp {
     /// Creates a target from one address per node, such as `127.0.0.1:5672`. Producers and consumers are assigned to
     /// the addresses round-robin.
     pub(crate) fn new(addresses: Vec<String>, queue_type: QueueType) -> Self {
-        Self { addresses, queue_type, consumed_queues: Mutex::default() }
+        Self { addresses, virtual_host: "/".to_owned(), queue_type, consumed_queues: Mutex::default() }
+    }
+
+    /// Uses this virtual host instead of `/`.
+    pub(crate) fn in_virtual_host(self, virtual_host: String) -> Self {
+        Self { virtual_host, ..self }
     }
 
     /// Connects to the node that `index` selects, and opens [`CHANNEL`].
@@ -60,7 +66,8 @@ impl Amqp {
         let socket = TcpStream::connect(address).await.with_context(|| format!("connecting to {address}"))?;
         socket.set_nodelay(true)?;
 
-        let mut connection = Client::connect(socket, ConnectOptions::default()).await?;
+        let options = ConnectOptions { virtual_host: &self.virtual_host, ..ConnectOptions::default() };
+        let mut connection = Client::connect(socket, options).await?;
         connection.open_channel(CHANNEL).await?;
         Ok(connection)
     }
