@@ -27,7 +27,7 @@ def pytest_addoption(parser):
     add("--rabbitmq-dashboard", **path, help="prometheus: RabbitMQ-Overview.json, whose queries must have results")
     add("--rabbitmq-tutorials", **path, help="frameworks: a checkout of rabbitmq/rabbitmq-tutorials")
     add("--devices", type=int, default=7_000, help="mqtt-crowd: number of clients (default: %(default)s)")
-    add("--sessions", type=int, nargs="+", default=[245_000], help="mqtt-fleet: sizes to measure (default: %(default)s)")
+    add("--sessions", type=int, default=245_000, help="mqtt-fleet: number of MQTT sessions (default: %(default)s)")
     add("--paho-checkout", **path, help="mqtt-paho: a checkout of eclipse-paho/paho.mqtt.testing")
     add("--schemathesis-args", default="", help="schemathesis: further arguments of `schemathesis run`")
     add("--duration", type=int, default=1_800, help="soak: seconds to run (default: %(default)s)")

@@ -18,11 +18,11 @@ pub struct Limits {
     pub publish_messages_max: u32,
     /// Maximum topics in a virtual host. Default 100,000.
     pub topics_max: u32,
-    /// Maximum queues and MQTT sessions in a virtual host. Default 250,000.
-    ///
-    /// One message can reach all of them, and a dead letter, a due message or a will cannot be refused for that. So its work must
-    /// fit into one operation ([`Self::steps_max`]). docs/reference/scaling.md has the measurements.
+    /// Maximum queues and MQTT sessions in a virtual host. Default 250,000. docs/reference/scaling.md has the measurements.
     pub queues_max: u32,
+    /// Maximum queues and MQTT sessions that a client's publish may reach. Default 100,000, which stalls the virtual host for a few
+    /// seconds. A dead letter, a due message and a will have no such limit, because no client could send them again.
+    pub fan_out_max: u32,
     /// Maximum bindings that one operation adds. Also limits the filters of an MQTT session.
     /// Default 10,000.
     pub bindings_max: u32,
@@ -103,6 +103,7 @@ impl Default for Limits {
             publish_messages_max: 10_000,
             topics_max: 100_000,
             queues_max: 250_000,
+            fan_out_max: 100_000,
             bindings_max: 10_000,
             marks_max: 100,
             annotation_bytes_max: 64 << 20,

@@ -132,4 +132,9 @@ pub enum Limit {
         "more than {max} retained messages wait in the MQTT session: receive them before subscribing again"
     )]
     RetainedCopies { max: u64 },
+
+    #[error(
+        "the message was not stored, because it would go from topic {topic} to {queues} queues, and the limit is {max}: divide them among several routing keys"
+    )]
+    FanOut { topic: String, queues: u64, max: u32 },
 }

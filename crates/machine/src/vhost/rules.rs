@@ -48,12 +48,14 @@ impl VhostState {
     /// The fixed limits of the virtual host. Of those for each topic or queue, the highest use.
     pub(crate) fn limit_uses(&self, limits: &Limits, now: Millis) -> Vec<LimitUse> {
         let consumers = self.live_queues().map(Queue::attached_count).max().unwrap_or(0);
+        let fan_out = self.live_topics().map(Topic::fan_out).max().unwrap_or(0);
         let keys = self.live_topics().map(Topic::key_count).max().unwrap_or(0);
         let message_ids = self.live_topics().map(|topic| topic.limited_message_ids(now)).max().unwrap_or(0);
 
         let mut uses = vec![
             LimitUse::new("queues and MQTT sessions", self.queue_names.len(), limits.queues_max),
             LimitUse::new("topics", self.topic_names.len(), limits.topics_max),
+            LimitUse::new("possible receivers of one message", fan_out, limits.fan_out_max),
             LimitUse::new("consumers of one queue", consumers, limits.consumers_max),
             LimitUse::new("keys in one compacted topic", keys, limits.keys_max),
             LimitUse::new("message IDs in one topic", message_ids, limits.message_ids_max),

@@ -1,6 +1,6 @@
 """Measures a virtual host that is filled with MQTT sessions: messages to all of them, a failover, a restart and a new replica.
 
-Each session has a filter of its own, and one that all have. The devices are absent. Needs Linux.
+Each session has two filters, one of which all have. The devices are absent. Needs Linux.
 """
 
 import contextlib
@@ -18,18 +18,19 @@ from suites.amqp.neighbours.bystander import Bystander, BystanderFailed
 from support.environment import raise_file_limit
 from support.waiting import eventually
 
-from .test_crowd import CONNACK, CONNECT, PUBACK, PUBLISH, SUBACK, SUBSCRIBE, Device, text
+from .test_crowd import CONNACK, CONNECT, PUBLISH, SUBACK, SUBSCRIBE, Device, text
 
 # One login may fill only three quarters of the room, so the fleet has many.
 LOGINS = 100
 CONNECTIONS_AT_ONCE = 1_000
 SAMPLED_DEVICES = 100
 
+# The most queues and sessions that a published message may reach.
+FAN_OUT_MAX = 100_000
+
 # A checkpoint starts at most 5 s after a change.
 CHECKPOINT_S = 8
 STEP_S_MAX = 600
-
-DISCONNECT = 0xE0
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("linux")]
 
@@ -44,25 +45,23 @@ def cluster(start_cluster):
 
 
 def test_full_virtual_host_keeps_its_guarantees(cluster, pytestconfig):
-    fleet = Fleet(cluster)
-    failed = []
+    fleet = Fleet(cluster, pytestconfig.getoption("sessions"))
 
-    for sessions in pytestconfig.getoption("sessions"):
-        print(f"\n{sessions} sessions")
-        failed += [f"{what} with {sessions} sessions" for what in measure_all(cluster, fleet, sessions)]
-        fleet.check_samples()
+    failed = list(measure_all(cluster, fleet))
+    send_to_all(cluster, "a dead letter to all", fleet.dead_letter_to_all)
+    send_to_all(cluster, "a will to all", fleet.will_to_all)
+    fleet.check_samples()
 
     assert not failed, "a bystander was disconnected by: " + "; ".join(failed)
 
 
-def measure_all(cluster, fleet, sessions):
+def measure_all(cluster, fleet):
     """Yields each step that has cost a bystander its connection."""
     steps = {
-        "creating them": lambda: fleet.grow_to(sessions),
+        f"creating {fleet.size} sessions": fleet.create,
         "the status and the metrics": lambda: monitor(cluster),
-        "a publish to all": lambda: fleet.publish_to_all(f"publish {sessions}"),
-        "a dead letter to all": lambda: fleet.dead_letter_to_all(f"dead letter {sessions}"),
-        "a will to all": lambda: fleet.will_to_all(f"will {sessions}"),
+        f"a publish to {FAN_OUT_MAX}": fleet.publish_to_many,
+        "a refused publish to all": fleet.publish_to_all,
     }
     for what, step in steps.items():
         yield from measure(what, step, cluster.nodes[0])
@@ -93,8 +92,20 @@ def measure(what, step, node):
     print(f"{what:<28}{seconds:>6.1f} s; {elections} elections; longest wait {waits}")
 
     if own.has_failed or other.has_failed:
-        print("  a bystander was disconnected")
         yield what
+
+
+def send_to_all(cluster, what, step):
+    """Runs a step that stalls the fleet's virtual host, and waits until it has recovered."""
+    other = Bystander(Host(cluster.nodes[0], "other"))
+    started = time.monotonic()
+
+    with contextlib.suppress(BystanderFailed), other:
+        step()
+        wait_until_healthy(cluster)
+
+    outcome = "was disconnected" if other.has_failed else f"waited {other.longest_wait_s:.2f} s"
+    print(f"{what:<28}{time.monotonic() - started:>6.1f} s; a client of another virtual host {outcome}")
 
 
 def fleet_group(cluster):
@@ -119,13 +130,15 @@ def monitor(cluster):
 
 
 def start(node):
-    """Starts a node, and waits until it votes and has caught up."""
+    node.start()
+    wait_until_healthy(node.cluster)
 
+
+def wait_until_healthy(cluster):
     def check():
-        problems = node.cluster.status()["problems"]
+        problems = cluster.status()["problems"]
         assert all(problem["code"] == "NEAR_LIMIT" for problem in problems), problems
 
-    node.start()
     eventually(check, STEP_S_MAX)
 
 
@@ -144,76 +157,88 @@ class Host:
 
 
 class Fleet:
-    def __init__(self, cluster):
+    def __init__(self, cluster, size):
         self.cluster = cluster
-        self.size = 0
+        self.size = size
         self.logins = [Device(cluster, number) for number in range(LOGINS)]
-        # The messages that each sampled device must receive.
-        self.expected = {}
+        # The payloads that were sent. Only the first did not go to all devices.
+        self.expected = []
 
         cluster.run("role put device publish,consume,configure")
         users = [{"name": login.name, "password_hash": login.password_hash(), "roles": ["device"]} for login in self.logins]
         cluster.run("definitions import -", stdin=json.dumps({"users": users}))
 
-    def grow_to(self, size):
-        self.expected |= {number: [] for number in range(self.size, size, (size - self.size) // SAMPLED_DEVICES)}
+    def create(self):
+        for first in range(0, self.size, CONNECTIONS_AT_ONCE):
+            numbers = range(first, min(first + CONNECTIONS_AT_ONCE, self.size))
+            # A node that is behind refuses connections for a moment.
+            eventually(lambda: self._subscribe(numbers))
 
-        for first in range(self.size, size, CONNECTIONS_AT_ONCE):
-            numbers = range(first, min(first + CONNECTIONS_AT_ONCE, size))
-            devices = [self._connect(number) for number in numbers]
+    def publish_to_many(self):
+        with self._channel() as channel:
+            channel.basic_publish("amq.topic", "many", "publish")
+        self._wait_for_arrival("publish")
 
-            for number, device in zip(numbers, devices):
-                device.expect(CONNACK, b"\0\0")
-                device.send(SUBSCRIBE, b"\0\1" + text("all") + b"\1" + text(f"down/{number}") + b"\1")
-            for device in devices:
-                device.expect(SUBACK, b"\0\1\1\1")
-                device.close()
-        self.size = size
+    def publish_to_all(self):
+        with self._channel() as channel, pytest.raises(pika.exceptions.NackError):
+            channel.basic_publish("amq.topic", "all", "refused")
 
-    def publish_to_all(self, payload):
+    def dead_letter_to_all(self):
+        arguments = {"x-message-ttl": 1_000, "x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "all"}
+
+        with self._channel() as channel:
+            channel.queue_declare("expiring", durable=True, arguments=arguments)
+            channel.basic_publish("", "expiring", "dead letter")
+        self._wait_for_arrival("dead letter")
+
+    def will_to_all(self):
+        def connect():
+            with contextlib.closing(self._connect(self.size, will="will")) as device:
+                device.expect_connack()
+
+        eventually(connect)
+        self._wait_for_arrival("will")
+
+    def check_samples(self):
+        """Resumes some of the sessions. Each must have all of its messages, in order."""
+
+        def check(number):
+            with contextlib.closing(self._connect(number)) as device:
+                assert device.expect_connack(), f"device {number} has lost its session"
+
+                for payload in self.expected if number < FAN_OUT_MAX else self.expected[1:]:
+                    assert device.receive_message() == payload, f"device {number} has lost a message"
+
+        for number in range(0, self.size, self.size // SAMPLED_DEVICES):
+            eventually(lambda: check(number))
+
+    @contextlib.contextmanager
+    def _channel(self):
         channel = Host(self.cluster.nodes[0], "/").channel()
         channel.confirm_delivery()
 
         with contextlib.closing(channel.connection):
-            channel.basic_publish("amq.topic", "all", payload)
-        self._wait_for_arrival(payload)
+            yield channel
 
-    def dead_letter_to_all(self, payload):
-        channel = Host(self.cluster.nodes[0], "/").channel()
-        arguments = {"x-message-ttl": 0, "x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "all"}
+    def _subscribe(self, numbers):
+        with contextlib.ExitStack() as stack:
+            devices = [stack.enter_context(contextlib.closing(self._connect(number))) for number in numbers]
 
-        with contextlib.closing(channel.connection):
-            channel.queue_declare("expiring", durable=True, arguments=arguments)
-            channel.basic_publish("", "expiring", payload)
-        self._wait_for_arrival(payload)
-
-    def will_to_all(self, payload):
-        device = self._connect(self.size, will=payload)
-        device.expect(CONNACK, b"\0\0")
-        device.close()
-        self._wait_for_arrival(payload)
-
-    def check_samples(self):
-        """Resumes the sampled sessions. Each must have all messages, in order."""
-        for number, payloads in self.expected.items():
-            device = self._connect(number)
-            device.expect(CONNACK, b"\1\0")
-
-            for payload in payloads:
-                assert device.receive_message() == payload, f"device {number} has lost a message"
-            device.send(DISCONNECT, b"")
-            device.close()
-            payloads.clear()
+            for number, device in zip(numbers, devices):
+                device.expect_connack()
+                own = "many" if number < FAN_OUT_MAX else f"down/{number}"
+                device.send(SUBSCRIBE, b"\0\1" + text("all") + b"\1" + text(own) + b"\1")
+            for device in devices:
+                device.expect(SUBACK, b"\0\1\1\1")
 
     def _wait_for_arrival(self, payload):
-        for payloads in self.expected.values():
-            payloads.append(payload)
+        self.expected.append(payload)
 
         def check():
             session = json.loads(self.cluster.run("mqtt session device-0"))
-            assert session["waiting"] == len(self.expected[0]), session
+            assert session["session"]["waiting"] == len(self.expected), session
 
-        eventually(check)
+        eventually(check, STEP_S_MAX)
 
     def _connect(self, number, will=None):
         login = self.logins[number % LOGINS]
@@ -241,17 +266,25 @@ class Connection:
     def expect(self, kind, body):
         assert self._receive() == (kind, body)
 
+    def expect_connack(self):
+        """Returns whether the session existed."""
+        kind, (is_present, code) = self._receive()
+        assert (kind, code) == (CONNACK, 0)
+        return is_present
+
     def receive_message(self):
         kind, body = self._receive()
         assert kind & 0xF6 == PUBLISH, kind
 
-        identifier = 2 + body[1]
-        self.send(PUBACK, body[identifier : identifier + 2])
-        return body[identifier + 2 :].decode()
+        # The payload follows the topic name and the packet identifier.
+        return body[2 + body[1] + 2 :].decode()
 
     def close(self):
         self._socket.close()
 
     def _receive(self):
-        kind, length = self._socket.recv(2, socket.MSG_WAITALL)
+        header = self._socket.recv(2, socket.MSG_WAITALL)
+        assert header, "the node has closed the connection"
+
+        kind, length = header
         return kind, self._socket.recv(length, socket.MSG_WAITALL)

@@ -269,6 +269,7 @@ impl VhostState {
                 is_move,
                 ctx,
             )?;
+            publish::check_fan_out(&publish, routing.as_ref(), ctx)?;
             fragment = fragment.saturating_add(publish.fragment_bytes);
             self.check_key_limits(publish.runs, routing.as_ref(), &mut new_keys, &ctx.limits)?;
 

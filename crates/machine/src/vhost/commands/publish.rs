@@ -57,6 +57,7 @@ impl VhostState {
         self.check_message_id_limit(publish.topic, checked, 0, ctx)?;
 
         let routing = self.routing_of(publish, fragment, Some(&mut NewIds::new()), false, ctx)?;
+        check_fan_out(publish, routing.as_ref(), ctx)?;
         if publish.mandatory && (publish.create_topic || routing.is_some()) {
             self.router().check_routable(publish, routing.as_ref())?;
         }
@@ -274,6 +275,29 @@ pub(super) fn check_size(publishes: &Publishes, ctx: &Context) -> Result<(), OpE
     refuse_if!(publishes.count() == 0, Invalid::NoTopics);
     refuse_if!(publishes.size() > u64::from(max), Limit::PublishMessages { max });
     Ok(())
+}
+
+/// Checks that a client's publish does not reach too many queues.
+pub(super) fn check_fan_out(
+    publish: &PublishView<'_>,
+    routing: Option<&RoutingPlan>,
+    ctx: &mut Context,
+) -> Result<(), Limit> {
+    let queues = routing.map_or(0, RoutingPlan::fan_out);
+    let max = ctx.limits.fan_out_max;
+    if queues <= max.into() {
+        return Ok(());
+    }
+
+    let topic = publish.topic.to_owned();
+    match publish.count() {
+        1 => Err(Limit::FanOut { topic, queues, max }),
+        // The node sends these messages and all later ones again in smaller parts, so the later ones must not be stored now.
+        count => {
+            ctx.count_steps(ctx.steps_left());
+            Err(Limit::PublishWork { topic, count })
+        }
+    }
 }
 
 /// Checks that a publish is well-formed and within the limits.

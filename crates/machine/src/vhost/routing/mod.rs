@@ -175,6 +175,11 @@ impl RoutingPlan {
         self.topics.iter().flat_map(|reached| &reached.routes).map(|route| route.queue)
     }
 
+    /// The number of queues that receive a message, once for each topic through which they do.
+    pub(crate) fn fan_out(&self) -> u64 {
+        self.topics.iter().map(|reached| Route::by_queue(&reached.routes).count() as u64).sum()
+    }
+
     /// Whether the result needs the bytes of the messages.
     pub(crate) fn has_read_messages(&self) -> bool {
         self.depends_on_content || !self.sizes.is_empty()

@@ -35,6 +35,7 @@ impl Host {
         let mut random = SmallRng::seed_from_u64(seed);
         let limits = Limits {
             transitions_max: if random.random_bool(0.3) { 7 } else { 10_000 },
+            fan_out_max: if seed % 11 == 7 { 2 } else { 100_000 },
             steps_max: if random.random_bool(0.3) { 400 } else { 4_000_000 },
             unsent_messages_max: if seed % 5 == 3 { 2 } else { 32_000 },
             page_records_max: 8,

@@ -281,7 +281,7 @@ fn redrive_leaves_no_message_in_a_delay_queue() {
 #[test]
 fn due_messages_and_dead_letters_reach_more_queues_than_one_operation_allows() {
     let delays = TopicConfig { has_delays: true, ..Default::default() };
-    let mut host = Host::with_limits(delays, Limits { steps_max: 400, ..Limits::default() });
+    let mut host = Host::with_limits(delays, Limits { steps_max: 400, fan_out_max: 10, ..Limits::default() });
     host.publish(3, MessageOptions::default(), DELAYED_BODY);
 
     host.queue("expiring", "t", delay_queue());

@@ -3,8 +3,8 @@
 
 use crate::common::{self, Driver, Step, VHOST, bind, bind_from, create_queue, opened_session, reason};
 use quorate_machine::{
-    Answer, CommitSettle, ConsumerMode, KeyHash, LimitUse, MessageOptions, Op, SessionOp, SessionOwner,
-    Settlement, Start, Verdict, VhostOp,
+    Answer, CommitSettle, ConsumerMode, KeyHash, Limit, LimitUse, MessageOptions, Op, OpError, SessionOp,
+    SessionOwner, Settlement, Start, Verdict, VhostOp,
 };
 use quorate_topology::{BacklogLimit, QueueConfig, QueueKind, WhenFull};
 use quorate_types::{ConsumerId, Limits, Reason, SessionId};
@@ -83,17 +83,27 @@ fn single_message_is_stored_whatever_its_routing_costs() {
 }
 
 #[test]
-fn message_to_all_queues_of_a_full_virtual_host_fits_into_one_operation() {
-    const QUEUES: u64 = 100;
-    let limits = Limits::default();
-    let (mut driver, session) = Driver::vhost();
+fn publish_to_too_many_queues_is_refused_and_stores_nothing() {
+    let (mut driver, session) = Driver::vhost_with(Limits { fan_out_max: 10, ..Limits::default() });
     driver.create_topic(session, "t");
-    (0..QUEUES).for_each(|number| driver.subscribe(session, &format!("s{number}"), "t", "a"));
+    (0..10).for_each(|number| driver.subscribe(session, &format!("s{number}"), "t", "a"));
+    driver.subscribe(session, "other", "t", "b");
+    assert_eq!(common::appended(&driver.try_publish(session, "t", &[("a", 1)]).0).routed, 10);
 
-    let step = driver.publish_step(session, "t", &[("a", 1)]);
-    let steps = driver.machine.steps_of(&step.envelope.op) * u64::from(limits.queues_max) / QUEUES;
+    // Each of these messages would pass alone. The node sends them again, so nothing may overtake them.
+    let step = driver.publish_each_step(session, &[("t", vec![("a", 1), ("b", 1)]), ("t", vec![("b", 1)])]);
+    let Ok(Answer::Published { outcomes, .. }) = driver.run_step(&step).0 else { panic!("refused") };
+    assert!(outcomes.iter().all(|outcome| matches!(outcome, Err(OpError::Limit(Limit::PublishWork { .. })))));
 
-    assert!(steps <= limits.steps_max.into(), "{steps} steps");
+    driver.run_ok(session, bind("t", "other", "a"));
+    let too_many = OpError::from(Limit::FanOut { topic: "t".to_owned(), queues: 11, max: 10 });
+    assert_eq!(common::flatten(driver.try_publish(session, "t", &[("a", 1)]).0), Err(too_many.clone()));
+    let step = driver.commit_step(session, Vec::new(), &[("t", vec![("a", 1)])]);
+    assert_eq!(driver.run_step(&step).0, Err(too_many));
+
+    assert_eq!(driver.topic_view("t").next_offset, 1);
+    assert_eq!(driver.machine.near_limits()[0].resource, "possible receivers of one message");
+    driver.check();
 }
 
 #[test]

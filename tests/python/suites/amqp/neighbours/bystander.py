@@ -39,6 +39,7 @@ class Bystander:
         channel = tenant.channel()
         channel.confirm_delivery()
         channel.queue_declare("work", durable=True)
+        channel.queue_purge("work")
         deliveries = channel.consume("work", inactivity_timeout=DEADLINE_S)
 
         while not self._stop.is_set():

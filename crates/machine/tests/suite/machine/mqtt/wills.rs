@@ -36,7 +36,7 @@ fn the_wills_of_a_client_are_published_in_the_order_of_its_connections() {
 
 #[test]
 fn will_reaches_more_sessions_than_one_operation_allows() {
-    let mut vhost = Fixture::with_limits(Limits { steps_max: 400, ..Limits::default() });
+    let mut vhost = Fixture::with_limits(Limits { steps_max: 400, fan_out_max: 10, ..Limits::default() });
     let watchers =
         Vec::from_iter((0..100).map(|number| vhost.subscriber(&format!("watcher-{number}"), "gone")));
 
