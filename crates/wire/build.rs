@@ -63,7 +63,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Derives `Serialize` for the types of the API, and `Deserialize` for those of a definitions file.
+/// Derives `Serialize` for the types of the API, and `Deserialize` for the types of a definitions file.
 fn with_serde(mut builder: Builder, api: &DescriptorPool) -> Builder {
     // The variants of enums and oneofs get the names of `proto/`. prost has already removed the prefix of an enum.
     let serialize = r#"#[derive(serde::Serialize)] #[serde(rename_all = "snake_case")]"#;

@@ -8,7 +8,7 @@ const NEAR_PERCENT: u64 = 70;
 /// A fixed limit on something that accumulates, and its present use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LimitUse {
-    /// What is counted, as a plural noun such as "topics". It contains no name.
+    /// The counted thing, as a plural noun such as "topics". It contains no name.
     pub resource: &'static str,
     /// The present amount.
     pub used: u64,

@@ -373,7 +373,7 @@ impl Sessions {
         self.owners.get(&owner).copied().unwrap_or_default()
     }
 
-    /// The limits on sessions and producers. Of those for each owner, the highest use.
+    /// The limits on sessions and producers. A limit for each owner shows the highest use.
     pub(crate) fn limit_uses(&self, limits: &Limits) -> [LimitUse; 4] {
         let most = |count: fn(&Usage) -> u32| self.owners.values().map(count).max().unwrap_or(0);
 

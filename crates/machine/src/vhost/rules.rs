@@ -45,7 +45,7 @@ impl VhostState {
         self.links.change(change, ctx)
     }
 
-    /// The fixed limits of the virtual host. Of those for each topic or queue, the highest use.
+    /// The fixed limits of the virtual host. A limit for each topic or queue shows the highest use.
     pub(crate) fn limit_uses(&self, limits: &Limits, now: Millis) -> Vec<LimitUse> {
         let consumers = self.live_queues().map(Queue::attached_count).max().unwrap_or(0);
         let fan_out = self.live_topics().map(Topic::fan_out).max().unwrap_or(0);

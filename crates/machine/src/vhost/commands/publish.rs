@@ -283,21 +283,19 @@ pub(super) fn check_fan_out(
     routing: Option<&RoutingPlan>,
     ctx: &mut Context,
 ) -> Result<(), Limit> {
-    let queues = routing.map_or(0, RoutingPlan::fan_out);
     let max = ctx.limits.fan_out_max;
-    if queues <= max.into() {
-        return Ok(());
-    }
+    let Some(routing) = routing.filter(|routing| routing.fan_out() > max.into()) else { return Ok(()) };
 
     let topic = publish.topic.to_owned();
-    match publish.count() {
-        1 => Err(Limit::FanOut { topic, queues, max }),
-        // The node sends these messages and all later ones again in smaller parts, so the later ones must not be stored now.
-        count => {
-            ctx.count_steps(ctx.steps_left());
-            Err(Limit::PublishWork { topic, count })
-        }
+    let count = publish.count();
+    let queues = routing.common_fan_out(count);
+    if queues > max.into() {
+        return Err(Limit::FanOut { topic, queues, max });
     }
+
+    // Some messages may pass alone. The node sends them and all later ones again in smaller parts, so none may be stored now.
+    ctx.count_steps(ctx.steps_left());
+    Err(Limit::PublishWork { topic, count })
 }
 
 /// Checks that a publish is well-formed and within the limits.

@@ -1,4 +1,4 @@
-//! What routing records in a queue and asks of it: its bindings, its backfills and its publishers.
+//! The parts of a queue that routing uses: its bindings, its backfills and its publishers.
 
 use super::Queue;
 use crate::context::Context;

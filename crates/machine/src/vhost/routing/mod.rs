@@ -180,6 +180,13 @@ impl RoutingPlan {
         self.topics.iter().map(|reached| Route::by_queue(&reached.routes).count() as u64).sum()
     }
 
+    /// The number of queues that receive all `count` messages of the publish.
+    pub(crate) fn common_fan_out(&self, count: u64) -> u64 {
+        let routes = self.topics.iter().flat_map(|reached| &reached.routes);
+
+        routes.filter(|route| route.messages.count == count).count() as u64
+    }
+
     /// Whether the result needs the bytes of the messages.
     pub(crate) fn has_read_messages(&self) -> bool {
         self.depends_on_content || !self.sizes.is_empty()

@@ -26,7 +26,7 @@ pub(crate) struct StoredRoute {
 }
 
 impl Topic {
-    /// Assigns offsets to a block of new messages, and stores those that are needed. The caller must offer the returned
+    /// Assigns offsets to a block of new messages, and stores the needed ones. The caller must offer the returned
     /// routes to their queues.
     ///
     /// `routes` says which messages go to which queue. `forwarded` lists the messages that the caller stores in

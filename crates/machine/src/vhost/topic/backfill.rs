@@ -76,7 +76,7 @@ pub(crate) enum BackfillStep {
     NeedsPayloadScan(u64),
 }
 
-/// What a backfill has done with the first part of a range of offsets.
+/// The result of a backfill for the first part of a range of offsets.
 pub(crate) enum BackfillProgress {
     /// The queue has received these messages.
     Routed(ReadyRun),

@@ -1,4 +1,4 @@
-//! What a topic remembers about the messages that it has dropped for lack of a route.
+//! A topic's record of the messages that it has dropped for lack of a route.
 
 use super::Topic;
 use quorate_types::Millis;

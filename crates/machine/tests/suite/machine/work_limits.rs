@@ -98,6 +98,8 @@ fn publish_to_too_many_queues_is_refused_and_stores_nothing() {
     driver.run_ok(session, bind("t", "other", "a"));
     let too_many = OpError::from(Limit::FanOut { topic: "t".to_owned(), queues: 11, max: 10 });
     assert_eq!(common::flatten(driver.try_publish(session, "t", &[("a", 1)]).0), Err(too_many.clone()));
+    // Smaller parts would only repeat the work.
+    assert_eq!(common::flatten(driver.try_publish(session, "t", &[("a", 30)]).0), Err(too_many.clone()));
     let step = driver.commit_step(session, Vec::new(), &[("t", vec![("a", 1)])]);
     assert_eq!(driver.run_step(&step).0, Err(too_many));
 
