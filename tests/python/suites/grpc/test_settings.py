@@ -177,7 +177,8 @@ def check_object(interfaces, row, way):
     name = f"{row.noun}-{row.key}-{way}"
     noun, stored_name = ("topic", f"amq.stream.{name}") if row.key == "max-age" else (row.noun, name)
 
-    described = getattr(interfaces.call(f"Describe{noun.title()}", **{noun: stored_name}), noun).declaration
+    response = interfaces.call(f"Describe{noun.title()}", **{noun: stored_name})
+    described = (response.topic if noun == "topic" else response).declaration
     assert (described.policy_settings if way == "policy" else described.settings)[row.key] == plain(row.value), name
 
     page = interfaces.page(f"/{noun}?name={stored_name}")
