@@ -69,7 +69,7 @@ def test_probed_http_paths_exist():
 
 
 def test_shutdown_timeout_is_within_stop_seconds():
-    serve = (ROOT / "crates" / "cli" / "src" / "commands" / "serve.rs").read_text()
+    serve = (ROOT / "crates" / "cli" / "src" / "commands" / "cluster" / "serve.rs").read_text()
     stop = re.search(r"STOP_WITHIN: Duration = Duration::from_millis\(([\d_]+)\)", serve)
     assert int(stop[1].replace("_", "")) <= consistency.STOP_SECONDS * 1000
 
