@@ -128,7 +128,7 @@ class Interfaces:
     def listed(self, noun, vhost="/"):
         """The settings that apply to each object, by its name."""
         objects = json.loads(self.admin.command(f"{noun} list --output=json --vhost={vhost}"))
-        return {one["name"]: one["settings"] | {"type": one["type"]} for one in objects}
+        return {one.get("stats", one)["name"]: one["settings"] | {"type": one["type"]} for one in objects}
 
 
 def plain(value):
