@@ -1,6 +1,6 @@
 //! Converts a virtual host to rows and loads it from rows. The encodings of the rows are in [`crate::rows`]. Large
 //! collections are split into pages: rows that each cover a fixed range of positions, offsets or numbers. The *packed*
-//! pages are those of a [`PagedMap`](crate::paged::PagedMap): blocks, runs and retained entries.
+//! pages belong to a [`PagedMap`](crate::paged::PagedMap): blocks, runs and retained entries.
 
 use super::MoveIndex;
 use super::entries::RetainedEntry;

@@ -85,7 +85,7 @@ impl VhostState {
         self.topics.get(&topic).map_or_else(Vec::new, |topic| topic.locate(offset, count))
     }
 
-    /// The first retained offset with a timestamp at or after `time`, or the next offset if there is none.
+    /// The first retained offset with a timestamp at or after `time`, or else the next offset.
     pub fn offset_at(&self, topic: TopicId, time: Millis) -> u64 {
         self.topics.get(&topic).map_or(0, |topic| topic.offset_at(time))
     }

@@ -220,7 +220,7 @@ impl Topic {
         }
     }
 
-    /// Routes or skips the first retained messages among `offsets`, at most those of one block. Stops if the budget is
+    /// Routes or skips the first retained messages among `offsets`, within one block. Stops if the budget is
     /// exhausted, or if `options` is `None` and the options of the messages matter.
     pub(crate) fn route_retained(
         &mut self,

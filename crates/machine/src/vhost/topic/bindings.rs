@@ -198,7 +198,7 @@ impl Topic {
         current.chain(removed.map(|(_, binding)| (&binding.selector, binding.offsets.clone())))
     }
 
-    /// Makes the bindings of a queue select from `from` on, including those that started later.
+    /// Makes the bindings of a queue select from `from` on, even if they started later.
     pub(crate) fn move_binding_starts(&mut self, queue: QueueId, from: u64, ctx: &mut Context) {
         let bindings = self.bindings.get_mut(&queue).into_iter().flat_map(BTreeMap::values_mut);
 
