@@ -204,6 +204,7 @@ impl Plan {
     /// Changes the configuration of the nodes.
     pub(crate) fn with_config(mut self, change: impl FnOnce(&mut Config)) -> Self {
         change(&mut self.config);
+        self.workload.users |= self.config.auth.enabled;
         self
     }
 

@@ -129,6 +129,37 @@ fn client_waits_for_its_vhost_while_the_cluster_forms() {
 }
 
 #[test]
+fn lagging_node_does_not_deny_a_new_permission() {
+    let _core = one_core();
+    let with_users = |config: &mut quorate_node::Config| {
+        long_operation_timeout(config);
+        config.auth.enabled = true;
+    };
+
+    Scenario::run(1, with_users, |scenario| {
+        let system = scenario.leader(GroupId::SYSTEM).unwrap();
+        let lagging = system % 3 + 1;
+
+        // The creator of a virtual host gets its permissions for it.
+        scenario.set_isolated(lagging, true);
+        let creating = scenario.spawn(Some(system), async |client: Client| {
+            client.create_vhost("n").await?;
+            client.vhost("n").create_topic("t", retain_all()).await
+        });
+        scenario.finish(&creating).unwrap();
+
+        let publishing = scenario.spawn(Some(lagging), async |client: Client| {
+            let publisher = client.vhost("n").publisher(PublisherOptions::default());
+            publisher.publish("t", Message::new("x")).await
+        });
+        scenario.advance(Duration::from_millis(500));
+        scenario.set_isolated(lagging, false);
+
+        scenario.finish(&publishing).unwrap();
+    });
+}
+
+#[test]
 fn message_confirmed_during_a_vhost_delete_is_not_lost() {
     let _core = one_core();
     Scenario::run(1, long_operation_timeout, |scenario| {

@@ -20,7 +20,13 @@ impl Vhost {
     /// The permission is checked first, so that strangers cannot learn which virtual hosts exist, or use up their quotas.
     pub(crate) async fn find(gateway: Gateway, client: Client, name: &str) -> Result<Self, Refusal> {
         let name = quorate_wire::vhost(name)?;
-        if let Err(refusal) = client.caller.check(Requirement::MessagingIn(name.as_str())) {
+        let need = Requirement::MessagingIn(name.as_str());
+
+        // A denial is final for a client, but another node may have granted the permission a moment ago.
+        if client.caller.check(need).is_err() {
+            Box::pin(gateway.catch_up_with_users()).await?;
+        }
+        if let Err(refusal) = client.caller.check(need) {
             if refusal.reason == Reason::PermissionDenied {
                 client.audit("open_vhost", name.as_str(), Some(&refusal));
             }

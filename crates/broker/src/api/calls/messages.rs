@@ -18,12 +18,14 @@ calls! {
     open_session(v1::OpenSessionRequest) -> v1::OpenSessionResponse {
         needs: [MessagingIn(&request.vhost)],
         audit: None,
+        opens_session: true,
         handler: sessions::open_session(admin.gateway(), request, &admin.client),
     }
 
     open_producer(v1::OpenProducerRequest) -> v1::OpenProducerResponse {
         needs: [OnSomeName(Publish, &request.vhost)],
         audit: None,
+        opens_session: true,
         handler: sessions::open_producer(admin.gateway(), request, &admin.client),
     }
 

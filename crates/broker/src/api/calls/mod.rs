@@ -104,6 +104,7 @@ impl Admin {
 /// - `needs` lists the required permissions.
 /// - `audit` is the object of the call in the audit log, or `None` if the call is not logged.
 /// - `works_alone` lets a logged call use the permissions that this node knows, so that it needs no majority.
+/// - `opens_session` repeats a denied check with the newest permissions, as [`Broker::vhost`](crate::Broker::vhost) does.
 /// - `handler` is the future that does the work. It runs only if the client has the permissions.
 macro_rules! calls {
     (
@@ -112,6 +113,7 @@ macro_rules! calls {
             needs: $needs:expr,
             audit: $audit:expr,
             $(works_alone: $works_alone:expr,)?
+            $(opens_session: $opens_session:expr,)?
             handler: $handler:expr,
         })*
     ) => {
@@ -125,7 +127,8 @@ macro_rules! calls {
                 Box::pin(async move {
                     let $admin = self;
                     let object: Option<String> = $audit;
-                    let must_refresh = object.is_some() $(&& !$works_alone)?;
+                    let must_refresh = object.is_some() $(&& !$works_alone)?
+                        $(|| ($opens_session && self.check($needs).is_err()))?;
                     let refreshed = if must_refresh { self.refresh_permissions().await } else { Ok(()) };
                     let permitted = refreshed.and_then(|()| self.check($needs));
                     let result = match permitted {
