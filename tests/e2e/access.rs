@@ -475,7 +475,13 @@ async fn publisher_and_consumer_continue_with_replaced_credentials() -> Result<(
     publisher.publish("orders", Message::new("before")).await?;
     consumer.next().await.context("before")??.ack().await?;
 
-    client.change_password("clerk", Some(NEW_PASSWORD)).await?;
+    let request = v1::UpdateUserRequest {
+        user: "clerk".to_owned(),
+        password: Some(NEW_PASSWORD.to_owned()),
+        close_connections: true,
+        ..Default::default()
+    };
+    client.update_user(request).await?;
     credentials.replace(&Credentials::password("clerk", NEW_PASSWORD)?);
     let old_client = cluster.client_as(Some(Credentials::password("clerk", CLERK_PASSWORD)?))?;
     wait_until("the old password to be rejected", async || {

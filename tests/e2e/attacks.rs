@@ -1,7 +1,7 @@
 //! Tests that hostile clients, with or without credentials, gain no access, use bounded memory and do not lock out
 //! other clients.
 
-use crate::access::{CLERK_PASSWORD, expect_refusal, no_extra_arguments, start_with_auth};
+use crate::access::{expect_refusal, no_extra_arguments, start_with_auth};
 use crate::harness::{Authority, Cluster, DEFAULT_GROUP, WAIT_TIMEOUT, get, run, wait_until};
 use anyhow::{Context, Result, ensure};
 use futures::StreamExt;
@@ -152,7 +152,14 @@ async fn read_backup_and_reply_streams_end_when_their_user_loses_access() -> Res
     .await?;
     ensure!(final_code(read).await? == Code::PermissionDenied);
     ensure!(final_code(export).await? == Code::PermissionDenied);
-    admin.change_password("clerk", Some(&CLERK_PASSWORD.to_uppercase())).await?;
+
+    let lock_out = v1::UpdateUserRequest {
+        user: "clerk".to_owned(),
+        remove_password: true,
+        close_connections: true,
+        ..Default::default()
+    };
+    admin.update_user(lock_out).await?;
     let end = timeout(Duration::from_secs(60), replies.next()).await?;
     expect_refusal(Reason::Unauthenticated, end.transpose())?;
     cluster.finish().await

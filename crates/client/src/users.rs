@@ -71,7 +71,7 @@ impl Client {
         client.call(request, async |node, r| node.access().create_user(r).await).await.map(drop)
     }
 
-    /// Changes or removes a user's password.
+    /// Changes or removes a user's password. Open connections continue: [`Self::update_user`] can also close them.
     ///
     /// # Errors
     /// [`CallError`]: `USER_NOT_FOUND`, `INVALID_ARGUMENT`, `PERMISSION_DENIED`, or no answer.

@@ -73,6 +73,16 @@ impl Fixture {
         self.import(json!({ "permissions": permissions })).await
     }
 
+    pub async fn set_password(&self, login: Login, close_connections: bool) -> Result<()> {
+        let request = v1::UpdateUserRequest {
+            user: login.user.to_owned(),
+            password: Some(login.password.to_owned()),
+            close_connections,
+            ..Default::default()
+        };
+        Ok(self.admin.update_user(request).await?)
+    }
+
     pub async fn set_quota(&self, quota: v1::Quota) -> Result<()> {
         Ok(self
             .admin

@@ -84,6 +84,7 @@ macro_rules! contract {
             changes_are_audited,
             forbidden_actions_are_refused_and_audited,
             wrong_password_and_foreign_vhost_are_refused,
+            old_password_is_refused,
             topic_permission_restricts_the_routing_keys_of_an_open_client,
             revoked_permission_stops_an_open_client,
             only_an_impersonator_publishes_as_another_user,
@@ -99,6 +100,7 @@ macro_rules! contract {
         super::contract!(requests of $adapter);
         super::contract! {
             $adapter:
+            new_password_closes_connections_only_on_request,
             stream_quota_counts_publishers_and_consumers,
             connection_limit_of_a_vhost_holds,
         }

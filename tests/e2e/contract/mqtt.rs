@@ -21,6 +21,8 @@ super::contract! {
     publishes_deliveries_and_acks_are_counted,
     message_is_traced_from_publish_to_ack,
     wrong_password_and_foreign_vhost_are_refused,
+    old_password_is_refused,
+    new_password_closes_connections_only_on_request,
     topic_permission_restricts_the_routing_keys_of_an_open_client,
     revoked_permission_stops_an_open_client,
     rate_quota_slows_a_publisher_down,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const PLAIN: Outgoing = Outgoing { trace: None, user_id: None };
+const SECOND_LOGIN: Login = Login { password: "the-second-password", ..APP };
 
 pub async fn publishes_deliveries_and_acks_are_counted<A: Adapter>(node: &mut Fixture) -> Result<()> {
     let mut app: A = node.connect(APP).await?;
@@ -131,6 +132,43 @@ pub async fn wrong_password_and_foreign_vhost_are_refused<A: Adapter>(node: &mut
 
     node.expect_log("audit", json!({ "message": "login failed", "user": "app" })).await?;
     node.expect_log("client", json!({ "user": "app", "reason": "PERMISSION_DENIED" })).await
+}
+
+pub async fn old_password_is_refused<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    node.publish_once::<A>().await?;
+    node.set_password(SECOND_LOGIN, false).await?;
+
+    wait_until("the new password to apply", async || {
+        node.connect::<A>(SECOND_LOGIN).await?.publish(JOBS, PLAIN).await
+    })
+    .await?;
+    ensure!(node.publish_once::<A>().await.is_err());
+    Ok(())
+}
+
+pub async fn new_password_closes_connections_only_on_request<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    let mut first: A = node.connect(APP).await?;
+    first.publish(JOBS, PLAIN).await?;
+    let job = first.receive(JOBS).await?;
+
+    node.set_password(SECOND_LOGIN, false).await?;
+    let mut second = wait_until("the new password to apply", async || {
+        let mut second: A = node.connect(SECOND_LOGIN).await?;
+        second.publish(JOBS, PLAIN).await.map(|()| second)
+    })
+    .await?;
+
+    first.ack(job).await?;
+    first.receive(JOBS).await?;
+    first.publish(JOBS, PLAIN).await?;
+    first.receive(JOBS).await?;
+
+    let third = Login { password: "the-third-password", ..APP };
+    node.set_password(third, true).await?;
+
+    ensure!(first.receive(JOBS).await.is_err());
+    ensure!(second.publish(JOBS, PLAIN).await.is_err());
+    node.connect::<A>(third).await?.publish(JOBS, PLAIN).await
 }
 
 pub async fn revoked_permission_stops_an_open_client<A: Adapter>(node: &mut Fixture) -> Result<()> {

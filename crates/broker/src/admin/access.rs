@@ -82,8 +82,9 @@ impl AccessService {
         let stored = read_system(&self.gateway, |system| system.user(&wanted.name).cloned()).await?;
         let Some(stored) = stored else { return Ok(false) };
 
+        let UserRecord { password_epoch, oldest_open_epoch, .. } = stored;
         let with_stored_hash =
-            UserRecord { password: stored.password.clone(), password_epoch: stored.password_epoch, ..wanted };
+            UserRecord { password: stored.password.clone(), password_epoch, oldest_open_epoch, ..wanted };
         if stored != with_stored_hash {
             return Ok(false);
         }
@@ -110,8 +111,9 @@ impl AccessService {
         let tags = request.tags.as_ref().map(|new| parse_tags(&new.names)).transpose()?;
         let revoked = parse_vhosts(&request.revoke_vhosts)?;
 
-        let keeps_logins = self.is_current_password(&user, request.password.as_deref()).await?;
-        let mut change = UserChange { password, roles, tags, revoked, keeps_logins, ..UserChange::default() };
+        let closes_connections = request.close_connections;
+        let mut change =
+            UserChange { password, roles, tags, revoked, closes_connections, ..UserChange::default() };
 
         if let Some(v1::Permissions { vhost, configure, write, read }) = &request.permissions {
             let vhost = self.gateway.vhost(vhost).await?.name;
@@ -133,15 +135,6 @@ impl AccessService {
 
         self.change_guarded(AccessChange::ChangeUser { user, change }, caller, request.allow_no_administrator)
             .await
-    }
-
-    async fn is_current_password(&self, user: &UserName, password: Option<&str>) -> Result<bool, Refusal> {
-        let stored = read_system(&self.gateway, |system| system.user(user)?.password.clone()).await?;
-
-        match password.zip(stored) {
-            Some((password, stored)) => self.passwords.matches(password, &stored).await,
-            None => Ok(false),
-        }
     }
 
     pub(crate) async fn delete_user(

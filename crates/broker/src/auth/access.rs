@@ -1,7 +1,7 @@
 //! Authenticates callers against the *view*: this node's in-memory copy of the users and roles.
 //!
 //! A login yields a [`Proof`], which records how the user authenticated. Each permission check compares the proof with
-//! the current view, so a changed password or role takes effect without a new login.
+//! the current view, so a changed role or a deleted user takes effect without a new login.
 
 use super::account::Account;
 use super::caller::{AuthenticatedUser, Caller, Proof, Requirement, unauthenticated};
@@ -327,7 +327,7 @@ impl AccessControl {
         let user = view.users.get(name);
 
         let is_valid = match proof {
-            Proof::Password(epoch) => user.is_some_and(|user| user.password_epoch == *epoch),
+            Proof::Password(epoch) => user.is_some_and(|user| user.oldest_open_epoch <= *epoch),
             Proof::Certificate => user.is_some(),
             Proof::FormerToken(_) => true,
             Proof::Token { signed_by, .. } => !self.has_expired(proof) && self.has_key(signed_by),
@@ -350,6 +350,13 @@ impl AccessControl {
 
     pub(super) fn account_of<'a>(&'a self, identity: &'a AuthenticatedUser) -> Result<Account<'a>, Refusal> {
         self.account(&identity.user, identity.client_id.as_deref(), &identity.proof.read())
+    }
+
+    /// Whether the user has logged in with a password that is no longer its current one.
+    pub(super) fn has_old_password(&self, identity: &AuthenticatedUser) -> bool {
+        let Proof::Password(epoch) = *identity.proof.read() else { return false };
+
+        self.user(&identity.user).is_none_or(|user| user.password_epoch != epoch)
     }
 
     pub(super) fn roles_of(&self, identity: &AuthenticatedUser) -> Result<Vec<String>, Refusal> {

@@ -39,12 +39,16 @@ pub(super) fn node() -> AccessControl {
 }
 
 fn set_password(access: &AccessControl, password: &str) {
+    store_admin(access, password, 0);
+}
+
+fn store_admin(access: &AccessControl, password: &str, oldest_open_epoch: u64) {
     let hashed = hash(password.as_bytes(), [7; 16], &mut Vec::new());
     let user =
         UserRecord::new("admin".parse().unwrap(), hashed.map(PasswordHash), vec!["admin".parse().unwrap()]);
 
     // The passwords of these tests differ in length.
-    let user = Arc::new(UserRecord { password_epoch: password.len() as u64, ..user });
+    let user = Arc::new(UserRecord { password_epoch: password.len() as u64, oldest_open_epoch, ..user });
     access.update(&ViewChanges { stored: vec![user], ..ViewChanges::default() });
 }
 
@@ -105,12 +109,16 @@ async fn huge_names_are_neither_cached_nor_quoted() {
 }
 
 #[tokio::test]
-async fn changed_password_ends_a_call_that_another_node_serves() {
+async fn call_that_another_node_serves_outlives_its_password_until_it_is_closed() {
     let (first, second) = (node(), node());
     let header = log_in(&first, 1, "admin:correct horse".into()).await.unwrap().to_header().unwrap();
     let caller = second.caller_from_header(header.as_bytes()).with_cache();
+
+    let password = "battery staple";
+    set_password(&second, password);
     assert_eq!(caller.check_authenticated(), Ok(()));
-    set_password(&second, "battery staple");
+
+    store_admin(&second, password, password.len() as u64);
     assert_eq!(caller.check_authenticated().unwrap_err().reason, Reason::Unauthenticated);
 }
 

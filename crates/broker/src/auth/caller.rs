@@ -456,7 +456,7 @@ impl CachedCaller {
         self.revision = self.caller.revision();
     }
 
-    /// Checks that the credentials are still valid: the password may have changed, or the token may have expired.
+    /// Checks that the credentials are still valid: the user may have been deleted or locked out, or the token may have expired.
     ///
     /// # Errors
     /// `UNAUTHENTICATED` if they are not.

@@ -87,7 +87,9 @@ impl Login {
     /// Returns whether the login is still valid. A password login ends when the password changes or the user is
     /// deleted, a certificate login when the user is deleted, and a token login when the token expires or its key is removed.
     pub fn is_valid(&self) -> bool {
-        self.0.with_cache().check_authenticated().is_ok()
+        let has_old_password = self.0.as_user().is_some_and(|user| user.access.has_old_password(user));
+
+        !has_old_password && self.0.with_cache().check_authenticated().is_ok()
     }
 
     /// Whether the user may use the dashboard. As in RabbitMQ, the permissions of an application do not suffice: the user
@@ -101,7 +103,10 @@ impl Login {
     /// # Errors
     /// `UNAUTHENTICATED` if the login is no longer valid.
     pub(crate) fn caller_at(&self, remote: SocketAddr) -> Result<Caller, Refusal> {
-        self.0.with_cache().check_authenticated()?;
+        if !self.is_valid() {
+            return Err(unauthenticated());
+        }
+
         let Caller::User(identity) = &self.0 else { return Ok(self.0.clone()) };
         Ok(identity.access.caller(identity.user.clone(), identity.proof.read().clone(), Some(remote)))
     }

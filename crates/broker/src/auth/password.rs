@@ -81,7 +81,7 @@ impl Passwords {
         Ok(salted_sha256(password.as_bytes(), std::array::from_fn(|index| random[index])))
     }
 
-    /// Returns `current` if it is a hash of the password, so that the user's connections stay open, and otherwise a new hash.
+    /// Returns `current` if it is a hash of the password, so that a repeated import changes nothing, and otherwise a new hash.
     /// Applications already use an imported password, so it may be short.
     ///
     /// # Errors

@@ -75,11 +75,6 @@ impl RabbitMqHash<'_> {
         }
     }
 
-    /// Whether two hashes have the same algorithm and salt, so that they differ only if their passwords do.
-    pub(crate) fn are_comparable(one: &PasswordHash, other: &PasswordHash) -> bool {
-        algorithm_and_salt(&one.0) == algorithm_and_salt(&other.0)
-    }
-
     /// # Errors
     /// `INVALID_ARGUMENT` if the algorithm is unknown, or if no password could match the hash.
     pub(crate) fn to_stored(&self) -> Result<Option<PasswordHash>, Refusal> {
@@ -124,13 +119,4 @@ pub(super) fn salted_sha256(password: &[u8], salt: [u8; SALT_BYTES]) -> Password
         Digest::Sha256.stored_prefix(),
         STANDARD.encode([&salt[..], &hash].concat())
     ))
-}
-
-fn algorithm_and_salt(stored: &str) -> Option<Vec<u8>> {
-    let (prefix, output) = stored.rsplit_once('$')?;
-    if Digest::split(stored).is_none() {
-        return Some(prefix.into());
-    }
-
-    Some([prefix.as_bytes(), STANDARD.decode(output).ok()?.get(..SALT_BYTES)?].concat())
 }

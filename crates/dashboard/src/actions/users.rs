@@ -51,10 +51,10 @@ pub(super) async fn edit_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let mut dialog = Dialog::of_user(visit, "Save")
         .asking(
             format!("Change the user {}", shorten(&user.name)),
-            "The change also applies to open connections.",
+            "New tags and roles also apply to open connections.",
         )
         .field(Field::password(
-            "If it is empty, the password is kept. A new one closes the user's connections.",
+            "If it is empty, the password is kept. A new one closes connections only with the command's option --close-connections.",
         ))
         .command(Command::new("user tags").argument(&user.name).argument("TAG"))
         .command(Command::new("user roles").argument(&user.name).argument("ROLE"))

@@ -44,6 +44,7 @@ const SIGN_IN: SignIn = SignIn { user: 300, at: Millis::new(301), nonce: 302 };
 fn user() -> UserRecord {
     UserRecord {
         password_epoch: 7,
+        oldest_open_epoch: 6,
         name: user_name(),
         password: Some(PasswordHash("$argon2id$v=19$m=19456,t=2,p=1$c2FsdA$aGFzaA".to_owned())),
         roles: vec![role_name()],
@@ -114,7 +115,7 @@ fn access_changes() -> [AccessChange; 5] {
         tags: Some(user().tags),
         revoked: [vhost()].into(),
         granted: role().grants,
-        keeps_logins: true,
+        closes_connections: true,
         topic_permissions: vec![
             TopicPermissionChange::Set(topic_permission()),
             TopicPermissionChange::Remove { vhost: vhost(), topic: Some(topic_permission().topic) },

@@ -29,9 +29,10 @@ pub struct UserRecord {
     pub grants: Vec<Grant>,
     /// Labels that the state machine does not interpret. Nodes derive permissions from the tags of RabbitMQ.
     pub tags: Vec<String>,
-    /// The index of the log entry that created the user, or last set a different password. Logins with a password end when it
-    /// changes. The state machine sets it.
+    /// Identifies the current password hash, by the index of the log entry that stored it. The state machine sets it.
     pub password_epoch: u64,
+    /// Connections that logged in with the password of an earlier epoch are closed. The state machine sets it.
+    pub oldest_open_epoch: u64,
     /// The user's own topic permissions, sorted by virtual host and topic. Each names a virtual host.
     pub topic_permissions: Vec<TopicPermission>,
 }
@@ -46,6 +47,7 @@ impl UserRecord {
             grants: Vec::new(),
             tags: Vec::new(),
             password_epoch: 0,
+            oldest_open_epoch: 0,
             topic_permissions: Vec::new(),
         }
     }
@@ -77,6 +79,7 @@ impl UserRecord {
             grants,
             tags: tags.unwrap_or_else(|| self.tags.clone()),
             password_epoch: self.password_epoch,
+            oldest_open_epoch: self.oldest_open_epoch,
             topic_permissions,
         }
     }
@@ -181,8 +184,8 @@ pub struct UserChange {
     pub revoked: BTreeSet<VhostName>,
     /// The user then receives these grants.
     pub granted: Vec<Grant>,
-    /// The new hash may be of the current password, so existing logins continue.
-    pub keeps_logins: bool,
+    /// Closes the connections that have logged in with a password so far.
+    pub closes_connections: bool,
     /// These are applied in order.
     pub topic_permissions: Vec<TopicPermissionChange>,
 }
@@ -227,15 +230,9 @@ mod tests {
 
     #[test]
     fn debug_output_hides_the_password_hash() {
-        let user = UserRecord {
-            password_epoch: 0,
-            topic_permissions: Vec::new(),
-            grants: Vec::new(),
-            tags: Vec::new(),
-            name: UserName::parse("ann@example.com").unwrap(),
-            password: Some(PasswordHash("$argon2id$…".to_owned())),
-            roles: Vec::new(),
-        };
+        let password = PasswordHash("$argon2id$…".to_owned());
+        let user = UserRecord::new(UserName::parse("ann@example.com").unwrap(), Some(password), Vec::new());
+
         assert!(!format!("{user:?}").contains("argon"));
     }
 }

@@ -119,7 +119,6 @@ pub(crate) async fn parse_user(
     default_digest: Digest,
     passwords: &Passwords,
 ) -> Result<UserChange, Refusal> {
-    let mut keeps_logins = false;
     let password = match (fields.optional_text("password")?, fields.optional_text("password_hash")?) {
         (None, None) => None,
         (Some(""), None) => Some(None),
@@ -130,12 +129,7 @@ pub(crate) async fn parse_user(
                 algorithm: algorithm.unwrap_or(default_digest.algorithm()),
                 base64: hash.to_owned(),
             };
-            let stored = hash.to_stored()?;
-            keeps_logins = stored
-                .as_ref()
-                .zip(current)
-                .is_some_and(|(new, old)| !RabbitMqHash::are_comparable(new, old));
-            Some(stored)
+            Some(hash.to_stored()?)
         }
         (Some(password), None | Some("")) => {
             Some(Some(passwords.hash_imported_password(password, current).await?))
@@ -143,5 +137,5 @@ pub(crate) async fn parse_user(
         (Some(_), Some(_)) => return Err(Refusal::invalid("give only one of password and password_hash")),
     };
 
-    Ok(UserChange { password, keeps_logins, tags: fields.words("tags")?, ..UserChange::default() })
+    Ok(UserChange { password, tags: fields.words("tags")?, ..UserChange::default() })
 }

@@ -73,6 +73,7 @@ fn changes_only_own_password(request: &v1::UpdateUserRequest, caller: &Caller) -
     let new_password = v1::UpdateUserRequest {
         user: request.user.clone(),
         password: request.password.clone(),
+        close_connections: request.close_connections,
         ..Default::default()
     };
 

@@ -21,6 +21,7 @@ Examples:
   quorate user add sensor-17 --role device --generate-password
   quorate user add shovel --tag impersonator      then see `quorate permission`
   quorate user password ann
+  quorate user password ann --close-connections      if the old password was stolen
   quorate user roles ann clerk reader
   quorate user tags ann monitoring
   quorate user revoke ann shop
@@ -120,6 +121,9 @@ pub(crate) enum UserCommand {
         name: String,
         #[command(flatten)]
         password: NewPassword,
+        /// Also close the connections that logged in with an old password.
+        #[arg(long)]
+        close_connections: bool,
     },
     /// Replace a user's roles.
     Roles {
@@ -183,7 +187,7 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
             client.create_user_from(request.clone()).await?;
             source.report(text, request, password, output)
         }
-        UserCommand::Password { name, password: source } => {
+        UserCommand::Password { name, password: source, close_connections } => {
             let client = args.lazy_client()?;
             let password = source.read(&name, &client)?;
 
@@ -192,10 +196,18 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
                 password: password.clone(),
                 remove_password: password.is_none(),
                 password_is_random: source.generate_password,
+                close_connections,
                 ..Default::default()
             };
             client.update_user(request.clone()).await?;
-            source.report(format!("changed the password of user {name}"), request, password, output)
+
+            let connections = if close_connections {
+                "closed the connections that logged in with an old password"
+            } else {
+                "open connections continue; to end them, repeat the command with --close-connections"
+            };
+            let text = format!("changed the password of user {name}\n{connections}");
+            source.report(text, request, password, output)
         }
         UserCommand::Roles { name, roles, consent } => {
             let text = format!("roles of user {name}: {}", join_or_none(&roles));

@@ -36,15 +36,20 @@ impl System {
         }
         refuse_if!(self.users.records().len() >= USERS_MAX, Limit::Users { max: USERS_MAX });
 
-        self.put_user(UserRecord { password_epoch: ctx.id.index, ..user.clone() }, ctx)
+        // The connections of a deleted user with the same name must not continue as this one.
+        let epoch = ctx.id.index;
+        self.put_user(UserRecord { password_epoch: epoch, oldest_open_epoch: epoch, ..user.clone() }, ctx)
     }
 
     pub(crate) fn change_user(&mut self, name: &UserName, change: &UserChange, ctx: &mut Context) -> Reply {
         let user = self.users.get(name).ok_or_else(|| OpError::UserNotFound(name.clone()))?;
 
         let mut changed = user.with(change);
-        if changed.password != user.password && !change.keeps_logins {
+        if changed.password != user.password || change.closes_connections {
             changed.password_epoch = ctx.id.index;
+        }
+        if change.closes_connections {
+            changed.oldest_open_epoch = ctx.id.index;
         }
         self.put_user(changed, ctx)
     }

@@ -82,26 +82,32 @@ fn roles_must_exist_and_cannot_be_deleted_while_in_use() {
 }
 
 #[test]
-fn password_epoch_changes_with_the_password_and_with_a_new_user_of_the_same_name() {
+fn new_password_begins_an_epoch_and_closes_earlier_ones_only_on_request() {
     let mut driver = Driver::new(GroupId::SYSTEM);
-    let mut epoch_after = |ops: Vec<_>| {
+    let mut open_epochs_after = |ops: Vec<_>| {
         for op in ops {
             driver.run_leader(op).0.unwrap();
         }
-        driver.reloaded().system().unwrap().users().next().unwrap().password_epoch
+        let user = driver.reloaded().system().unwrap().users().next().unwrap().clone();
+        user.oldest_open_epoch..=user.password_epoch
     };
-    let store = |password, keeps_logins| {
+    let store = |password, closes_connections| {
         let change =
-            UserChange { password: Some(Some(hash(password))), keeps_logins, ..UserChange::default() };
+            UserChange { password: Some(Some(hash(password))), closes_connections, ..UserChange::default() };
         change_user("ann", change)
     };
 
-    let first = epoch_after(vec![create_user("ann", &[], false)]);
-    assert_eq!(epoch_after(vec![store("ann", false), store("salted", true)]), first);
+    let created = open_epochs_after(vec![create_user("ann", &[], false)]);
+    assert_eq!(open_epochs_after(vec![store("ann", false)]), created);
 
-    let second = epoch_after(vec![store("other", false)]);
-    assert!(second > first);
-    assert!(epoch_after(vec![delete_user("ann"), create_user("ann", &[], false)]) > second);
+    let changed = open_epochs_after(vec![store("other", false)]);
+    assert!(changed.start() == created.start() && changed.end() > created.end());
+
+    let closed = open_epochs_after(vec![store("other", true)]);
+    assert!(closed.start() > changed.end() && !closed.is_empty());
+
+    let created_again = open_epochs_after(vec![delete_user("ann"), create_user("ann", &[], false)]);
+    assert!(created_again.start() > closed.end());
 }
 
 #[test]

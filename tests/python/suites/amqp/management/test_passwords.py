@@ -1,7 +1,8 @@
-"""Stores a user again while it is connected."""
+"""Changes the password of a user while it is connected."""
 
 import base64
 import hashlib
+import json
 
 import pika
 import pytest
@@ -26,26 +27,24 @@ def connect_new_user(cluster, admin, open_channel):
     return connect_new_user
 
 
-def test_connection_stays_open_unless_the_password_is_known_to_differ(cluster, admin, connect_new_user):
+def test_new_password_leaves_the_connection_open(cluster, admin, connect_new_user):
     channel = connect_new_user("steady")
 
-    admin.put("users/steady", hashed("first password", b"more"))
-    admin.put("users/steady", {"password": "first password", "tags": ""})
-    admin.command("user password steady", stdin="first password")
     admin.put("users/steady", hashed("second password", b"salt"))
+    admin.put("users/steady", {"password": "third password", "tags": ""})
+    admin.import_text(json.dumps({"users": [{"name": "steady", "password": "fourth password"}]}))
+    admin.put("users/steady", {"password_hash": "", "tags": ""})
+    assert "--close-connections" in admin.command("user password steady", stdin="fifth password")
 
     assert_cannot_connect(User(cluster, "steady", "first password"), "/", 403)
     channel.queue_declare("", exclusive=True)
 
 
-def test_different_password_closes_the_connection(admin, connect_new_user):
-    for user in [
-        {"password": "second password", "tags": ""},
-        hashed("second password", b"salt"),
-        {"password_hash": "", "tags": ""},
-    ]:
-        channel = connect_new_user("robbed")
-        admin.put("users/robbed", user)
+@pytest.mark.parametrize("command", ["password robbed --close-connections", "delete robbed", "revoke robbed /"])
+def test_command_closes_a_connection_with_an_old_password(admin, connect_new_user, command):
+    channel = connect_new_user("robbed")
+    admin.put("users/robbed", hashed("second password", b"salt"))
+    admin.command(f"user {command}", stdin="third password")
 
-        with pytest.raises(pika.exceptions.ConnectionClosedByBroker):
-            channel.connection.sleep(DEADLINE_S)
+    with pytest.raises(pika.exceptions.ConnectionClosedByBroker):
+        channel.connection.sleep(DEADLINE_S)
