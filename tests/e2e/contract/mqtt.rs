@@ -26,7 +26,6 @@ super::contract! {
     topic_permission_restricts_the_routing_keys_of_an_open_client,
     revoked_permission_stops_an_open_client,
     rate_quota_slows_a_publisher_down,
-    stream_quota_counts_publishers_and_consumers,
     connection_limit_of_a_vhost_holds,
 }
 
@@ -191,6 +190,24 @@ async fn shortage_stops_publishers_but_lets_a_subscriber_drain() -> Result<()> {
     let listed = node.admin.list_connections(v1::ListConnectionsRequest::default()).await?;
     ensure!(listed.connections.iter().any(|connection| connection.is_blocked));
     ensure!(node.counters(JOBS).await?.routed == 1);
+    node.finish().await
+}
+
+#[tokio::test]
+async fn stream_quota_counts_a_connection_once() -> Result<()> {
+    let node = start().await?;
+    node.permit(".*").await?;
+    node.set_quota(v1::Quota { streams_max: Some(1), ..Default::default() }).await?;
+
+    let mut app: Mqtt = wait_until("room for a connection", async || node.connect(APP).await).await?;
+    app.client.subscribe("$share/workers/app/results", Qos::AtLeastOnce).await?;
+    app.publish(JOBS, Outgoing::default()).await?;
+    app.receive(JOBS).await?;
+
+    node.expect_put_off(Reason::QuotaExceeded, node.publish_once::<Mqtt>()).await?;
+
+    drop(app);
+    wait_until("room for a connection", async || node.publish_once::<Mqtt>().await).await?;
     node.finish().await
 }
 

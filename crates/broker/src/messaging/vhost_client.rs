@@ -36,7 +36,7 @@ pub struct VhostClient {
     pub(super) options: OpenOptions,
     pub(super) permissions: Mutex<CachedCaller>,
     pub(super) quota_keys: Vec<QuotaTarget>,
-    /// Counts the client as a publisher, from its first message on.
+    /// Counts the client as a publisher, from its first message on. An MQTT connection counts from its start, and only here.
     pub(super) publisher: Mutex<Option<OpenStream>>,
     /// The client session that was last found to be valid.
     pub(super) checked_session: Mutex<SessionId>,

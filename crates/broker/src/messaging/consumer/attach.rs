@@ -125,10 +125,12 @@ impl VhostClient {
             return Err(OpError::from(Invalid::Internal(Entity::Queue(queue))).into());
         }
 
+        let open_stream = self.gateway.quotas().open_stream(self.quota_keys.clone())?;
         let attaching = self.attach_by(queue.clone(), permission_name, credit, token, |consumer, credit| {
             VhostOp::Attach { consumer, queue, credit, priority, identity, mode, held }
         });
         let (mut consumer, answer) = attaching.await?;
+        consumer.count_as(open_stream);
         consumer.watch_access();
 
         if let Answer::Resumed { kept } = answer {
@@ -150,8 +152,6 @@ impl VhostClient {
         let deadline = self.gateway.deadline();
 
         self.gateway.check_serving()?;
-
-        let open_stream = self.gateway.quotas().open_stream(self.quota_keys.clone())?;
 
         let number = self.gateway.next_consumer_number();
         let (mut registration, channel) = Registration::new(Arc::clone(&self.local_group.delivery), number);
@@ -197,7 +197,7 @@ impl VhostClient {
             last_ack: Arc::clone(&channel.last_ack),
             is_lost: Arc::clone(&channel.is_lost),
         };
-        Ok((Consumer::new(self, details, registration, channel, active, open_stream, window), answer))
+        Ok((Consumer::new(self, details, registration, channel, active, window), answer))
     }
 
     pub(super) async fn submit_when_room(&self, op: Op, deadline: Instant) -> Submitted {

@@ -58,7 +58,8 @@ pub struct Consumer {
     _memory: Charge,
     _name_in_journal: Arc<str>,
     _counted: ConsumerGuard,
-    _open_stream: OpenStream,
+    /// `None` for a consumer of an MQTT connection, which counts as one stream in all.
+    _open_stream: Option<OpenStream>,
 }
 
 /// The limits of one [`Consumer::read`].
@@ -107,7 +108,6 @@ impl Consumer {
         registration: Registration,
         channel: Arc<ConsumerChannel>,
         active: ActiveGuard,
-        open_stream: OpenStream,
         window: Window,
     ) -> Self {
         Self {
@@ -118,7 +118,7 @@ impl Consumer {
             ),
             listed: vhost.client.admission.details().list_consumer(details),
             _counted: vhost.gateway.metrics().consumer(),
-            _open_stream: open_stream,
+            _open_stream: None,
             _memory: vhost.client.admission.charge(CONSUMER_BYTES),
             window,
             lacks_room_since: None,
@@ -415,6 +415,11 @@ impl Consumer {
     /// Number of messages that the consumer kept from its former attachment.
     pub fn kept(&self) -> u64 {
         self.kept
+    }
+
+    /// Keeps a place in the quotas of streams until the consumer is dropped.
+    pub(super) fn count_as(&mut self, stream: OpenStream) {
+        self._open_stream = Some(stream);
     }
 
     /// Records that the client already has the first `kept` granted messages, so that they are not sent again.

@@ -142,6 +142,9 @@ impl VhostClient {
 
         let credit = (2 * u32::from(connect.receive_maximum)).clamp(CREDIT_MIN, CREDIT_MAX);
 
+        // A device that is accepted must be able to publish and subscribe without another place.
+        *self.publisher.lock() = Some(self.gateway.quotas().open_stream(self.quota_keys.clone())?);
+
         let attaching =
             Arc::clone(&self).attach_by(client_id.queue_name(), None, credit, None, |consumer, credit| {
                 MqttOp::Connect(MqttConnect { consumer, credit, ..request }).into()
