@@ -137,6 +137,7 @@ impl<'a> Queue<'a> {
 
         let mut json = object_json(host.name.as_str(), self.name, Family::Queue, self.declaration);
         json["type"] = self.declaration.type_name(Family::Queue).into();
+        json["arguments"]["x-queue-type"] = json["type"].clone();
         json["state"] = if self.is_paused() { "paused" } else { "running" }.into();
         json["messages_dlx"] = self.unmoved().into();
         json["messages_dead"] = (self.counters.dead - self.unmoved()).into();

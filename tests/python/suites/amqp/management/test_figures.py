@@ -83,7 +83,19 @@ def test_arguments_show_a_changed_limit(admin, amqp):
     amqp.queue_declare("capped", durable=True, arguments={"x-max-length": 5, "team": "a"})
     admin.command("queue configure capped --vhost figures --max-length 9")
 
-    assert get_queue(admin, "capped")["arguments"] == {"x-max-length": 9, "team": "a"}
+    assert get_queue(admin, "capped")["arguments"] == {"x-queue-type": "classic", "x-max-length": 9, "team": "a"}
+
+
+def test_arguments_name_the_type_and_declare_the_queue_again(admin, amqp):
+    amqp.queue_declare("classic", durable=True)
+    admin.command("queue create standard --vhost figures")
+    for name in ["quorum", "stream"]:
+        amqp.queue_declare(name, durable=True, arguments={"x-queue-type": name})
+
+    for name in ["classic", "standard", "quorum", "stream"]:
+        arguments = get_queue(admin, name)["arguments"]
+        assert arguments == {"x-queue-type": name}
+        amqp.queue_declare(name, durable=True, arguments=arguments)
 
 
 def test_message_at_the_default_delivery_limit_counts_as_dead(admin, amqp):
