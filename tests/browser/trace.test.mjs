@@ -38,7 +38,7 @@ const MISSING = [
   { settings: { "x-message-ttl": 0 }, answer: /dropped: expired/ },
   { settings: { "x-max-length": 0 }, answer: /dropped: over the length limit/ },
   { afterwards: reject(false), answer: /dropped: rejected in attempt 1 by .*forgotten-worker/ },
-  { settings: { "x-queue-type": "quorum", "x-delivery-limit": 0 }, afterwards: reject(true), answer: /delivery limit reached/ },
+  { settings: { "x-queue-type": "quorum", "x-delivery-limit": 0, "x-dead-letter-messages-max": 0 }, afterwards: reject(true), answer: /delivery limit reached/ },
   { settings: { "x-dead-letter-exchange": "missing" }, afterwards: reject(false), answer: /no destination took it/ },
   { afterwards: (channel, queue) => channel.purgeQueue(queue), answer: /purged/ },
   { afterwards: (channel, queue) => channel.deleteQueue(queue), answer: /deleted with its queue/ },

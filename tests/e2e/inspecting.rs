@@ -65,7 +65,7 @@ async fn names_without_a_permission_are_hidden() -> Result<()> {
     admin.create_topic("own.topic", retained().alternate_exchange("secret.topic")).await?;
 
     let moving_to = |topic: &str| Settings::new().dead_letter_exchange(topic);
-    let limited = Settings::new().dead_letter_messages_max(1).keep_dead_letters(true);
+    let limited = Settings::new().dead_letter_messages_max(1).max_length(1);
     admin.create_queue("own.work", moving_to("secret.topic"), &[("secret.topic", "#")]).await?;
     admin.create_queue("secret.moving", moving_to("own.failed"), &[("own.topic", "#")]).await?;
     admin.create_queue("secret.full", limited, &[("own.topic", "#")]).await?;
@@ -78,6 +78,7 @@ async fn names_without_a_permission_are_hidden() -> Result<()> {
     }
     wait_until("the dead letter to move", async || Ok(admin.trace(first_of("own.failed"), drop).await?))
         .await?;
+    publisher.publish("own.topic", Message::new("fills the queue")).await?;
 
     for response in responses(&admin).await? {
         ensure!(response.contains("secret") && !response.contains(HIDDEN_NAME), "{response}");

@@ -55,7 +55,7 @@ impl Commit {
         self.settle(delivery, v1::Verdict::Nack)
     }
 
-    /// Rejects a delivery as part of the commit, which makes it a dead letter.
+    /// Rejects a delivery as part of the commit. See [`Delivery::reject`].
     #[must_use]
     pub fn reject(self, delivery: &Delivery) -> Self {
         self.settle(delivery, v1::Verdict::Reject)

@@ -90,7 +90,7 @@ settings! {
         summary: "The type, which decides the defaults of the other settings",
         reach: Object,
         kind: Choice(&["standard", "classic", "quorum", "stream"]),
-        details: "A standard queue delays retries, keeps failed messages, and refuses publishes when it is full. \
+        details: "A standard queue delays retries, keeps rejected messages, and refuses publishes when it is full. \
             The other types behave as in RabbitMQ. Every type is replicated.",
         types: &[Standard, Classic, Quorum, Stream],
         default: "standard",
@@ -176,8 +176,8 @@ settings! {
         summary: "Action when the queue is full",
         reach: Object,
         kind: Choice(&["reject-publish", "reject-publish-dlx", "drop-head"]),
-        details: "Refuse a new message, also make it a dead letter, or remove the oldest. Needs max-length or \
-            max-length-bytes.",
+        details: "Refuse a new message, also send it to the dead-letter exchange, or remove the oldest. Needs \
+            max-length or max-length-bytes.",
         default: "drop-head",
         default_of: &[(Standard, "reject-publish")],
         policy: Some(Combine::Own),
@@ -264,11 +264,10 @@ settings! {
     // Retries.
     DELIVERY_LIMIT, delivery_limit(i64) {
         key: "delivery-limit",
-        summary: "Redeliveries after which a failing message is dropped or dead-lettered",
+        summary: "Redeliveries after which a failing message becomes a dead letter",
         reach: Object,
         kind: Count(i64::MIN, i64::MAX),
-        details: "A quorum queue keeps the messages that reach its default limit, even without \
-            dead-letter-messages-max.",
+        details: "Without a dead-letter exchange, the queue keeps the message.",
         none: Some(-1),
         default_of: &[(Quorum, "20")],
         policy: Some(Combine::Lower),
@@ -324,7 +323,7 @@ settings! {
     // Dead letters.
     DEAD_LETTER_EXCHANGE, dead_letter_exchange(&str) {
         key: "dead-letter-exchange",
-        summary: "Topic that receives failed, expired and dropped messages",
+        summary: "Topic that receives failed, expired and overflowing messages",
         reach: Destination,
         kind: ValueKind::Topic,
         policy: Some(Combine::Own),
@@ -343,66 +342,52 @@ settings! {
     }
     DEAD_LETTER_STRATEGY, dead_letter_strategy(&str) {
         key: "dead-letter-strategy",
-        summary: "Whether a dead letter is retried until it is routed",
+        summary: "Whether a dead letter waits for a full or missing destination",
         reach: Object,
         kind: Choice(&["at-most-once", "at-least-once"]),
-        details: "at-least-once needs a dead-letter exchange and the overflow reject-publish. In a queue \
-            that keeps dead letters, they always wait for a destination that is only full.",
+        details: "at-least-once needs a dead-letter exchange and the overflow reject-publish.",
         default: "at-most-once",
+        default_of: &[(Standard, "at-least-once")],
         policy: Some(Combine::Own),
         policy_skips: &[Classic, Stream],
         compare: Compare::Always,
     }
-    KEEP_DEAD_LETTERS, keep_dead_letters(bool) {
-        key: "keep-dead-letters",
-        summary: "Drop dead letters only by age, and refuse publishes at their limits",
+    KEEP_REJECTED, keep_rejected(bool) {
+        key: "keep-rejected",
+        summary: "Keep rejected messages as dead letters instead of dropping them",
         reach: Object,
         kind: Flag,
-        details: "Expired and dropped messages are kept too. An MQTT session drops its oldest dead letters instead.",
+        details: "Needs a dead-letter-messages-max above 0. A dead-letter exchange receives them instead.",
         default: "false",
+        default_of: &[(Standard, "true")],
         policy: Some(Combine::Own),
-        compare: Compare::Always,
-    }
-    DEAD_LETTER_EXPIRED, dead_letter_expired(bool) {
-        key: "dead-letter-expired",
-        summary: "Keep expired and dropped messages as dead letters too",
-        reach: Object,
-        kind: Flag,
-        details: "Needs dead-letter-messages-max. dead-letter-exchange and keep-dead-letters already include \
-            this.",
-        default: "false",
-    }
-    DROP_REJECTED, drop_rejected(bool) {
-        key: "drop-rejected",
-        summary: "Drop rejected messages instead of treating them as dead letters",
-        reach: Object,
-        kind: Flag,
-        default: "false",
     }
     DEAD_LETTER_MESSAGES_MAX, dead_letter_messages_max(u64) {
         key: "dead-letter-messages-max",
         summary: "Maximum number of dead letters that the queue keeps",
         reach: Object,
         kind: Count(0, i64::MAX),
-        details: "With keep-dead-letters or at-least-once, 0 counts as 100000.",
-        default: "0",
-        default_of: &[(Standard, "100000")],
+        details: "The oldest are dropped first, and 0 discards all.",
+        default: "100000",
+        policy: Some(Combine::Lower),
     }
     DEAD_LETTER_BYTES_MAX, dead_letter_bytes_max(u64) {
         key: "dead-letter-bytes-max",
         summary: "Maximum size of the dead letters that the queue keeps",
         reach: Object,
         kind: Size(1),
-        details: "Needs dead-letter-messages-max.",
+        details: "Needs a dead-letter-messages-max above 0.",
         default: "1GiB",
+        policy: Some(Combine::Lower),
     }
     DEAD_LETTER_AGE, dead_letter_age(Duration) {
         key: "dead-letter-age",
         summary: "Delete a kept dead letter after this time",
         reach: Object,
         kind: Time(1, TIME_MS_MAX),
-        details: "Needs dead-letter-messages-max.",
+        details: "Needs a dead-letter-messages-max above 0.",
         default: "7d",
+        policy: Some(Combine::Lower),
     }
 
     // Topics. Applications pass the arguments of queues to exchanges too, so these must have other names.

@@ -36,6 +36,10 @@ pub struct Limits {
     /// Maximum keys of a compacted topic. Default 1,000,000. Each takes about 100 bytes of memory, or up to 150 if each
     /// log entry holds only one message of the topic.
     pub keys_max: u32,
+    /// A queue refuses publishes while this many of its dead letters wait for a destination. Default 100,000.
+    pub waiting_dead_letters_max: u32,
+    /// It also refuses them while those dead letters have this stored size. Default 1 GiB.
+    pub waiting_dead_letter_bytes_max: u32,
     /// Maximum consumers attached to a queue. Default 10,000.
     pub consumers_max: u32,
     /// Maximum credit with which a consumer attaches. Default 65,535, the largest prefetch of AMQP.
@@ -109,6 +113,8 @@ impl Default for Limits {
             annotation_bytes_max: 64 << 20,
             message_ids_max: 1_000_000,
             keys_max: 1_000_000,
+            waiting_dead_letters_max: 100_000,
+            waiting_dead_letter_bytes_max: 1 << 30,
             consumers_max: 10_000,
             credit_max: 65_535,
             unsent_messages_max: records(32_000),

@@ -78,7 +78,7 @@ attempts! {
             Http(r#"POST /v1/vhosts/HOST/queues/eve.inbox/settle {"publish": [{"topic": "TOPIC", "routing_key": "KEY", "payload": ""}]}"#),
         ],
         VhostOp::Attach { .. } | VhostOp::SetCredit { .. } | VhostOp::ReportSent { .. } | VhostOp::Settle { .. } | VhostOp::Detach { .. } => [
-            Command("consume QUEUE --idle=100ms --reject"),
+            Command("consume QUEUE --idle=100ms --reject --yes"),
         ],
         VhostOp::MakePassive { .. } => [Amqp("consume QUEUE")],
         VhostOp::Pull { .. } | VhostOp::RenewQueue { .. } => [

@@ -6,7 +6,7 @@
 
 use super::Violation;
 use quorate_machine::{DeathReason, PeekStates, VhostState};
-use quorate_topology::{AppliedPolicies, Declaration, QueueConfig, Routing, Settings, TopicConfig, WhenFull};
+use quorate_topology::{AppliedPolicies, Declaration, QueueConfig, Routing, Settings, TopicConfig};
 use quorate_types::simulation::reached;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -200,41 +200,34 @@ impl Ledger {
 
         sources
             .flat_map(|(_, source)| source.declarations_with_policies())
-            .any(|declared| declared.queue_config().dead_letters.messages_max == 0)
+            .map(|declared| declared.queue_config())
+            .any(|config| config.dead_letter_topic.is_some() && !config.dead_letter_at_least_once)
     }
 
     /// Whether a message that dies under `config` can end without a witness.
     fn may_drop(&self, config: &QueueConfig, all: &[QueueConfig], reason: DeathReason) -> bool {
-        let is_unwanted = match reason {
-            DeathReason::Rejected => config.drop_rejected,
-            DeathReason::MaxAttempts => false,
-            DeathReason::Expired => !config.dead_letter_expired,
-            DeathReason::BacklogFull if config.backlog.evicts_oldest() => {
-                config.backlog.when_full == WhenFull::DropOldest
-            }
-            DeathReason::BacklogFull => return false,
-        };
+        if reason == DeathReason::BacklogFull && !config.backlog.evicts_oldest() {
+            return false;
+        }
 
-        // These limits are all far below the defaults.
-        let mut limits = all.iter().map(|other| other.dead_letters);
-        let may_lose_kept = config.dead_letters.messages_max == 0
-            || limits.any(|limits| {
-                self.is_short(limits.age)
-                    || (1..1_000).contains(&limits.messages_max)
-                    || limits.bytes_max < 1 << 30
-            });
-        let Some(name) = &config.dead_letter_topic else { return is_unwanted || may_lose_kept };
+        let Some(name) = &config.dead_letter_topic else {
+            let is_kept = reason == DeathReason::MaxAttempts
+                || (reason == DeathReason::Rejected && config.keep_rejected);
+
+            // These limits are all far below the defaults.
+            return !is_kept
+                || all.iter().map(|other| other.dead_letters).any(|limits| {
+                    self.is_short(limits.age) || limits.messages_max < 1_000 || limits.bytes_max < 1 << 30
+                });
+        };
 
         let topic = self.topics.get(name.as_str()).map(|topic| &topic.config);
         let may_lack_route =
             config.dead_letter_routing_key.as_ref().is_some_and(|key| key.as_str() != ROUTING_KEY);
         let takes_unrouted = |topic: &TopicConfig| topic.has_retention() || topic.alternate_topic.is_some();
 
-        is_unwanted
-            || topic.is_some_and(|topic| {
-                topic.routing == Routing::Hash || (may_lack_route && takes_unrouted(topic))
-            })
-            || (may_lack_route && may_lose_kept && !config.dead_letter_at_least_once)
+        topic.is_some_and(|topic| topic.routing == Routing::Hash || (may_lack_route && takes_unrouted(topic)))
+            || (may_lack_route && !config.dead_letter_at_least_once)
     }
 
     /// Whether the time can end within this run.

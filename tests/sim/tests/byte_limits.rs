@@ -86,10 +86,7 @@ fn dead_letters_count_with_their_own_size() {
         create_limited_queue(&client, "drop-head").await;
         client.bind("t", "s", "#").await.unwrap();
 
-        let expiring = Settings::new()
-            .message_ttl(Duration::from_millis(1))
-            .dead_letter_expired(true)
-            .dead_letter_exchange("t");
+        let expiring = Settings::new().message_ttl(Duration::from_millis(1)).dead_letter_exchange("t");
         client.create_topic("source", Settings::new()).await.unwrap();
         client.create_queue("expiring", expiring, &[("source", "#")]).await.unwrap();
 

@@ -25,6 +25,27 @@ fn seek_after_a_change_of_the_filter_keeps_redriven_messages_and_asks_about_the_
 }
 
 #[test]
+fn reject_asks_before_it_can_delete_a_message() {
+    let dev = Dev::prepare(&[
+        "queue create dropping t --type classic",
+        "queue create keeping t --type classic --keep-rejected",
+        "queue create careless t --type quorum --dead-letter-exchange amq.direct",
+        "queue create small t --dead-letter-messages-max 1",
+        "publish t first",
+        "publish t second",
+    ]);
+
+    for (name, reason) in [("dropping", "keep-rejected"), ("careless", "at-most-once"), ("small", "limits")] {
+        dev.assert_refused(&format!("consume {name} --reject --count 2"), reason);
+        assert_eq!(dev.counters(name)["ready"], 2, "{name}");
+    }
+
+    dev.run("consume keeping --reject --count 2");
+    dev.run("consume dropping --reject --count 2 --yes");
+    assert_eq!([&dev.counters("keeping")["dead"], &dev.counters("dropping")["dropped"]], [2, 2]);
+}
+
+#[test]
 fn seek_asks_before_its_replay_overflows_the_backlog() {
     let dev = Dev::prepare(&[
         "topic create t --retention-age 1d",

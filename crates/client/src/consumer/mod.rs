@@ -214,7 +214,7 @@ impl Delivery {
     }
 
     /// Reports that processing failed. The message is requeued at its original position and redelivered after the
-    /// queue's backoff. If this was its last attempt, it becomes a dead letter, as with [`Self::reject`].
+    /// queue's backoff. If this was its last attempt, it becomes a dead letter.
     pub fn nack(&self) -> SettleFuture {
         self.settle(v1::Verdict::Nack, None)
     }
@@ -233,7 +233,8 @@ impl Delivery {
         self.settle(v1::Verdict::Nack, Some(millis(delay)))
     }
 
-    /// Reports that the message can never be processed. It becomes a dead letter.
+    /// Reports that the message can never be processed. It becomes a dead letter if its queue has `keep-rejected` or
+    /// `dead-letter-exchange`, and is dropped otherwise.
     pub fn reject(&self) -> SettleFuture {
         self.settle(v1::Verdict::Reject, None)
     }

@@ -132,8 +132,7 @@ fn verdict(visit: &Visit, counts: &[(u64, &str)], queues: u64, awaits_destinatio
             } else {
                 format!(" in {}", shorten(visit.name()))
             };
-            let evidence =
-                "A message becomes a dead letter when a consumer rejects it, or when its last attempt fails.";
+            let evidence = "A message becomes a dead letter when its last attempt fails, or when it is rejected in a queue that keeps rejected messages.";
             return Verdict::new(question, format!("There are no dead letters{scope}."), evidence);
         }
         _ if queues > QUEUES_LISTED_MAX.into() || visit.params.given("after").is_some() => {

@@ -209,10 +209,10 @@ fn for_failing_messages(visit: &Visit, name: &str, config: &QueueConfig) -> Vec<
         "Messages with many attempts are failing. The consumer's log should say why.",
     );
     let limit = config.max_attempts.is_none().then(|| {
-        let outcome = if config.has_dead_letters() {
+        let outcome = if config.dead_letter_topic.is_some() || config.keeps_dead_letters() {
             "A message that keeps failing then becomes a dead letter."
         } else {
-            "Also set keep-dead-letters. Otherwise a message that keeps failing is deleted."
+            "First raise dead-letter-messages-max. At 0, a message that keeps failing is deleted."
         };
         let advice = Advice::new("Or limit the attempts.", outcome);
         advice.button(visit.configure_button("Set a delivery limit", "/actions/configure-queue", name))

@@ -37,17 +37,13 @@ pub(super) fn describe_delay(visit: &Visit, config: &QueueConfig) -> Sentence {
 
 /// Says what happens to the messages that a queue gives up on.
 pub(super) fn describe_dead_letters(visit: &Visit, config: &QueueConfig) -> Sentence {
-    let limits = config.dead_letters;
-    let mut text = if config.dead_letter_topic.is_some() {
-        Sentence::from("sent to ").then(dead_letter_destination(visit, config))
-    } else if limits.messages_max == 0 {
-        return "dropped".into();
-    } else {
-        format!("kept for {}", format_duration(limits.age)).into()
-    };
-
-    if config.drop_rejected {
-        text = text.text(", but rejected messages are dropped");
+    if config.dead_letter_topic.is_some() {
+        return Sentence::from("sent to ").then(dead_letter_destination(visit, config));
     }
-    text
+    if !config.keeps_dead_letters() {
+        return "dropped".into();
+    }
+
+    let exception = if config.keep_rejected { "" } else { ", but rejected messages are dropped" };
+    format!("kept for {}{exception}", format_duration(config.dead_letters.age)).into()
 }

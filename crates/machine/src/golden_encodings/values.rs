@@ -104,14 +104,12 @@ pub(super) fn queue_config() -> QueueConfig {
             age: Duration::from_secs(86_400),
             messages_max: 1_000,
             bytes_max: 1 << 20,
-            keeps_all: true,
         },
         retry_type: Some(quorate_topology::RetryType::Returned),
-        dead_letter_expired: true,
         backlog: BacklogLimit {
             messages_max: Some(1_000),
             bytes_max: Some(1 << 30),
-            when_full: WhenFull::DeadLetterOldest,
+            when_full: WhenFull::DropOldest,
             excludes_leased: true,
         },
         priority_max: 9,
@@ -123,7 +121,7 @@ pub(super) fn queue_config() -> QueueConfig {
             expires_after: Some(Duration::from_secs(300)),
         },
         dead_letter_at_least_once: true,
-        drop_rejected: false,
+        keep_rejected: false,
         message_id_window: Some(Duration::from_secs(8)),
         message_ids_max: Some(9),
         queue_type: quorate_topology::QueueType::Quorum,
@@ -447,12 +445,7 @@ fn nested_values() -> Vec<Example> {
         Backoff::Linear { step: second, max: 5 * second },
         Backoff::Exponential { first: second, max: 5 * second },
     ];
-    let full = [
-        WhenFull::RejectPublish,
-        WhenFull::DropOldest,
-        WhenFull::DeadLetterOldest,
-        WhenFull::DeadLetterNewest,
-    ];
+    let full = [WhenFull::RejectPublish, WhenFull::DropOldest, WhenFull::DeadLetterNewest];
     let kinds = [QueueKind::Shared, QueueKind::Exclusive, QueueKind::Failover, QueueKind::KeyOrdered];
     let deaths =
         [DeathReason::Rejected, DeathReason::MaxAttempts, DeathReason::Expired, DeathReason::BacklogFull];

@@ -98,7 +98,7 @@ variants! {
     "routing" Routing { Filters Name Hash }
     "filter_kind" FilterKind { Pattern Exact All }
     "backoff" Backoff { None Fixed Linear Exponential }
-    "when_full" WhenFull { RejectPublish DropOldest DeadLetterOldest DeadLetterNewest }
+    "when_full" WhenFull { RejectPublish DropOldest DeadLetterNewest }
     "queue_kind" QueueKind { Shared Exclusive Failover KeyOrdered }
     "match_rule" MatchRule { All Any }
     "death" DeathReason { Rejected MaxAttempts Expired BacklogFull }

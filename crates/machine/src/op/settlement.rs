@@ -115,8 +115,7 @@ pub enum Verdict {
     /// The message was not processed. It is requeued at its old position and redelivered after the queue's
     /// backoff. After its last attempt it is treated as by `Reject`.
     Nack,
-    /// The message cannot be processed and becomes a dead letter. [`quorate_topology::DeadLetterLimits`] says when it is dropped
-    /// or requeued instead.
+    /// The message cannot be processed. It is dropped, unless its queue has a dead-letter topic or keeps rejected messages.
     Reject,
     /// Like `Nack`, but with an explicit delay instead of the queue's backoff.
     NackAfter {

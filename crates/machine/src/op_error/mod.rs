@@ -180,7 +180,7 @@ pub enum OpError {
     )]
     BacklogBytesFull { queue: QueueName, before: u64, after: u64, max: u64 },
     #[error(
-        "nothing was stored, because the dead letters of queue {0} are at their limit: redrive or discard them, or raise the limit"
+        "nothing was stored, because too many dead letters of queue {0} wait for a full or missing destination: repair the destination, or redrive or discard them"
     )]
     DeadLettersFull(QueueName),
     #[error(

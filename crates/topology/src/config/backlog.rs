@@ -24,11 +24,9 @@ pub enum WhenFull {
     /// A message that would exceed the limit is refused (`BACKLOG_FULL`). Backfilled messages are still added.
     #[default]
     RejectPublish,
-    /// The oldest messages are dropped to make room for the newest. That includes leased messages, if they count.
+    /// The oldest messages are removed to make room for the newest. That includes leased messages, if they count.
     DropOldest,
-    /// Like `DropOldest`, but the oldest messages become dead letters.
-    DeadLetterOldest,
-    /// Like `RejectPublish`, but the refused message becomes a dead letter. An all-or-nothing publish is only refused.
+    /// Like `RejectPublish`, but a dead-letter topic receives the refused message. An all-or-nothing publish is only refused.
     DeadLetterNewest,
 }
 

@@ -1,7 +1,7 @@
 //! The configuration of a queue.
 
 use super::{BacklogLimit, Backoff, Lifetime, QueueType, RetryType, Values, WhenFull};
-use crate::{Declaration, ObjectType, Settings, table};
+use crate::{Declaration, Settings, table};
 use quorate_types::{Millis, RoutingKey, TopicName};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -24,12 +24,10 @@ pub struct QueueConfig {
     pub backoff: Backoff,
     /// If set, the rules of RabbitMQ 4.3 decide which requeues count as attempts, and which wait for the backoff.
     pub retry_type: Option<RetryType>,
-    /// The topic that receives dead letters: messages that were rejected or have used up their attempts, and if so
-    /// configured, messages that expired or overflowed the backlog.
+    /// The topic that receives every message that is rejected, uses up its attempts, expires or overflows the backlog.
     ///
     /// Dead letters keep their routing key, key and priority. The leader moves them to the topic, which is looked up by name,
-    /// in a later log entry. They stay in the queue if the topic is missing or is not certain to store them, unless
-    /// the queue keeps no dead letters.
+    /// in a later log entry.
     pub dead_letter_topic: Option<TopicName>,
     /// Replaces the routing key of the messages that are moved to the dead-letter topic.
     pub dead_letter_routing_key: Option<RoutingKey>,
@@ -38,9 +36,6 @@ pub struct QueueConfig {
     pub ttl: Option<Duration>,
     /// How many dead letters stay in the queue, and for how long.
     pub dead_letters: DeadLetterLimits,
-    /// Whether a waiting message becomes a dead letter when its time to live ends. Otherwise it is dropped and counted
-    /// as expired.
-    pub dead_letter_expired: bool,
     /// The limit on unsettled messages.
     pub backlog: BacklogLimit,
     /// The highest priority that the queue distinguishes. Messages with a higher priority are delivered first, and
@@ -51,11 +46,11 @@ pub struct QueueConfig {
     pub kind: QueueKind,
     /// When the queue is deleted automatically.
     pub lifetime: Lifetime,
-    /// Whether a dead letter without a destination is tried again until it has one. It does not expire, and counts towards a
-    /// backlog limit that refuses publishes. Has no effect without a dead-letter topic.
+    /// Whether a dead letter waits while its destination is full or missing. It does not expire, and counts towards a backlog
+    /// limit. Has no effect without a dead-letter topic.
     pub dead_letter_at_least_once: bool,
-    /// Whether a message that a consumer or the backlog limit rejects is dropped, instead of becoming a dead letter.
-    pub drop_rejected: bool,
+    /// Whether a queue without a dead-letter topic keeps rejected messages as dead letters.
+    pub keep_rejected: bool,
     /// The deduplication window, at least 1 ms. For this long after the queue has received a published message with an id,
     /// it skips other messages with that id. Dead letters, redrives and replays are never skipped.
     pub message_id_window: Option<Duration>,
@@ -69,18 +64,15 @@ pub struct QueueConfig {
 
 /// How many dead letters stay in a queue, and for how long.
 ///
-/// Beyond a size limit, the oldest are dropped. A dead letter that awaits its move to the dead-letter topic is never dropped:
-/// if those alone reach a limit, the queue refuses publishes.
+/// Beyond a size limit, the oldest are dropped. Dead letters that await their move to the dead-letter topic do not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetterLimits {
     /// A dead letter is dropped after this time. At least 1 ms.
     pub age: Duration,
-    /// Maximum number of dead letters. With 0, failed messages are dropped unless a dead-letter topic receives them.
+    /// Maximum number of dead letters. With 0, the queue keeps none.
     pub messages_max: u64,
     /// Maximum total size, at least 1. The message that reaches the limit is retained even if it exceeds the limit.
     pub bytes_max: u64,
-    /// Whether the queue refuses publishes at a size limit, and drops no dead letter before its age.
-    pub keeps_all: bool,
 }
 
 /// How a queue distributes messages among its consumers.
@@ -129,19 +121,8 @@ impl QueueConfig {
         let dead_letter_topic = values.topic(table::DEAD_LETTER_EXCHANGE);
         let routing_key =
             values.given.text(table::DEAD_LETTER_ROUTING_KEY).filter(|_| dead_letter_topic.is_some());
-        // As in RabbitMQ, the strategy needs `reject-publish`, because waiting dead letters can make the queue refuse publishes.
-        let is_at_least_once = values.text(table::DEAD_LETTER_STRATEGY) == "at-least-once"
-            && values.text(table::OVERFLOW) == "reject-publish"
-            && dead_letter_topic.is_some();
-
-        let keeps_all = values.flag(table::KEEP_DEAD_LETTERS);
-        let takes_all = keeps_all || dead_letter_topic.is_some();
-        let keeps_some = values.count(table::DEAD_LETTER_MESSAGES_MAX) > Some(0);
-        let dead_letter_expired = takes_all || (keeps_some && values.flag(table::DEAD_LETTER_EXPIRED));
-
-        // The user has not asked for a default limit, so its messages are kept even where other failed messages are dropped.
-        let has_default_limit = max_attempts.is_some() && values.given.get(table::DELIVERY_LIMIT).is_none();
-        let keeps_only_exhausted = has_default_limit && !takes_all && !keeps_some;
+        let is_at_least_once =
+            values.text(table::DEAD_LETTER_STRATEGY) == "at-least-once" && values.allows_at_least_once();
 
         Self {
             queue_type,
@@ -160,13 +141,16 @@ impl QueueConfig {
             retry_type,
             // With 1 ms instead of 0, a waiting consumer receives the message, as in RabbitMQ.
             ttl: values.time(table::MESSAGE_TTL).map(|ttl| ttl.max(Duration::from_millis(1))),
-            backlog: derive_backlog(values, dead_letter_expired),
+            backlog: derive_backlog(values),
             dead_letter_topic,
             dead_letter_routing_key: routing_key.and_then(|key| RoutingKey::parse(key).ok()),
             dead_letter_at_least_once: is_at_least_once,
-            dead_letter_expired,
-            dead_letters: derive_dead_letters(values, keeps_all || is_at_least_once || keeps_only_exhausted),
-            drop_rejected: values.flag(table::DROP_REJECTED) || keeps_only_exhausted,
+            keep_rejected: values.flag(table::KEEP_REJECTED),
+            dead_letters: DeadLetterLimits {
+                age: values.time(table::DEAD_LETTER_AGE).unwrap_or(Duration::MAX),
+                messages_max: values.count(table::DEAD_LETTER_MESSAGES_MAX).unwrap_or(u64::MAX),
+                bytes_max: values.count(table::DEAD_LETTER_BYTES_MAX).unwrap_or(u64::MAX),
+            },
             message_id_window,
             message_ids_max: message_id_window.and(values.small_count(table::CACHE_SIZE)),
         }
@@ -175,8 +159,9 @@ impl QueueConfig {
     /// Resets the fields that no new message can reach, so that queues with equal behaviour compare as equal.
     pub(crate) fn without_unused(mut self) -> Self {
         self.isolate_last_attempt &= self.max_attempts.is_some();
-        self.drop_rejected &= self.has_dead_letters();
-        if self.dead_letters.messages_max == 0 {
+        self.dead_letter_at_least_once &= self.dead_letter_topic.is_some();
+        self.keep_rejected &= self.dead_letter_topic.is_none() && self.keeps_dead_letters();
+        if !self.keeps_dead_letters() {
             self.dead_letters.age = Duration::MAX;
             self.dead_letters.bytes_max = u64::MAX;
         }
@@ -230,10 +215,10 @@ impl QueueConfig {
         self.queue_type == QueueType::Quorum && self.priority_max == 0 && !self.kind.has_sticky_keys()
     }
 
-    /// Whether a message can become a dead letter.
+    /// Whether the limits leave room for any dead letter in the queue.
     #[inline]
-    pub fn has_dead_letters(&self) -> bool {
-        self.dead_letters.messages_max > 0 || self.dead_letter_topic.is_some()
+    pub fn keeps_dead_letters(&self) -> bool {
+        self.dead_letters.messages_max > 0
     }
 
     /// Whether routing needs the priority or the key of a message, and not only its routing key. Once a message is stored,
@@ -282,7 +267,7 @@ fn derive_backoff(values: &Values, retry_type: Option<RetryType>) -> Backoff {
     }
 }
 
-fn derive_backlog(values: &Values, keeps_dropped: bool) -> BacklogLimit {
+fn derive_backlog(values: &Values) -> BacklogLimit {
     let mut limit = BacklogLimit {
         messages_max: values.count(table::MAX_LENGTH),
         bytes_max: values.count(table::MAX_LENGTH_BYTES),
@@ -295,29 +280,9 @@ fn derive_backlog(values: &Values, keeps_dropped: bool) -> BacklogLimit {
     // A limit of 0 would otherwise take every message from its consumer.
     limit.excludes_leased = !values.flag(table::COUNT_UNACKED) || limit.is_zero();
     limit.when_full = match values.text(table::OVERFLOW) {
-        "drop-head" if keeps_dropped => WhenFull::DeadLetterOldest,
         "drop-head" => WhenFull::DropOldest,
         "reject-publish-dlx" => WhenFull::DeadLetterNewest,
         _ => WhenFull::RejectPublish,
     };
     limit
-}
-
-/// A queue that `needs_room` and has none gets the limit of a standard queue.
-fn derive_dead_letters(values: &Values, needs_room: bool) -> DeadLetterLimits {
-    let messages_max = match values.count(table::DEAD_LETTER_MESSAGES_MAX) {
-        Some(0) if needs_room => {
-            table::DEAD_LETTER_MESSAGES_MAX.default_value(ObjectType::Standard).as_count()
-        }
-        max => max,
-    };
-
-    DeadLetterLimits {
-        age: values.time(table::DEAD_LETTER_AGE).unwrap_or(Duration::MAX),
-        messages_max: messages_max.unwrap_or(u64::MAX),
-        bytes_max: values.count(table::DEAD_LETTER_BYTES_MAX).unwrap_or(u64::MAX),
-        // A session cannot refuse a publish, so it would lose new messages for the sake of dead ones.
-        keeps_all: values.flag(table::KEEP_DEAD_LETTERS)
-            && QueueType::named(values.text(table::QUEUE_TYPE)) != Some(QueueType::MqttSession),
-    }
 }

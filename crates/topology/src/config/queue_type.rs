@@ -9,7 +9,7 @@ pub const QUORUM_HIGH_PRIORITY: u8 = 5;
 /// The type of a queue. All types are stored and replicated alike.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueueType {
-    /// By default, it delays retries, keeps failed messages, and refuses publishes when it is full.
+    /// By default, it delays retries, keeps rejected messages, and refuses publishes when it is full.
     #[default]
     Standard,
     /// RabbitMQ's classic queue. Its single active consumer does not depend on the priorities of the consumers.

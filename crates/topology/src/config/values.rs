@@ -1,6 +1,6 @@
 //! Reads the settings of an object, with the defaults of its type.
 
-use crate::{ObjectType, Setting, SettingValue, Settings};
+use crate::{ObjectType, Setting, SettingValue, Settings, table};
 use quorate_types::{DEFAULT_EXCHANGE, TopicName};
 use std::time::Duration;
 
@@ -13,7 +13,16 @@ pub(crate) struct Values {
 
 impl Values {
     pub(crate) fn get(&self, setting: &Setting) -> SettingValue {
-        self.given.get(setting).cloned().unwrap_or_else(|| setting.default_value(self.object))
+        self.given.get(setting).cloned().unwrap_or_else(|| self.default_value(setting))
+    }
+
+    pub(crate) fn default_value(&self, setting: &Setting) -> SettingValue {
+        setting.parse(self.default_text(setting)).unwrap_or(SettingValue::Unset)
+    }
+
+    /// As in RabbitMQ, `at-least-once` needs `reject-publish`, because waiting dead letters can make the queue refuse publishes.
+    pub(crate) fn allows_at_least_once(&self) -> bool {
+        self.text(table::OVERFLOW) == "reject-publish"
     }
 
     pub(crate) fn flag(&self, setting: &Setting) -> bool {
@@ -34,11 +43,19 @@ impl Values {
     }
 
     pub(crate) fn text(&self, setting: &Setting) -> &str {
-        self.given.text(setting).unwrap_or(setting.default_text(self.object))
+        self.given.text(setting).unwrap_or(self.default_text(setting))
     }
 
     pub(crate) fn topic(&self, setting: &Setting) -> Option<TopicName> {
         self.given.topic(setting)
+    }
+
+    fn default_text(&self, setting: &Setting) -> &'static str {
+        if setting.key == table::DEAD_LETTER_STRATEGY.key && !self.allows_at_least_once() {
+            setting.default
+        } else {
+            setting.default_text(self.object)
+        }
     }
 }
 
@@ -51,7 +68,6 @@ impl Settings {
 
     /// The dead-letter or alternate topic to which these settings send messages.
     pub fn target(&self) -> Option<TopicName> {
-        self.topic(crate::table::DEAD_LETTER_EXCHANGE)
-            .or_else(|| self.topic(crate::table::ALTERNATE_EXCHANGE))
+        self.topic(table::DEAD_LETTER_EXCHANGE).or_else(|| self.topic(table::ALTERNATE_EXCHANGE))
     }
 }

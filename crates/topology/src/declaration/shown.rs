@@ -55,7 +55,7 @@ impl Declaration {
 
 fn has_no_effect(values: &Values, setting: &Setting) -> bool {
     // Links read the settings for federation.
-    if setting.form == Form::Policy || values.get(setting) == setting.default_value(values.object) {
+    if setting.form == Form::Policy || values.get(setting) == values.default_value(setting) {
         return false;
     }
 

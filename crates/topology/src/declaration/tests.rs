@@ -161,6 +161,24 @@ fn setting_without_its_companion_is_shown_as_having_no_effect() {
 }
 
 #[test]
+fn at_least_once_is_the_default_only_of_a_standard_queue_that_refuses_publishes() {
+    let strategy = |queue_type, settings: Settings| {
+        let declaration = queue(queue_type, &settings.dead_letter_exchange("failed"));
+        let mut shown = declaration.shown(Family::Queue).into_iter();
+        let text = shown.find(|one| one.setting.key == "dead-letter-strategy").unwrap().to_string();
+
+        assert_eq!(declaration.queue_config().dead_letter_at_least_once, text == "at-least-once");
+        text
+    };
+    let dropping = Settings::new().overflow("drop-head");
+
+    assert_eq!(strategy("standard", Settings::new()), "at-least-once");
+    assert_eq!(strategy("standard", dropping.clone()), "at-most-once");
+    assert_eq!(strategy("quorum", Settings::new().overflow("reject-publish")), "at-most-once");
+    assert!(strategy("standard", dropping.dead_letter_strategy("at-least-once")).contains("No effect"));
+}
+
+#[test]
 fn unknown_arguments_keep_their_types_and_set_nothing() {
     let arguments = json!({ "max-length": 1, "a": "1", "b": "\"1\"", "c": "1.50", "d": [null, { "e": true }], "x-queue-mode": "lazy" });
     let settings = Settings::from_arguments(Family::Queue, arguments.as_object().unwrap()).unwrap();
@@ -185,9 +203,10 @@ fn mqtt_session_ignores_the_settings_for_retries() {
 #[test]
 fn settings_for_dead_letters_have_no_effect_in_a_queue_without_any() {
     let settings = Settings::new()
+        .dead_letter_messages_max(0)
         .dead_letter_age(Duration::from_secs(1))
         .dead_letter_bytes_max(1)
-        .drop_rejected(true)
+        .keep_rejected(true)
         .isolate_last_attempt(true);
     let shown = queue("classic", &settings).shown(Family::Queue);
 

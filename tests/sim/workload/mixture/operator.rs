@@ -19,8 +19,14 @@ use serde_json::{Map, Value, json};
 use std::time::Duration;
 use tokio::time::sleep;
 
+/// A routing key that matches no binding.
+const NO_ROUTE: &str = "nowhere";
+
 const GENERATOR: SettingsGenerator<'_> =
-    SettingsGenerator { topics: &[BACK, BACK, FRONT], routing_keys: &[ROUTING_KEY, "nowhere"] };
+    SettingsGenerator { topics: &[BACK, BACK, FRONT], routing_keys: &[ROUTING_KEY, NO_ROUTE] };
+
+/// The queues that must lose nothing.
+const WITNESSES: [&str; 4] = [FRONT, BACK, LAST, SINK];
 
 /// A request that has taken longer was perhaps sent twice, and its first copy can still arrive.
 const PROMPT_MAX: Duration = Duration::from_millis(300);
@@ -28,17 +34,14 @@ const PROMPT_MAX: Duration = Duration::from_millis(300);
 impl Mixture {
     pub(super) async fn set_up(&self, rng: &mut Rng) {
         self.announce("is being set up");
-        let witness = Settings::new().dead_letter_expired(true);
 
         // A dead-letter or alternate topic must exist before its user, and the front must accept publishers.
         let back = draw(ObjectType::Topic, &[LAST], rng);
         let front = draw(ObjectType::Topic, &[BACK], rng).reset(table::INTERNAL);
         for (topic, settings) in [(LAST, Settings::new()), (BACK, back), (FRONT, front)] {
             self.persist(async || self.client.create_topic(topic, settings.clone()).await).await;
-            self.persist(async || {
-                self.client.create_queue(topic, witness.clone(), &[(topic, ROUTING_KEY)]).await
-            })
-            .await;
+            self.persist(async || self.client.create_queue(topic, witness(), &[(topic, ROUTING_KEY)]).await)
+                .await;
 
             let config = Declaration::new(&settings).topic_config();
             self.ledger.borrow_mut().topics.insert(topic, TopicRecord { config, witnessed: Vec::new() });
@@ -147,7 +150,7 @@ impl Mixture {
     async fn routed_if_drained(&self) -> Option<u64> {
         let mut names =
             Vec::from_iter(self.queue_names().into_iter().filter(|name| *name != STREAM).map(str::to_owned));
-        names.extend([FRONT, BACK, LAST, SINK].map(str::to_owned));
+        names.extend(WITNESSES.map(str::to_owned));
         names.extend(
             [FRONT, BACK].into_iter().filter_map(quorate_machine::delay_queue).map(|name| name.to_string()),
         );
@@ -173,9 +176,9 @@ impl Mixture {
             return Some(counters.routed);
         }
 
-        // A dead letter that awaits its move has no expiry time, and must leave by itself.
+        // A dead letter that awaits its move has no expiry time, and must leave by itself unless a witness has it.
         self.announce(format!("has not drained {name}: {counters:?}, {:?}", queue.stats().dead_letters));
-        if queue.stats().dead_letters?.oldest_expires_at_ms.is_some() {
+        if queue.stats().dead_letters?.oldest_expires_at_ms.is_some() || WITNESSES.contains(&name) {
             self.client.redrive(name, &[]).await.ok();
         }
         None
@@ -183,10 +186,7 @@ impl Mixture {
 
     async fn add_link_and_device(&self, rng: &mut Rng) {
         let shovel = json!({ "src-uri": "amqp://", "src-queue": LINKED, "src-predeclared": true, "dest-uri": "amqp://", "dest-queue": SINK, "reconnect-delay": 1 });
-        self.persist(async || {
-            self.client.create_queue(SINK, Settings::new().dead_letter_expired(true), &[]).await
-        })
-        .await;
+        self.persist(async || self.client.create_queue(SINK, witness(), &[]).await).await;
         self.persist(async || self.client.put_link(&link_key(), &shovel.to_string(), None).await.map(drop))
             .await;
 
@@ -307,4 +307,9 @@ fn record_probes(settings: &Settings) {
         .iter()
         .filter(|setting| settings.get(setting).is_some())
         .for_each(|setting| reached(setting.key));
+}
+
+/// The expired messages of a witness wait for a route until they are redriven.
+fn witness() -> Settings {
+    Settings::new().dead_letter_exchange(LAST).dead_letter_routing_key(NO_ROUTE)
 }

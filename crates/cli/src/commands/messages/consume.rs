@@ -55,8 +55,13 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, group = "failing", conflicts_with = "no_ack")]
     nack: bool,
     /// Reject each message, so that it becomes a dead letter.
+    ///
+    /// Needs --yes unless the queue is certain to keep the messages, or to pass them to its dead-letter exchange.
     #[arg(long, group = "failing", conflicts_with = "no_ack")]
     reject: bool,
+    /// Reject the messages even if that deletes them.
+    #[arg(long, requires = "reject")]
+    yes: bool,
     /// Say why the messages failed, with --nack or --reject.
     ///
     /// A message that becomes a dead letter keeps the first 256 bytes of this text.
@@ -94,8 +99,13 @@ async fn execute(args: ConsumeArgs, output: Output) -> Result<(), Failure> {
         messages_max: args.count.unwrap_or_default(),
         ..ConsumerOptions::default()
     };
-    let attach =
-        async { Ok::<_, Failure>(args.client.connect().await?.consume(&args.queue, options).await?) };
+    let attach = async {
+        let client = args.client.connect().await?;
+        if args.reject && !args.yes {
+            refuse_deletion(&client.describe_queue(&args.queue).await?, &args)?;
+        }
+        Ok::<_, Failure>(client.consume(&args.queue, options).await?)
+    };
     let Some(mut consumer) = signals.cancel_on_signal(attach).await.transpose()? else { return Ok(()) };
     let (acks, settling) = mpsc::unbounded_channel();
     let unsettled_task = tokio::spawn(count_unsettled(settling));
@@ -112,6 +122,25 @@ async fn execute(args: ConsumeArgs, output: Output) -> Result<(), Failure> {
         Ok(unsettled) => Err(Failure::NotSettled { unsettled, printed }),
         Err(_) => Err(Failure::Interrupted),
     }
+}
+
+/// Fails if the rejections can delete a message.
+fn refuse_deletion(queue: &v1::Queue, args: &ConsumeArgs) -> Result<(), Failure> {
+    let config = queue.config();
+    let counters = queue.counters();
+    let rejected = args.count.unwrap_or(u64::MAX).min(counters.unsettled());
+    let is_full = queue.stats().dead_letters.is_some_and(|dead_letters| dead_letters.full);
+
+    let reason = match config.dead_letter_topic {
+        Some(_) if config.dead_letter_at_least_once => return Ok(()),
+        Some(_) => "drops rejected messages if their destination is full or missing (at-most-once)",
+        None if !config.keep_rejected => "drops rejected messages unless keep-rejected is set",
+        None if is_full || counters.dead + rejected.max(1) > config.dead_letters.messages_max => {
+            "drops the dead letters that exceed its limits"
+        }
+        None => return Ok(()),
+    };
+    Err(Failure::Usage(format!("queue {} {reason}: add --yes to reject them anyway", args.queue)))
 }
 
 /// Limits `--credit` to `--count`. Other consumers should get the remaining messages, with no attempt used up.

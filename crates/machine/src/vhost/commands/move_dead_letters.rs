@@ -103,7 +103,7 @@ impl VhostState {
             return None;
         }
 
-        let must_arrive = guarantee.waits_for_room() || first.block.needs_route();
+        let must_arrive = guarantee == Guarantee::AtLeastOnce || first.block.needs_route();
         let needs_route = must_arrive && !self.is_stored_by(&first, part.read);
         if needs_route && !self.is_stored_after_delay(&part, &first, ctx) {
             return if guarantee == Guarantee::Due {
@@ -116,7 +116,7 @@ impl VhostState {
         // A single message has no limit on its work, as in a publish.
         let mut count = part.dead.run.count.min(ctx.steps_left() / first.steps).max(1);
 
-        if guarantee.waits_for_room() {
+        if guarantee == Guarantee::AtLeastOnce {
             // The queues before the awaited one had room at the last attempt.
             let awaited = first.routing.queues().position(|id| part.dead.state == MoveState::Blocked(id));
             let needed_session = self.needed_session(&first, part.read);
@@ -266,13 +266,6 @@ impl VhostState {
             Guarantee::AtMostOnce | Guarantee::Due => {
                 ctx.receipt = Receipt::default();
                 self.finish(&part, part.dead.run.count, ctx)
-            }
-            Guarantee::KeptIfUnrouted => {
-                // The wait for a full queue must not use up the time in which an operator can redrive them.
-                if matches!(part.dead.state, MoveState::Blocked(_)) {
-                    part.dead.dead_lettered_at = ctx.now;
-                }
-                self.hold(part, MoveState::Kept, ctx)
             }
             Guarantee::AtLeastOnce => match self.queues.get(&part.source)?.destination() {
                 Some(corrected) if corrected.address != part.destination.address => {

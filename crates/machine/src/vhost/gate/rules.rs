@@ -141,8 +141,7 @@ fn is_beyond_limits(queue: &Queue, dead: &DeadRun, ctx: &Context) -> bool {
     let limits = &queue.config().dead_letters;
     let is_too_old = dead.dead_lettered_at.after(limits.age) <= ctx.now;
 
-    dead.state == MoveState::Kept
-        && (is_too_old || (!limits.keeps_all && queue.dead_letters().kept.reaches(limits)))
+    dead.state == MoveState::Kept && (is_too_old || queue.dead_letters().kept.reaches(limits))
 }
 
 fn is_below_purge(queue: &Queue, removed: &Removed<'_>) -> bool {
@@ -152,7 +151,7 @@ fn is_below_purge(queue: &Queue, removed: &Removed<'_>) -> bool {
 fn may_go_nowhere(queue: &Queue, topic: &Topic, dead: &DeadRun) -> bool {
     dead.destination.as_ref().is_some_and(|destination| match destination.guarantee {
         Guarantee::AtMostOnce => true,
-        Guarantee::KeptIfUnrouted | Guarantee::AtLeastOnce => false,
+        Guarantee::AtLeastOnce => false,
         Guarantee::Due => {
             queue.is_deleting()
                 || topic.block_at(dead.run.offset).is_none_or(|(_, block)| !block.needs_route())

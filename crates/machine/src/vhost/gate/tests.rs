@@ -100,7 +100,7 @@ fn dead(guarantee: Option<Guarantee>) -> DeadRun {
 
 #[test]
 fn without_a_setting_or_a_request_every_cause_keeps_the_messages_and_is_reported() {
-    let dead_runs = [None, Some(Guarantee::AtLeastOnce), Some(Guarantee::KeptIfUnrouted)].map(dead);
+    let dead_runs = [None, Some(Guarantee::AtLeastOnce)].map(dead);
     let arriving = [Admission::Checked, Admission::Move(Guarantee::AtMostOnce)]
         .map(|admission| Removed::Arriving(run(0), admission));
 
@@ -143,7 +143,13 @@ fn setting_allows_only_the_messages_beyond_it() {
 
     bug.enqueue(1);
     assert_eq!(bug.allowed(Removed::Unleased(0, run(0))), [Cause::OverLimit]);
-    assert_eq!([bug.allowed(leased(1)), bug.allowed(leased(2))], [vec![], vec![Cause::DeliveryLimit]]);
+    assert_eq!(bug.allowed(leased(2)), []);
+
+    let discarding = Bug::new(limits.clone().dead_letter_messages_max(0));
+    assert_eq!(
+        [1, 2].map(|attempt| discarding.allowed(leased(attempt))),
+        [vec![], vec![Cause::DeliveryLimit]]
+    );
 
     let mut with_exchange = Bug::new(limits.dead_letter_exchange("t"));
     with_exchange.enqueue(1);

@@ -109,9 +109,7 @@ impl VhostState {
     /// `None` if the destinations are unknown.
     fn destinations_of_expired(&self, queue: &Queue) -> Option<Destinations> {
         let topic = self.dead_letter_topic(queue.id()).and_then(|id| self.topics.get(&id));
-        let Some(topic) = topic.filter(|_| queue.config().dead_letter_expired) else {
-            return Some(Destinations::default());
-        };
+        let Some(topic) = topic else { return Some(Destinations::default()) };
 
         let routing_key = queue.routing_key_of_expired();
         routing_key.and_then(|routing_key| self.destinations(topic, routing_key)).or_else(|| {

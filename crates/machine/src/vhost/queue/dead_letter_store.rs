@@ -62,8 +62,6 @@ pub(crate) struct Destination {
 pub(crate) enum Guarantee {
     /// A full queue refuses it, and it is dropped without a route.
     AtMostOnce,
-    /// It waits for a full queue. Without a route, its own queue keeps it.
-    KeptIfUnrouted,
     /// It waits for a full queue, and for a route.
     AtLeastOnce,
     /// Its delay has ended. It enters a full queue, and is dropped without a route, unless it
@@ -81,6 +79,8 @@ pub(crate) struct DeadLetters {
     pub(crate) waiting: Amount,
     pub(crate) pending: Amount,
     withheld: Amount,
+    /// Whether the waiting dead letters have reached the [limit](quorate_types::Limits::waiting_dead_letters_max) of the virtual host.
+    pub(crate) block_publishes: bool,
     pub(crate) retry: Retry,
     /// Number of dead letters with [`Guarantee::AtLeastOnce`], and the size of their measured payloads.
     #[serde(skip)]
@@ -133,16 +133,10 @@ impl MoveState {
     }
 }
 
-impl Guarantee {
-    pub(crate) fn waits_for_room(self) -> bool {
-        matches!(self, Self::KeptIfUnrouted | Self::AtLeastOnce)
-    }
-}
-
 impl Amount {
-    /// Whether a queue with these limits keeps dead letters, and has no room for more.
+    /// Whether a queue with these limits has no room for more dead letters.
     pub(crate) fn reaches(self, limits: &DeadLetterLimits) -> bool {
-        limits.messages_max > 0 && (self.messages >= limits.messages_max || self.bytes >= limits.bytes_max)
+        self.messages >= limits.messages_max || self.bytes >= limits.bytes_max
     }
 }
 
@@ -314,6 +308,7 @@ impl DeadLetters {
     pub(crate) fn is_consistent(&self, stored_bytes: impl Fn(&ReadyRun) -> u64) -> bool {
         let mut rebuilt = Self {
             next_number: self.next_number,
+            block_publishes: self.block_publishes,
             retry: self.retry.clone(),
             runs: self.runs.clone(),
             ..Self::default()

@@ -1,4 +1,4 @@
-//! Turns failed, expired or evicted messages into dead letters of their queue, and keeps those within their limits.
+//! Decides which messages become dead letters of their queue, and keeps those within their limits.
 //!
 //! If the queue has a dead-letter topic, the leader then [moves](crate::vhost::queue::moves) them. A message is in exactly one place at
 //! all times.
@@ -27,7 +27,7 @@ pub struct DeadLettersView {
     pub bytes: u64,
     /// Log time at which the oldest dead letter expires.
     pub next_expiry: Option<Millis>,
-    /// The dead letters are at their limit, so the queue drops the oldest or refuses publishes.
+    /// The dead letters are at a limit. The queue drops the oldest kept ones, or refuses publishes because of the waiting ones.
     pub is_full: bool,
     /// Number of dead letters that are still on their way to the dead-letter topic.
     pub unmoved: u64,
@@ -39,18 +39,14 @@ impl Queue {
     /// Whether a message that fails for this reason becomes a dead letter. Otherwise it is dropped.
     pub(crate) fn makes_dead_letter(&self, reason: DeathReason) -> bool {
         let config = &self.config;
+        let has_topic = config.dead_letter_topic.is_some();
 
-        let is_wanted = match reason {
-            DeathReason::Expired => config.dead_letter_expired,
-            DeathReason::Rejected => !config.drop_rejected,
-            DeathReason::MaxAttempts => true,
-            DeathReason::BacklogFull => match config.backlog.when_full {
-                WhenFull::DeadLetterOldest => true,
-                WhenFull::DeadLetterNewest => !config.drop_rejected,
-                WhenFull::DropOldest | WhenFull::RejectPublish => false,
-            },
-        };
-        is_wanted && config.has_dead_letters()
+        match reason {
+            DeathReason::MaxAttempts => has_topic || config.keeps_dead_letters(),
+            DeathReason::Rejected => has_topic || (config.keep_rejected && config.keeps_dead_letters()),
+            DeathReason::Expired => has_topic,
+            DeathReason::BacklogFull => has_topic && config.backlog.when_full != WhenFull::RejectPublish,
+        }
     }
 
     /// The destination of a message that dies now.
@@ -65,48 +61,23 @@ impl Queue {
             Guarantee::Due
         } else if config.dead_letter_at_least_once {
             Guarantee::AtLeastOnce
-        } else if self.retains_dead_letters() {
-            Guarantee::KeptIfUnrouted
         } else {
             Guarantee::AtMostOnce
         };
         Some(Destination { address, guarantee })
     }
 
-    /// Whether the queue retains failed messages as dead letters instead of dropping them.
-    pub(super) fn retains_dead_letters(&self) -> bool {
-        self.config.dead_letters.messages_max > 0
-    }
-
-    /// Whether the queue retains dead letters, and they have reached their message or byte limit.
+    /// See [`DeadLettersView::is_full`].
     pub(crate) fn dead_letters_are_full(&self) -> bool {
         let kept = self.dead_letters.kept;
-        let waiting = self.dead_letters.waiting;
 
-        Amount {
-            messages: kept.messages + waiting.messages,
-            bytes: kept.bytes.saturating_add(waiting.bytes),
-            ..kept
-        }
-        .reaches(&self.config.dead_letters)
-    }
-
-    /// Whether the dead letters that must not be dropped have reached a limit.
-    pub(crate) fn dead_letters_block_publishes(&self) -> bool {
-        let limits = &self.config.dead_letters;
-
-        if limits.keeps_all {
-            self.dead_letters_are_full()
-        } else {
-            self.dead_letters.waiting.reaches(limits)
-        }
+        self.dead_letters.block_publishes || (kept.messages > 0 && kept.reaches(&self.config.dead_letters))
     }
 
     /// Number of dead letters that count as lost if the queue is deleted.
     pub(crate) fn dead_letters_lost_by_deletion(&self) -> u64 {
         // The leader still tries once to move the pending dead letters of a deleted queue.
-        let may_be_lost = self.dead_letters.owed == 0 && !self.retains_dead_letters();
-        let leaving = if may_be_lost { self.dead_letters.pending.messages } else { 0 };
+        let leaving = if self.dead_letters.owed == 0 { self.dead_letters.pending.messages } else { 0 };
 
         self.counters.dead - leaving
     }
@@ -124,7 +95,7 @@ impl Queue {
     /// Dead-letters or drops failed messages, as the settings say.
     ///
     /// Dead letters are retained even beyond their limit, because a message that returned to the queue would break the order
-    /// of its key. The queue then drops older ones, or refuses publishes.
+    /// of its key. The queue then drops older ones.
     pub(crate) fn dead_letter_or_drop(
         &mut self,
         removed: Removed<'_>,
@@ -325,8 +296,12 @@ impl Queue {
         }
     }
 
-    fn after_change_of_dead_letters(&self, state: MoveState, tables: &mut Tables<'_>, ctx: &mut Context) {
+    fn after_change_of_dead_letters(&mut self, state: MoveState, tables: &mut Tables<'_>, ctx: &mut Context) {
         ctx.touch_queue(self.id);
+
+        let waiting = self.dead_letters.waiting;
+        self.dead_letters.block_publishes = waiting.messages >= ctx.limits.waiting_dead_letters_max.into()
+            || waiting.bytes >= ctx.limits.waiting_dead_letter_bytes_max.into();
 
         if let MoveState::Blocked(awaited) = state {
             tables.moves.set_blocked(self.id, awaited, self.dead_letters.has(state));
@@ -349,7 +324,7 @@ fn count_beyond(
     if oldest.dead_lettered_at.after(limits.age) <= now {
         return count;
     }
-    if limits.keeps_all || !kept.reaches(limits) {
+    if !kept.reaches(limits) {
         return 0;
     }
 

@@ -145,7 +145,7 @@ impl Queue {
     /// Removes messages that a purge, a seek or the deletion of their queue covers. A seek turns redriven messages into dead
     /// letters again, because its replay may not reach them.
     pub(super) fn purge_run(&mut self, removed: Removed<'_>, tables: &mut Tables<'_>, ctx: &mut Context) {
-        match removed.messages().label.redriven.filter(|_| self.retains_dead_letters()) {
+        match removed.messages().label.redriven.filter(|_| self.config.keeps_dead_letters()) {
             _ if self.deleting => self.remove(removed, Cause::QueueDeleted, tables, ctx),
             _ if !self.leases_revoked => self.remove(removed, Cause::Purged, tables, ctx),
             Some(reason) => self.retain_dead_letters(removed, reason.into(), MoveState::Kept, tables, ctx),

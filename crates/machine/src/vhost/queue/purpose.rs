@@ -46,7 +46,7 @@ impl Queue {
 
     /// Whether the queue has only ever received dead letters, which neither a consumer nor an expiry passes on.
     pub(crate) fn only_collects_dead_letters(&self) -> bool {
-        !self.is_used() && !self.passes_on_expired_messages()
+        !self.is_used() && self.config.dead_letter_topic.is_none()
     }
 
     /// Whether applications have consumed from the queue, or published to it.
@@ -54,13 +54,9 @@ impl Queue {
         self.was_consumed() || self.usage.was_published_to
     }
 
-    fn passes_on_expired_messages(&self) -> bool {
-        self.config.dead_letter_expired && self.config.dead_letter_topic.is_some()
-    }
-
     /// Whether the messages leave only by expiring into the dead-letter topic.
     pub(crate) fn waits_for_expiry(&self) -> bool {
-        if self.was_consumed() || !self.consumers.is_empty() || !self.passes_on_expired_messages() {
+        if self.was_consumed() || !self.consumers.is_empty() || self.config.dead_letter_topic.is_none() {
             return false;
         }
         if self.backlog() == 0 {

@@ -9,7 +9,7 @@ use crate::message::provenance::{Death, DeathReason};
 use crate::op::DeadLetterRange;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{OpError, refuse_if};
-use crate::vhost::{DeadRun, MoveState, Queue, ReadyRun, Removed, Room, Tables, Topics};
+use crate::vhost::{Queue, ReadyRun, Removed, Room, Tables, Topics};
 use quorate_types::{Millis, simulation};
 
 impl Queue {
@@ -18,7 +18,8 @@ impl Queue {
     /// Appends them to the end of the queue, with an attempt count of 0 and no time to live. They get new positions,
     /// because a running purge or a late ack could remove them at their old positions.
     ///
-    /// A dead letter is skipped if a backfill is about to route the same message again.
+    /// A dead letter is skipped if a backfill is about to route the same message again, or if it awaits its move and
+    /// [would strand](Self::would_strand).
     pub(crate) fn redrive_retained(
         &mut self,
         ranges: &[DeadLetterRange],
@@ -35,9 +36,7 @@ impl Queue {
 
                 let dead_run = dead_run.part(0, self.count_with_one_size(&dead_run.run, tables.topics));
                 from = number + dead_run.run.count;
-                if self.would_strand(dead_run.reason) {
-                    self.move_again(number, &dead_run, tables, ctx);
-                    messages += dead_run.run.count;
+                if dead_run.state.awaits_move() && self.would_strand(dead_run.reason) {
                     continue;
                 }
 
@@ -98,16 +97,6 @@ impl Queue {
             && self.config.dead_letter_topic.is_some()
             && self.attached_count() == 0
             && !self.config.queue_type.is_mqtt()
-    }
-
-    /// Sends dead letters that [would strand](Self::would_strand) to the dead-letter topic again.
-    fn move_again(&mut self, number: u64, dead_run: &DeadRun, tables: &mut Tables<'_>, ctx: &mut Context) {
-        if !dead_run.state.awaits_move()
-            && let Some(taken) = self.take_dead_letters(number, dead_run.run.count, tables, ctx)
-        {
-            let pending = DeadRun { state: MoveState::Pending, destination: self.destination(), ..taken };
-            self.put_dead_letters(number, pending, tables, ctx);
-        }
     }
 
     /// The leading messages of the run that can be redriven. Excludes messages that a backfill will route again.

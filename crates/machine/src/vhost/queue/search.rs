@@ -76,7 +76,7 @@ impl Queue {
         // Expired messages hold up deliveries and the queue's own expiry, so only a queue without either can wait for long.
         let is_stalled = || {
             self.dead_letters.runs().len() as u64 >= PENDING_RUNS_MAX
-                && self.dead_letters_block_publishes()
+                && self.dead_letters.block_publishes
                 && self.attached_count() == 0
                 && self.expires_at.is_none()
         };

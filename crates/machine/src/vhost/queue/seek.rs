@@ -42,7 +42,7 @@ impl Queue {
 
             let run = queued.messages();
             let kept = match run.label.redriven {
-                Some(_) if self.retains_dead_letters() => run.count,
+                Some(_) if self.config.keeps_dead_letters() => run.count,
                 Some(_) => 0,
                 None => replays.get(&run.topic).map_or(0, |replay| replay.delivers(position, &run)),
             };

@@ -48,9 +48,7 @@ impl Admission {
             Self::Move(Guarantee::AtMostOnce) => {
                 queue.config().backlog.rejects_publishes() && queue.config().queue_type != QueueType::Quorum
             }
-            Self::Move(Guarantee::KeptIfUnrouted | Guarantee::AtLeastOnce) => {
-                queue.mqtt_session().is_some() && queue.is_full()
-            }
+            Self::Move(Guarantee::AtLeastOnce) => queue.mqtt_session().is_some() && queue.is_full(),
             Self::Move(Guarantee::Due) | Self::Checked => false,
         }
     }
@@ -177,7 +175,7 @@ impl VhostState {
         while let Some((queue, mut tables)) = self.queue_with_tables(id).expected() {
             let rest = run.part(admitted, run.count - admitted);
             let limit = queue.config().backlog;
-            if is_overfull || (admission == Admission::Partial && queue.dead_letters_block_publishes()) {
+            if is_overfull || (admission == Admission::Partial && queue.dead_letters().block_publishes) {
                 queue.remove(Removed::Arriving(rest, admission), Cause::Refused, &mut tables, ctx);
                 break;
             }
@@ -242,7 +240,7 @@ impl VhostState {
             if queue.mqtt_session().is_some() {
                 continue;
             }
-            refuse_if!(queue.dead_letters_block_publishes(), OpError::DeadLettersFull(queue.name().clone()));
+            refuse_if!(queue.dead_letters().block_publishes, OpError::DeadLettersFull(queue.name().clone()));
             if let Some(overfull) = self.overfull_behind(queue.id()) {
                 return Err(Room::of(overfull).refusal(overfull, route.messages.count, 0));
             }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 const KINDS: &[QueueKind] =
     &[QueueKind::Shared, QueueKind::Exclusive, QueueKind::Failover, QueueKind::KeyOrdered];
-const POLICIES: &[WhenFull] = &[WhenFull::RejectPublish, WhenFull::DropOldest, WhenFull::DeadLetterOldest];
+const POLICIES: &[WhenFull] = &[WhenFull::RejectPublish, WhenFull::DropOldest];
 const ANNOTATION_KEYS: &[&str] = &["team", "purpose"];
 const ANNOTATION_VALUES: &[&str] = &["x", "y", "z"];
 
@@ -117,14 +117,13 @@ prop_compose! {
             option::weighted(0.2, duration(1..20_000)),
         ),
         dead_letters in dead_letter_limits(),
-        dead_letter_expired in prop::bool::weighted(0.3),
         backlog in prop_oneof![2 => Just(BacklogLimit::default()), 3 => backlog_limit()],
         priority_max in prop_oneof![7 => Just(0), 1 => Just(4), 1 => Just(6), 1 => Just(u8::MAX)],
         kind in select(KINDS),
         lifetime in lifetime(),
-        (dead_letter_at_least_once, drop_rejected, message_id_window, queue_type) in (
-            prop::bool::weighted(0.3),
-            prop::bool::weighted(0.1),
+        (dead_letter_at_least_once, keep_rejected, message_id_window, queue_type) in (
+            prop::bool::weighted(0.7),
+            prop::bool::weighted(0.85),
             option::weighted(0.2, duration(1..20_000)),
             select(&[QueueType::Standard, QueueType::Classic, QueueType::Quorum]),
         ),
@@ -139,13 +138,12 @@ prop_compose! {
             dead_letter_routing_key: dead_letter_routing_key.map(|routing_key| RoutingKey::parse(routing_key).unwrap()),
             ttl,
             dead_letters,
-            dead_letter_expired,
             backlog,
             priority_max,
             kind,
             lifetime,
             dead_letter_at_least_once,
-            drop_rejected,
+            keep_rejected,
             message_id_window,
             message_ids_max: Some(2),
             queue_type,
@@ -184,8 +182,10 @@ fn dead_letter_limits() -> impl Strategy<Value = DeadLetterLimits> {
     let messages_max = prop_oneof![5 => Just(default.messages_max), 2 => 2u64..4, 1 => Just(1), 2 => Just(0)];
     let bytes_max = prop_oneof![2 => Just(default.bytes_max), 2 => Just(1_000), 1 => 45u64..90];
 
-    (age, messages_max, bytes_max, any::<bool>()).prop_map(|(age, messages_max, bytes_max, keeps_all)| {
-        DeadLetterLimits { age, messages_max, bytes_max, keeps_all }
+    (age, messages_max, bytes_max).prop_map(|(age, messages_max, bytes_max)| DeadLetterLimits {
+        age,
+        messages_max,
+        bytes_max,
     })
 }
 

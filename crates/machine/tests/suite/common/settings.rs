@@ -7,14 +7,13 @@ use quorate_topology::{
 };
 
 /// The settings of a queue that differ from the defaults of its type.
-///
-/// Expired and evicted messages share their fate, and always reach a dead-letter topic. The queue then differs from `config`.
 pub fn queue_settings(config: &QueueConfig) -> Settings {
     let overflow = match config.backlog.when_full {
         WhenFull::RejectPublish => "reject-publish",
         WhenFull::DeadLetterNewest => "reject-publish-dlx",
-        WhenFull::DropOldest | WhenFull::DeadLetterOldest => "drop-head",
+        WhenFull::DropOldest => "drop-head",
     };
+    let strategy = if config.dead_letter_at_least_once { "at-least-once" } else { "at-most-once" };
 
     let all = Settings::new()
         .auto_delete(config.lifetime.delete_when_unused)
@@ -35,12 +34,8 @@ pub fn queue_settings(config: &QueueConfig) -> Settings {
         .with("delayed-retry-type", config.retry_type.map(RetryType::name))
         .with("dead-letter-exchange", config.dead_letter_topic.as_ref().map(|topic| topic.as_str()))
         .with("dead-letter-routing-key", config.dead_letter_routing_key.as_ref().map(|key| key.as_str()))
-        .with("dead-letter-strategy", config.dead_letter_at_least_once.then_some("at-least-once"))
-        .keep_dead_letters(config.dead_letters.keeps_all)
-        .dead_letter_expired(
-            config.dead_letter_expired || config.backlog.when_full == WhenFull::DeadLetterOldest,
-        )
-        .drop_rejected(config.drop_rejected)
+        .dead_letter_strategy(strategy)
+        .keep_rejected(config.keep_rejected)
         .dead_letter_messages_max(config.dead_letters.messages_max)
         .dead_letter_bytes_max(config.dead_letters.bytes_max)
         .dead_letter_age(config.dead_letters.age)

@@ -81,8 +81,8 @@ impl Host {
         if configs[0].queue_type == QueueType::Delay {
             return has_no_route && needs_route(copy);
         }
-        (has_no_route && configs[0].dead_letter_at_least_once)
-            || destinations.any(|id| self.is_full(self.snapshot.queue(id).unwrap()))
+        configs[0].dead_letter_at_least_once
+            && (has_no_route || destinations.any(|id| self.is_full(self.snapshot.queue(id).unwrap())))
     }
 
     fn is_full(&self, queue: &QueueContent) -> bool {

@@ -38,6 +38,7 @@ impl Host {
             fan_out_max: if seed % 11 == 7 { 2 } else { 100_000 },
             steps_max: if random.random_bool(0.3) { 400 } else { 4_000_000 },
             unsent_messages_max: if seed % 5 == 3 { 2 } else { 32_000 },
+            waiting_dead_letters_max: if seed % 3 == 1 { 2 } else { 100_000 },
             page_records_max: 8,
             ..Limits::default()
         };

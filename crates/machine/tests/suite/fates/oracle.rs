@@ -4,7 +4,7 @@ use super::message::Message;
 use super::routes::{Routes, Sending};
 use super::snapshot::{QueueContent, QueuedCopy, Snapshot, Stored, TopicContent};
 use quorate_machine::{DeathReason, PeekedState, Verdict, delayed_topic};
-use quorate_topology::{QueueConfig, QueueType, WhenFull, is_stream_topic};
+use quorate_topology::{QueueConfig, QueueType, is_stream_topic};
 use quorate_types::mqtt::Qos;
 use quorate_types::{Millis, QueueId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -218,11 +218,7 @@ impl Change<'_> {
         for copy in &queue.copies {
             if let Some(same) = by_position.get(&(copy.is_dead(), copy.position)) {
                 assert_eq!(same.stored.number, copy.stored.number, "a message has changed: {name}");
-                let is_parked = copy.awaits_move() && !same.awaits_move();
-                assert!(
-                    !is_parked || self.may_be_parked(queue, copy),
-                    "a move has given up: {name}, {copy:?}"
-                );
+                assert_eq!(same.awaits_move(), copy.awaits_move(), "a move has given up: {name}, {copy:?}");
                 continue;
             }
 
@@ -230,7 +226,9 @@ impl Change<'_> {
             let mut successors = new.iter().filter(|other| other.stored.place() == copy.stored.place());
             let has_successor = successors.any(|other| match other.state {
                 PeekedState::Dead { reason, .. } => {
-                    self.replays(later) || self.reasons_to_die(later, copy, None).contains(&reason)
+                    self.replays(later)
+                        || (self.reasons_to_die(later, copy, None).contains(&reason)
+                            && (other.awaits_move() || is_kept(&later.view.config, reason)))
                 }
                 _ => true,
             });
@@ -315,18 +313,10 @@ impl Change<'_> {
                 || stream.is_none_or(|stream| copy.stored.offset < stream.view.first_offset);
         }
 
-        self.reasons_to_die(queue, copy, expiry).into_iter().any(|reason| {
-            let is_unwanted = match reason {
-                DeathReason::Rejected => config.drop_rejected,
-                DeathReason::MaxAttempts => false,
-                DeathReason::Expired => !config.dead_letter_expired,
-                DeathReason::BacklogFull => config.backlog.when_full == WhenFull::DropOldest,
-            };
-            let has_no_room =
-                config.dead_letters.messages_max == 0 || self.is_beyond_dead_letter_limits(queue, copy);
-
-            is_unwanted || (config.dead_letter_topic.is_none() && has_no_room)
-        })
+        let mut reasons = self.reasons_to_die(queue, copy, expiry).into_iter();
+        config.dead_letter_topic.is_none()
+            && reasons
+                .any(|reason| !is_kept(config, reason) || self.is_beyond_dead_letter_limits(queue, copy))
     }
 
     fn replays(&self, queue: &QueueContent) -> bool {
@@ -355,39 +345,20 @@ impl Change<'_> {
 
     fn is_beyond_dead_letter_limits(&self, queue: &QueueContent, copy: &QueuedCopy) -> bool {
         let limits = queue.view.config.dead_letters;
-        let is_too_old = |copy: &QueuedCopy| matches!(copy.state, PeekedState::Dead { dead_lettered_at, .. } if dead_lettered_at.after(limits.age) <= self.now);
+        let is_too_old = matches!(copy.state, PeekedState::Dead { dead_lettered_at, .. } if dead_lettered_at.after(limits.age) <= self.now);
 
-        // A letter that gave up its move is kept later than its successors. They still count when it is dropped, and end next.
-        let earlier = self.before.queue(queue.view.id).into_iter().flat_map(|earlier| &earlier.copies);
-        let ended = earlier.filter(|other| {
-            copy.is_dead()
-                && other.position > copy.position
-                && is_too_old(other)
-                && !queue.copies.contains(other)
-        });
-        let kept = Vec::from_iter(
-            queue.copies.iter().chain(ended).filter(|other| other.is_dead() && !other.awaits_move()),
-        );
+        let kept =
+            Vec::from_iter(queue.copies.iter().filter(|other| other.is_dead() && !other.awaits_move()));
         let bytes: u64 = kept.iter().map(|other| self.ledger.size_of(&other.stored)).sum();
-        let is_full = kept.len() as u64 >= limits.messages_max || bytes >= limits.bytes_max;
 
-        is_too_old(copy) || (is_full && !limits.keeps_all && limits.messages_max > 0)
-    }
-
-    fn may_be_parked(&self, queue: &QueueContent, copy: &QueuedCopy) -> bool {
-        let config = &self.ledger.settings_of(queue, copy)[0];
-        let routes = self.ledger.routes_of(self.before, queue, copy, config);
-
-        !config.dead_letter_at_least_once
-            && config.queue_type != QueueType::Delay
-            && routes.iter().any(|routes| leads_nowhere(self.before, routes, &cycle_of(queue, copy)))
+        is_too_old || kept.len() as u64 >= limits.messages_max || bytes >= limits.bytes_max
     }
 
     fn has_moved(&self, queue: &QueueContent, copy: &QueuedCopy) -> bool {
         let configs = self.ledger.settings_of(queue, copy);
         let is_due = configs[0].queue_type == QueueType::Delay;
         let must_stay_somewhere =
-            if is_due { needs_route(copy) } else { configs[0].dead_letters.messages_max > 0 };
+            if is_due { needs_route(copy) } else { configs[0].dead_letter_at_least_once };
         let cycle = cycle_of(queue, copy);
         let arrival = Arrival {
             number: copy.stored.number,
@@ -464,19 +435,12 @@ impl Change<'_> {
             || self.may_be_dropped(queue, &copy, Some(expiry))
     }
 
-    /// Its dead letters can count towards its limit.
     fn is_full_session(&self, queue: &QueueContent) -> bool {
         let config = &queue.view.config;
-        let dead = Vec::from_iter(queue.copies.iter().filter(|copy| copy.is_dead()));
-        let bytes: u64 = dead.iter().map(|copy| self.ledger.size_of(&copy.stored)).sum();
-        let is_blocked = !dead.is_empty()
-            && (dead.len() as u64 >= config.dead_letters.messages_max
-                || bytes >= config.dead_letters.bytes_max);
-        let owes_a_move = config.dead_letter_at_least_once && dead.iter().any(|copy| copy.awaits_move());
 
         config.queue_type == QueueType::MqttSession
-            && (is_blocked
-                || (config.backlog.rejects_publishes() && (owes_a_move || self.may_overflow(queue))))
+            && config.backlog.rejects_publishes()
+            && self.may_overflow(queue)
     }
 
     fn new_copies(&self, queue: &QueueContent, number: usize) -> usize {
@@ -590,4 +554,10 @@ pub(super) fn leads_nowhere(snapshot: &Snapshot, routes: &Routes, cycle: &[&str]
                 || queue.is_restricted
                 || cycle.contains(&queue.view.stats.name.as_str())
         })
+}
+
+/// Whether the queue itself keeps a message that dies for this reason.
+fn is_kept(config: &QueueConfig, reason: DeathReason) -> bool {
+    config.dead_letter_topic.is_none()
+        && (reason == DeathReason::MaxAttempts || (reason == DeathReason::Rejected && config.keep_rejected))
 }

@@ -39,7 +39,7 @@ impl PlainQueue {
     /// Returns whether the queue refuses the message.
     fn publish(&mut self, offset: u64, size: u8) -> bool {
         self.waiting.push_back((offset, size.into()));
-        if self.is_overfull() && self.limit.when_full != WhenFull::DeadLetterOldest {
+        if self.is_overfull() && self.limit.when_full != WhenFull::DropOldest {
             self.waiting.pop_back();
             self.dead += u64::from(self.limit.when_full == WhenFull::DeadLetterNewest);
             return true;
@@ -51,10 +51,7 @@ impl PlainQueue {
             self.dead += 1;
         }
         if self.has_zero_ttl {
-            // One setting keeps both dropped and expired messages.
-            if self.limit.when_full == WhenFull::DeadLetterOldest {
-                self.dead += self.waiting.len() as u64;
-            }
+            self.dead += self.waiting.len() as u64;
             self.waiting.clear();
         }
         false
@@ -99,6 +96,8 @@ fn create(driver: &mut Driver, session: SessionId, index: usize, queue: &PlainQu
     let config = QueueConfig {
         backlog: queue.limit,
         ttl: queue.has_zero_ttl.then_some(Duration::from_millis(1)),
+        dead_letter_topic: Some(common::topic("dead")),
+        dead_letter_at_least_once: false,
         ..QueueConfig::default()
     };
     driver.run_ok(session, common::create_queue(NAMES[index], config));
@@ -169,14 +168,12 @@ fn compare(mut queues: [PlainQueue; 2], actions: Vec<Action>) {
 
         // The remaining messages are in their last millisecond.
         let counters = driver.queue(name).stats.counters;
-        let expiring = if queue.limit.when_full == WhenFull::DeadLetterOldest { counters.ready } else { 0 };
-        assert_eq!(counters.dead + expiring, queue.dead);
+        assert_eq!(counters.dead + counters.ready, queue.dead);
     }
 }
 
 fn queues() -> impl Strategy<Value = PlainQueue> {
-    let when_full =
-        select(&[WhenFull::RejectPublish, WhenFull::DeadLetterNewest, WhenFull::DeadLetterOldest]);
+    let when_full = select(&[WhenFull::RejectPublish, WhenFull::DeadLetterNewest, WhenFull::DropOldest]);
 
     (0..6_u64, option::of(0..40_u64), when_full, prop::bool::weighted(0.2), 1..5_u32).prop_map(
         |(max, bytes_max, when_full, has_zero_ttl, credit)| PlainQueue {

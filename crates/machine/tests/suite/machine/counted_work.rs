@@ -76,12 +76,11 @@ impl LargeVhost {
     }
 
     fn add_queues(&mut self) {
-        let dying = Settings::new().message_ttl(Duration::from_millis(1)).dead_letter_expired(true);
+        let dying = Settings::new().message_ttl(Duration::from_millis(1)).dead_letter_exchange("full");
 
         for name in QUEUES {
             let settings = match name {
-                "kept" => dying.clone(),
-                "blocked" => dying.clone().dead_letter_exchange("full"),
+                "blocked" => dying.clone(),
                 "full" => Settings::new().max_length(1),
                 _ => Settings::new(),
             };
@@ -113,6 +112,10 @@ impl LargeVhost {
             self.run(common::bind("bindings", "bindings", &format!("{name}.*")));
             self.run(common::attach(self.consumer(10_000 + number), "consumers", 1));
         }
+
+        let rejecting = self.consumer(50);
+        self.run(common::attach(rejecting, "kept", 10_000));
+        self.driver.settle(rejecting, 0, self.size - 1, 1, Verdict::Reject);
 
         for (number, name) in (1..).zip(QUEUES) {
             self.run(common::attach(self.consumer(number), name, if name == "leased" { 10_000 } else { 1 }));

@@ -1,9 +1,10 @@
 //! Tests of the dead letters that a queue retains.
 
 use crate::common::{self, Driver, VHOST, bind, bind_from, queue_name, selector, topic};
-use quorate_machine::{Answer, DeadLetterRange, Op, SeekTo, Start, Verdict, VhostOp};
-use quorate_topology::QueueConfig;
+use quorate_machine::{Answer, DeadLetterRange, DeathReason, Declare, Op, SeekTo, Start, Verdict, VhostOp};
+use quorate_topology::{AppliedPolicies, Declaration, QueueConfig, Settings};
 use quorate_types::{Limits, SessionId};
+use std::time::Duration;
 
 /// Creates 20 dead letters, each in its own block, with a budget of 4 transitions per entry. They stay in queue
 /// `s`, or wait in queue `triage` if `use_topic` is set.
@@ -43,6 +44,66 @@ fn run_in_steps(
         range = remaining;
     }
     panic!("the work must depend on the number of dead letters, not on the width of the range");
+}
+
+/// Lets one message fail for each reason, and returns the reasons for which it is then a dead letter of its queue.
+fn surviving_reasons(queue_type: &str, own: &Settings, policy: &Settings) -> Vec<DeathReason> {
+    let causes = [
+        (DeathReason::MaxAttempts, Settings::new().delivery_limit(0), Some(Verdict::Nack)),
+        (DeathReason::Rejected, Settings::new(), Some(Verdict::Reject)),
+        (DeathReason::Expired, Settings::new().message_ttl(Duration::from_millis(1)), None),
+        (DeathReason::BacklogFull, Settings::new().max_length(0).overflow("drop-head"), None),
+    ];
+
+    let surviving = causes.into_iter().filter(|(_, settings, verdict)| {
+        let (mut driver, session) = Driver::vhost();
+        let policies = AppliedPolicies { definition: policy.clone(), ..AppliedPolicies::default() };
+        let declaration = Declaration::new(&settings.changed_by(own).queue_type(queue_type));
+        driver.create_topic(session, "t");
+        driver.run_ok(session, Declare::queue(queue_name("s"), Declaration { policies, ..declaration }));
+        driver.run_ok(session, bind("t", "s", "#"));
+
+        driver.publish(session, "t", &[("a", 1)]);
+        if let Some(verdict) = *verdict {
+            let (consumer, _) = driver.attach(session, 1, "s", 1);
+            driver.settle(consumer, 0, 0, 1, verdict);
+        }
+        driver.advance(10);
+        driver.queue("s").stats.counters.dead == 1
+    });
+    surviving.map(|(reason, ..)| reason).collect()
+}
+
+#[test]
+fn failed_message_has_one_rule_in_every_type_of_queue() {
+    use DeathReason::{BacklogFull, Expired, MaxAttempts, Rejected};
+    let none = Settings::new();
+
+    for queue_type in ["standard", "classic", "quorum"] {
+        let by_default =
+            if queue_type == "standard" { vec![MaxAttempts, Rejected] } else { vec![MaxAttempts] };
+        let cases = [
+            (none.clone(), by_default),
+            (none.clone().keep_rejected(true), vec![MaxAttempts, Rejected]),
+            (none.clone().keep_rejected(false), vec![MaxAttempts]),
+            (none.clone().keep_rejected(true).dead_letter_messages_max(0), vec![]),
+            (none.clone().dead_letter_age(Duration::from_millis(5)), vec![]),
+            (none.clone().dead_letter_exchange("failed"), vec![MaxAttempts, Rejected, Expired, BacklogFull]),
+        ];
+
+        for (settings, expected) in cases {
+            assert_eq!(
+                surviving_reasons(queue_type, &settings, &none),
+                expected,
+                "{queue_type}: {settings:?}"
+            );
+            assert_eq!(
+                surviving_reasons(queue_type, &none, &settings),
+                expected,
+                "{queue_type}: {settings:?}"
+            );
+        }
+    }
 }
 
 #[test]

@@ -124,7 +124,6 @@ fn delay_queue() -> QueueConfig {
     QueueConfig {
         ttl: Some(Duration::from_millis(10)),
         dead_letter_topic: Some(topic("dead")),
-        dead_letter_expired: true,
         dead_letter_at_least_once: true,
         ..Default::default()
     }
@@ -637,11 +636,14 @@ fn dead_letters_continue_when_the_full_queue_is_unbound() {
 #[test]
 fn waiting_dead_letters_count_towards_the_limit_in_bytes_and_their_own_limit() {
     let backlog = BacklogLimit { bytes_max: Some(20), ..Default::default() };
-    let mut few_dead_letters = delay_queue();
-    few_dead_letters.dead_letters.messages_max = 2;
+    let cases = [
+        (QueueConfig { backlog, ..delay_queue() }, Limits::default()),
+        (delay_queue(), Limits { waiting_dead_letters_max: 2, ..Limits::default() }),
+        (delay_queue(), Limits { waiting_dead_letter_bytes_max: 20, ..Limits::default() }),
+    ];
 
-    for config in [QueueConfig { backlog, ..delay_queue() }, few_dead_letters] {
-        let mut host = Host::new(TopicConfig::default());
+    for (config, limits) in cases {
+        let mut host = Host::with_limits(TopicConfig::default(), limits);
         host.queue("source", "t", config);
 
         let accepted = [1, 2, 3].map(|id| {
@@ -649,6 +651,10 @@ fn waiting_dead_letters_count_towards_the_limit_in_bytes_and_their_own_limit() {
             host.offer("t", id).refused.is_empty()
         });
         assert_eq!(accepted, [true, true, false]);
+
+        host.queue("failed", "dead", QueueConfig::default());
+        host.wait(0);
+        assert_eq!((host.routed("failed"), host.offer("t", 4).refused), (2, vec![]));
     }
 }
 
@@ -869,9 +875,8 @@ proptest! {
 #[test]
 fn large_eviction_waits_for_its_moves() {
     let mut host = Host::new(TopicConfig::default());
-    let mut config =
-        QueueConfig { dead_letter_topic: Some(topic("dead")), dead_letter_expired: true, ..limited(1) };
-    config.backlog.when_full = quorate_topology::WhenFull::DeadLetterOldest;
+    let mut config = QueueConfig { dead_letter_topic: Some(topic("dead")), ..limited(1) };
+    config.backlog.when_full = quorate_topology::WhenFull::DropOldest;
     host.run(common::create_queue("source", config));
     host.run(common::bind("t", "source", "a"));
 

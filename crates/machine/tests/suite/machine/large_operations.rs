@@ -389,16 +389,16 @@ fn purge_in_the_same_entry_does_not_affect_a_mark() {
 /// Applies a large purge of `s` and, in the same entry, makes queue `one` overflow twice: by a publish, and by a
 /// dead letter of queue `two`.
 ///
-/// The dead letters of `one` stay in it, because its dead-letter topic would not store them. Returns the number of its
-/// dead letters and of its dropped messages.
+/// Returns the number of messages that `one` has dead-lettered, and the number that it has dropped.
 fn overflow_during_purge() -> (u64, u64) {
     let (mut driver, session) = setup();
     publish_separate_runs(&mut driver, session, "t");
     ["a", "b", "c", "d"].iter().for_each(|name| driver.create_topic(session, name));
+    driver.subscribe(session, "failed", "d", "#");
     for (name, from, dead) in [("one", &["a", "b"][..], "d"), ("two", &["c"], "b")] {
         let backlog = BacklogLimit {
             messages_max: Some(1),
-            when_full: WhenFull::DeadLetterOldest,
+            when_full: WhenFull::DropOldest,
             ..BacklogLimit::default()
         };
         let dead_letter_topic = Some(topic(dead));
@@ -418,7 +418,7 @@ fn overflow_during_purge() -> (u64, u64) {
 
     driver.move_dead_letters();
     let counters = driver.queue("one").stats.counters;
-    (counters.dead, counters.dropped)
+    (counters.dead_lettered, counters.dropped)
 }
 
 #[test]
@@ -429,11 +429,8 @@ fn purge_in_the_same_entry_does_not_prevent_dead_lettering() {
 /// Creates a queue that dead-letters its oldest messages to `dead` when it is full, and fills it with `MANY`
 /// messages from topic `from`.
 fn create_full_queue(driver: &mut Driver, session: SessionId, name: &str, from: &str, dead: &str) {
-    let backlog = BacklogLimit {
-        messages_max: Some(MANY),
-        when_full: WhenFull::DeadLetterOldest,
-        ..BacklogLimit::default()
-    };
+    let backlog =
+        BacklogLimit { messages_max: Some(MANY), when_full: WhenFull::DropOldest, ..BacklogLimit::default() };
     let config = QueueConfig { backlog, dead_letter_topic: Some(topic(dead)), ..QueueConfig::default() };
     driver.run_ok(session, common::create_queue(name, config));
     driver.run_ok(session, bind(from, name, "#"));
@@ -447,7 +444,7 @@ fn create_full_queue(driver: &mut Driver, session: SessionId, name: &str, from: 
 
 #[test]
 #[ignore = "run by `cargo xtask check properties`"]
-fn dead_letter_cycle_of_full_queues_ends_and_drops_nothing() {
+fn dead_letter_cycle_of_full_queues_ends_and_drops_one_message() {
     let (mut driver, session) = Driver::vhost_with(common::without_send_window());
     ["a", "b"].iter().for_each(|name| driver.create_topic(session, name));
     create_full_queue(&mut driver, session, "one", "a", "b");
@@ -460,7 +457,7 @@ fn dead_letter_cycle_of_full_queues_ends_and_drops_nothing() {
     let [one, two] = ["one", "two"].map(|name| driver.queue(name).stats.counters);
     assert_eq!((one.ready, two.ready), (MANY, MANY));
     assert!(one.dead_lettered >= MANY && two.dead_lettered >= MANY, "{one:?} {two:?}");
-    assert_eq!((one.dead + two.dead, one.dropped + two.dropped), (1, 0));
+    assert_eq!((one.dead + two.dead, one.dropped + two.dropped), (0, 1));
 }
 
 #[test]

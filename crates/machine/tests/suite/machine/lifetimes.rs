@@ -89,7 +89,6 @@ fn queue_expires_only_after_all_its_expired_messages_are_dead_lettered() {
 
     let config = QueueConfig {
         dead_letter_topic: Some(common::topic("due")),
-        dead_letter_expired: true,
         lifetime: EXPIRING,
         ..Default::default()
     };

@@ -127,7 +127,7 @@ fn backlog(driver: &Driver, name: &str) -> (bool, u64, u64) {
 /// Creates the topic `later`, and its queue `delay`, whose messages expire into the topic `target` after two hours.
 fn create_delay(driver: &mut Driver, session: SessionId, target: &str) {
     let ttl = Some(Duration::from_millis(2 * HOUR_MS));
-    let config = QueueConfig { ttl, dead_letter_expired: true, ..dead_letters_to(target) };
+    let config = QueueConfig { ttl, ..dead_letters_to(target) };
 
     driver.create_topic(session, "later");
     driver.run_ok(session, create_queue("delay", config));
@@ -247,10 +247,7 @@ fn queue_delays_only_if_all_of_its_messages_expire() {
     let (mut driver, session) = setup();
     driver.attach(session, 1, "s", 1);
     driver.create_topic(session, "later");
-    driver.run_ok(
-        session,
-        create_queue("delay", QueueConfig { dead_letter_expired: true, ..dead_letters_to("t") }),
-    );
+    driver.run_ok(session, create_queue("delay", dead_letters_to("t")));
     driver.run_ok(session, bind("later", "delay", "#"));
 
     let options = MessageOptions { ttl_ms: HOUR_MS, ..MessageOptions::default() };
@@ -300,7 +297,6 @@ fn delay_queue_without_a_destination_is_a_dead_end() {
     {
         let config = QueueConfig {
             ttl: Some(Duration::from_secs(1)),
-            dead_letter_expired: true,
             dead_letter_routing_key: Some(routing_key.parse().unwrap()),
             ..dead_letters_to("t")
         };

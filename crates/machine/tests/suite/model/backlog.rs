@@ -5,7 +5,7 @@ use crate::model::case::TOPICS;
 use crate::model::queue::{Message, MessageState, ModelQueue};
 use crate::model::vhost::{Model, static_name};
 use quorate_machine::{DeathReason, PublishView};
-use quorate_topology::{QueueConfig, WhenFull};
+use quorate_topology::WhenFull;
 use quorate_types::Reason;
 use std::collections::BTreeMap;
 
@@ -45,11 +45,6 @@ impl ModelQueue {
             && (reason == DeathReason::Expired
                 || (reason == DeathReason::BacklogFull && self.config.ttl.is_some()))
     }
-}
-
-/// Whether a message can become a dead letter at all.
-pub(crate) fn can_dead_letter(config: &QueueConfig) -> bool {
-    config.dead_letters.messages_max > 0 || config.dead_letter_topic.is_some()
 }
 
 impl Model {
@@ -96,11 +91,7 @@ impl Model {
             MessageState::Leased { attempt, .. } => attempt,
             other => panic!("{other:?} is settled"),
         };
-        if when_full == WhenFull::DeadLetterOldest {
-            self.dead_letter_or_drop(name, oldest, attempts, DeathReason::BacklogFull);
-        } else {
-            self.set_state(name, oldest, MessageState::Dropped);
-        }
+        self.dead_letter_or_drop(name, oldest, attempts, DeathReason::BacklogFull);
         true
     }
 }

@@ -209,7 +209,6 @@ impl Case {
         // `machine/destinations.rs` tests these settings, and dead letters that wait for a full queue.
         config.queue_type = QueueType::Standard;
         config.dead_letter_at_least_once = false;
-        config.drop_rejected = false;
         config.message_id_window = None;
         if self.queue.dead_letter_topic.is_none() {
             config.dead_letter_topic = None;

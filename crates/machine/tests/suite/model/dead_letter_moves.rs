@@ -45,7 +45,7 @@ impl Model {
         all.filter(|queue| queue.first_pending().is_some()).map(|queue| queue.id).min()
     }
 
-    /// Moves, keeps or drops up to `count` pending dead letters of the oldest queue that has any.
+    /// Moves or drops up to `count` pending dead letters of the oldest queue that has any.
     pub(crate) fn move_dead_letters(&mut self, count: u64) {
         let id = self.first_with_pending().unwrap();
 
@@ -67,15 +67,13 @@ impl Model {
 
     /// Returns the new state of the message in its queue.
     fn move_dead_letter(&mut self, queue: &ModelQueue, message: &Message) -> MessageState {
-        let MessageState::Dead { number, attempts, reason, dead_lettered_at, .. } = message.state else {
+        let MessageState::Dead { attempts, reason, .. } = message.state else {
             panic!("not a dead letter: {message:?}")
         };
-        let kept = MessageState::Dead { number, attempts, reason, dead_lettered_at, is_pending: false };
-        let can_keep = queue.config.dead_letters.messages_max > 0;
 
         let target = queue.config.dead_letter_topic.as_ref().unwrap().as_str();
         let Some((target_id, _)) = self.topics.get(target) else {
-            return if can_keep { kept } else { MessageState::Dropped };
+            return MessageState::Dropped;
         };
         let target_id = *target_id;
 
@@ -94,9 +92,6 @@ impl Model {
             excluded: provenance.excluded_queues(),
         };
         let is_taken = self.would_store(target, &stored.routing_key, false, &stored.excluded);
-        if can_keep && !is_taken {
-            return kept;
-        }
 
         let offset = self.append(target, &[stored]).unwrap().first_offset;
         self.provenance.insert((target_id, offset), provenance);

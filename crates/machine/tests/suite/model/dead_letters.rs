@@ -4,7 +4,7 @@ use crate::model::backlog::MESSAGE_BYTES;
 use crate::model::case::{QUEUES, TOPICS};
 use crate::model::queue::{Message, MessageState, ModelQueue};
 use crate::model::vhost::{Model, static_name};
-use quorate_machine::{Answer, DeadLetterRange, DeathReason, PublishView};
+use quorate_machine::{Answer, DeadLetterRange, DeathReason};
 use quorate_types::Reason;
 use std::collections::BTreeSet;
 
@@ -14,15 +14,7 @@ impl ModelQueue {
     }
 
     fn only_collects_dead_letters(&self) -> bool {
-        let passes_them_on = self.config.dead_letter_expired && self.config.dead_letter_topic.is_some();
-
-        !self.was_consumed() && !self.was_published_to && !passes_them_on
-    }
-
-    fn has_room_for_dead_letter(&self) -> bool {
-        let dead = self.messages.iter().filter(|m| m.state.is_dead() && !m.state.is_pending()).count() as u64;
-        let limits = self.config.dead_letters;
-        dead < limits.messages_max && dead * MESSAGE_BYTES < limits.bytes_max
+        !self.was_consumed() && !self.was_published_to && self.config.dead_letter_topic.is_none()
     }
 
     /// The position of the oldest kept dead letter, if the newer ones alone reach a limit.
@@ -33,7 +25,7 @@ impl ModelQueue {
 
         let newer = (kept.len() as u64).checked_sub(1)?;
         let is_full = newer >= limits.messages_max || newer * MESSAGE_BYTES >= limits.bytes_max;
-        (is_full && !limits.keeps_all && limits.messages_max > 0).then(|| kept[0].1)
+        is_full.then(|| kept[0].1)
     }
 
     /// The (number, position) of each dead letter in a range, ordered by number.
@@ -86,35 +78,12 @@ impl Model {
         );
     }
 
-    /// Refuses a publish for a queue that has no room for dead letters.
-    pub(crate) fn check_dead_letter_limits(&self, publish: &PublishView<'_>) -> Result<(), Reason> {
-        let refuses = |queue: &&ModelQueue| {
-            queue.config.dead_letters.keeps_all
-                && queue.config.dead_letters.messages_max > 0
-                && !queue.has_room_for_dead_letter()
-        };
-        for run in publish.runs {
-            for topic in self.reached(static_name(&TOPICS, publish.topic), run.routing_key) {
-                if self
-                    .queues
-                    .values()
-                    .filter(refuses)
-                    .any(|queue| self.selects(queue, topic, run.routing_key))
-                {
-                    return Err(Reason::BacklogFull);
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Drops the dead letters that have reached their maximum age, up to the first pending one. Then enforces the size limits.
+    /// Drops the kept dead letters that have reached their maximum age. Then enforces the size limits.
     pub(crate) fn expire_dead_letters(&mut self, queue: &'static str) {
         let queue = self.queues.get_mut(queue).unwrap();
         let age = queue.dead_letter_age();
-        let end = queue.first_pending().map_or(u64::MAX, |(number, _)| number);
         for message in &mut queue.messages {
-            if matches!(message.state, MessageState::Dead { number, dead_lettered_at, .. } if number < end && dead_lettered_at + age <= self.now)
+            if matches!(message.state, MessageState::Dead { is_pending: false, dead_lettered_at, .. } if dead_lettered_at + age <= self.now)
             {
                 message.state = MessageState::Dropped;
             }
@@ -139,15 +108,9 @@ impl Model {
             for (number, position) in self.queues[name].dead_letters(range) {
                 let queue = &self.queues[name];
                 let message = queue.messages[position].clone();
-                if let MessageState::Dead { reason, .. } = message.state
+                if let MessageState::Dead { reason, is_pending: true, .. } = message.state
                     && self.would_strand(name, reason)
                 {
-                    if let MessageState::Dead { is_pending, .. } =
-                        &mut self.queue_mut(name)?.messages[position].state
-                    {
-                        *is_pending = true;
-                    }
-                    messages += 1;
                     continue;
                 }
 

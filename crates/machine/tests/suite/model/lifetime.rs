@@ -21,11 +21,8 @@ impl Model {
         if conditions.owner.is_some_and(|owner| queue.config.lifetime.owner != Some(owner)) {
             return Err(Reason::WrongOwner);
         }
-        let may_keep_pending = queue.config.dead_letters.messages_max > 0;
-        let has_kept = queue
-            .messages
-            .iter()
-            .any(|message| message.state.is_dead() && (may_keep_pending || !message.state.is_pending()));
+        let has_kept =
+            queue.messages.iter().any(|message| message.state.is_dead() && !message.state.is_pending());
         if conditions.if_empty && (messages > 0 || has_kept) {
             return Err(Reason::QueueNotEmpty);
         }

@@ -1,7 +1,6 @@
 //! The end of a lease in the model: a message is acked, requeued with or without a delay, or dead-lettered. Also models
 //! timeouts and expiry.
 
-use crate::model::backlog::can_dead_letter;
 use crate::model::dead_letter_moves::dropped;
 use crate::model::queue::{Message, MessageState, ModelQueue, is_held};
 use crate::model::vhost::Model;
@@ -315,9 +314,10 @@ impl Model {
     ) {
         let config = &self.queues[queue].config;
         let is_pending = config.dead_letter_topic.is_some();
-        let is_wanted = reason != DeathReason::Expired || config.dead_letter_expired;
+        let is_wanted =
+            reason == DeathReason::MaxAttempts || (reason == DeathReason::Rejected && config.keep_rejected);
 
-        if is_wanted && can_dead_letter(config) {
+        if is_pending || (is_wanted && config.dead_letters.messages_max > 0) {
             self.retain_dead_letter(queue, position, attempts, reason, is_pending);
         } else {
             self.set_state(queue, position, dropped(reason));

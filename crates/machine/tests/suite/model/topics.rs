@@ -264,9 +264,7 @@ impl Model {
             return Ok(first);
         }
         self.check_routable(publish)?;
-        if !self.committing {
-            self.check_dead_letter_limits(publish)?;
-        }
+        if !self.committing {}
         self.check_backlogs(publish)?;
         let first = stored.len() as u64;
         let each = publish.runs.flat_map(|run| (0..run.count).map(move |_| run));

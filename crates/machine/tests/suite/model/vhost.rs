@@ -405,7 +405,6 @@ impl Model {
             }
             new.extend((!is_duplicate).then_some(publish));
         }
-        new.iter().try_for_each(|publish| self.check_dead_letter_limits(publish))?;
         // Settlements come first, because they free backlog space. If a publish is still refused, everything is rolled
         // back.
         let before = self.clone();

@@ -27,7 +27,12 @@ pub(crate) fn limits(transitions_max: u32) -> Limits {
 
 /// The consumers of a scenario also reach the limits of their send window.
 fn limits_of(scenario: &Scenario) -> Limits {
-    Limits { unsent_messages_max: 6, unsent_bytes_max: 70, ..limits(scenario.transitions_max) }
+    Limits {
+        unsent_messages_max: 6,
+        unsent_bytes_max: 70,
+        waiting_dead_letters_max: 3,
+        ..limits(scenario.transitions_max)
+    }
 }
 
 pub(crate) fn new_machine(scenario: &Scenario) -> Machine {

@@ -70,6 +70,13 @@ def test_deleted_exchange_has_no_copies_of_its_own(cluster, vhost, amqp):
     wait_for_causes(cluster, vhost, purged=5)
 
 
+def test_status_names_a_missing_dead_letter_exchange(cluster, amqp):
+    amqp.queue_declare("jobs", durable=True, arguments={"x-queue-type": "standard", "x-dead-letter-exchange": "missing", "x-message-ttl": 0})
+    amqp.basic_publish("", "jobs", b"job")
+
+    wait_for_problem(cluster, "dead letters of jobs wait for a route from missing")
+
+
 def test_status_names_the_obstacle_of_waiting_dead_letters(cluster, vhost, amqp):
     amqp.queue_declare("jobs", durable=True, arguments=AT_LEAST_ONCE | {"x-dead-letter-exchange": "amq.fanout", "x-message-ttl": 0})
     publish_numbers(amqp, "", "jobs", 3)

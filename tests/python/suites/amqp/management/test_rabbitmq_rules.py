@@ -162,7 +162,7 @@ def test_at_least_once_needs_reject_publish(admin, channel, queue):
 
 
 def test_kept_dead_letter_is_no_work_but_its_queue_is_not_empty(admin, channel, queue):
-    channel.queue_declare(queue, durable=True, arguments={"x-keep-dead-letters": True})
+    channel.queue_declare(queue, durable=True, arguments={"x-keep-rejected": True})
     channel.basic_publish("", queue, b"job")
     channel.basic_reject(next_message(channel, queue)[0].delivery_tag, requeue=False)
 

@@ -75,6 +75,23 @@ def test_unrouted_dead_letters_outlast_the_end_of_at_least_once(admin, amqp):
     wait_for_lengths(amqp, {"unrouted.failed": 4})
 
 
+def test_policy_keeps_rejected_messages_within_its_limit(admin, amqp):
+    admin.put("policies/%2F/kept", {"pattern": "^kept$", "definition": {"keep-rejected": True, "dead-letter-messages-max": 3}})
+    amqp.queue_declare("kept", durable=True)
+
+    def check_policy():
+        assert admin.get("queues/%2F/kept")["policy"] == "kept"
+
+    def check_dead_letters():
+        assert admin.get("queues/%2F/kept")["messages_dead"] == 3
+
+    eventually(check_policy)
+    publish_numbers(amqp, "", "kept", 4)
+    for _ in range(4):
+        amqp.basic_reject(next_message(amqp, "kept")[0].delivery_tag, requeue=False)
+    eventually(check_dead_letters)
+
+
 def test_import_counts_what_a_policy_and_a_setting_remove_together(admin, amqp):
     admin.command("queue create both")
     publish_numbers(amqp, "", "both", 5)

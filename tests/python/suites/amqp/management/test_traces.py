@@ -23,7 +23,7 @@ QUEUES = {
     "expired": {"x-message-ttl": 0},
     "over_limit": {"x-max-length": 0},
     "rejected": {},
-    "delivery_limit": {"x-queue-type": "quorum", "x-delivery-limit": 0},
+    "delivery_limit": {"x-queue-type": "quorum", "x-delivery-limit": 0, "x-dead-letter-messages-max": 0},
     "dead_letter_limit": {"x-queue-type": "standard"},
     "not_taken": dead_letters_to("missing"),
     "purged": {},

@@ -159,8 +159,7 @@ fn dead_letters_text(dead_letters: &v1::DeadLetterStats) -> Option<String> {
     }
     if dead_letters.full {
         parts.push(
-            "FULL: the oldest are dropped, unless keep-dead-letters is set or they await their move"
-                .to_owned(),
+            "FULL: the oldest are dropped, or publishes are refused if the dead letters wait".to_owned(),
         );
     }
 

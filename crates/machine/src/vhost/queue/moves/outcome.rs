@@ -1,4 +1,4 @@
-//! The two outcomes of an attempt to move dead letters: they stay in their queue, or they leave it.
+//! The two outcomes of an attempt to move dead letters: they wait in their queue, or they leave it.
 
 use crate::context::Context;
 use crate::expected::Expected;
@@ -6,7 +6,7 @@ use crate::message::cause::Cause;
 use crate::vhost::{DeadRun, Destination, Queue, Tables};
 
 impl Queue {
-    /// Keeps dead letters that could not move to `destination`. `dead` replaces those from `number` on, and has their new state.
+    /// Lets dead letters wait that could not move to `destination`. `dead` replaces those from `number` on, and has their new state.
     pub(crate) fn hold_dead_letters(
         &mut self,
         number: u64,
@@ -19,8 +19,7 @@ impl Queue {
         self.dead_letters.watch(&destination.address);
         self.take_dead_letters(number, dead.run.count, tables, ctx).expected()?;
 
-        let destination = dead.state.awaits_move().then_some(destination);
-        self.put_dead_letters(number, DeadRun { destination, ..dead }, tables, ctx);
+        self.put_dead_letters(number, DeadRun { destination: Some(destination), ..dead }, tables, ctx);
         Some(())
     }
 

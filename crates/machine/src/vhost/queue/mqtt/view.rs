@@ -49,9 +49,7 @@ impl Queue {
             .backlog
             .exceeded_by(self.counted_messages() + 1, self.counted_bytes().saturating_mul(2));
 
-        excess.is_some()
-            || self.dead_letters_block_publishes()
-            || (!self.consumers.is_empty() && self.skips_qos_0())
+        excess.is_some() || (!self.consumers.is_empty() && self.skips_qos_0())
     }
 
     /// `None` if the session needs no check. See [`crate::VhostState::mqtt_arrivals`].

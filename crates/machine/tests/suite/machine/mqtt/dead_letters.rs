@@ -1,19 +1,27 @@
-//! Policies that give a session dead letters, and their redrive.
+//! Dead letters that leave a session or enter one, and their redrive.
 
 use super::fixture::{Fixture, client_id, limit, retaining, with_qos};
 use crate::common::{self, reason};
 use quorate_machine::{Answer, DeadLetterRange, MessageOptions, RetainedChange};
-use quorate_topology::{QueueConfig, Settings};
+use quorate_topology::Settings;
+use quorate_types::Reason;
 use quorate_types::mqtt::{Qos, RetainHandling};
-use quorate_types::{QueueName, Reason, TopicName};
 use std::time::Duration;
 
-const ALL: DeadLetterRange = DeadLetterRange { first: 0, last: u64::MAX };
+/// Creates the queue `parked`, and returns a policy that sends dead letters there.
+fn parking(vhost: &mut Fixture) -> Settings {
+    vhost.driver.create_topic(vhost.node, "dead");
+    vhost.driver.subscribe(vhost.node, "parked", "dead", "#");
 
-/// The absent session `a` may have sent message 1. Message 2 has expired, and message 3 waits.
-fn with_expired_message(vhost: &mut Fixture, policy: Settings) {
+    Settings::new().dead_letter_exchange("dead")
+}
+
+/// The absent session `a` may have sent message 1. Message 2 has expired into `parked`, and message 3 waits.
+fn with_expired_message() -> Fixture {
+    let mut vhost = Fixture::new();
     let publisher = vhost.connect("publisher");
     let consumer = vhost.subscriber("a", "t");
+    let policy = parking(&mut vhost);
     vhost.set_policy("a", policy);
 
     let brief = MessageOptions { ttl_ms: 1_000, ..with_qos(Qos::AtLeastOnce, 0) };
@@ -24,16 +32,14 @@ fn with_expired_message(vhost: &mut Fixture, policy: Settings) {
 
     vhost.driver.advance(2_000);
     vhost.restart();
+    vhost.driver.move_dead_letters();
+    vhost
 }
 
-fn keeping_dead_letters() -> Settings {
-    Settings::new().keep_dead_letters(true)
-}
-
-fn redrive(vhost: &mut Fixture) -> u64 {
-    match vhost.run(common::redrive(client_id("a").queue_name(), vec![ALL])) {
-        Ok(Answer::DeadLetters { messages, .. }) => messages,
-        other => panic!("not redriven: {other:?}"),
+fn redrive(vhost: &mut Fixture) -> Result<u64, Reason> {
+    match vhost.run(common::redrive_to_origin(common::queue_name("parked"), vec![DeadLetterRange::ALL])) {
+        Ok(Answer::DeadLetters { messages, .. }) => Ok(messages),
+        refused => Err(reason(&refused).unwrap()),
     }
 }
 
@@ -47,53 +53,29 @@ fn deliverable(vhost: &mut Fixture) -> Vec<u64> {
 
 #[test]
 fn a_redriven_message_follows_the_others_of_its_session() {
-    let mut vhost = Fixture::new();
-    with_expired_message(&mut vhost, keeping_dead_letters());
+    let mut vhost = with_expired_message();
 
-    assert_eq!(redrive(&mut vhost), 1);
+    assert_eq!(redrive(&mut vhost), Ok(1));
     assert_eq!(deliverable(&mut vhost), [1, 3, 2]);
 }
 
 #[test]
 fn a_redrive_does_not_overfill_a_session() {
-    let mut vhost = Fixture::new();
-    with_expired_message(&mut vhost, keeping_dead_letters());
-    vhost.set_policy("a", limit(1, "drop-head").keep_dead_letters(true));
+    let mut vhost = with_expired_message();
+    vhost.set_policy("a", limit(1, "drop-head"));
 
-    let refused = vhost.run(common::redrive(client_id("a").queue_name(), vec![ALL]));
-
-    assert_eq!(reason(&refused), Some(Reason::BacklogFull));
+    assert_eq!(redrive(&mut vhost), Err(Reason::BacklogFull));
     assert_eq!(deliverable(&mut vhost), [1, 3]);
 }
 
 #[test]
 fn a_redriven_message_is_not_sent_after_its_filter_was_removed() {
-    let mut vhost = Fixture::new();
-    with_expired_message(&mut vhost, keeping_dead_letters());
+    let mut vhost = with_expired_message();
     let consumer = vhost.connect("a");
     vhost.unsubscribe(consumer, "t").unwrap();
 
-    assert_eq!(redrive(&mut vhost), 1);
+    assert_eq!(redrive(&mut vhost), Ok(1));
     assert_eq!(deliverable(&mut vhost), [1, 3]);
-}
-
-#[test]
-fn a_dead_letter_returns_from_another_queue_to_its_session() {
-    let mut vhost = Fixture::new();
-    vhost.driver.create_topic(vhost.node, "dead");
-    vhost.run(common::create_queue("parked", QueueConfig::default())).unwrap();
-    vhost.run(common::bind("dead", "parked", "#")).unwrap();
-
-    let dead_letter_topic = Some(TopicName::parse("dead").unwrap());
-    with_expired_message(
-        &mut vhost,
-        Settings::new().with("dead-letter-exchange", dead_letter_topic.as_ref().map(TopicName::as_str)),
-    );
-    vhost.driver.move_dead_letters();
-    assert_eq!(vhost.driver.queue("parked").stats.counters.ready, 1);
-
-    vhost.run(common::redrive_to_origin(QueueName::parse("parked").unwrap(), vec![ALL])).unwrap();
-    assert_eq!(deliverable(&mut vhost), [1, 3, 2]);
 }
 
 #[test]
@@ -105,14 +87,16 @@ fn the_copy_of_a_replaced_retained_message_can_be_redriven() {
     }
 
     let (consumer, _) = vhost.open("a", |request| request.credit = 1);
-    vhost.set_policy("a", keeping_dead_letters().message_ttl(Duration::from_secs(1)));
+    let policy = parking(&mut vhost);
+    vhost.set_policy("a", policy.message_ttl(Duration::from_secs(1)));
     vhost.subscribe(consumer, "t/+", Qos::AtLeastOnce, RetainHandling::Always);
     vhost.driver.advance(2_000);
+    vhost.driver.move_dead_letters();
 
     vhost.publish(publisher, "t/2", 3, retaining(RetainedChange::Replace)).unwrap();
     vhost.compact();
 
-    assert_eq!(redrive(&mut vhost), 1);
+    assert_eq!(redrive(&mut vhost), Ok(1));
     assert_eq!(deliverable(&mut vhost), [1, 3, 2]);
 }
 
@@ -121,7 +105,10 @@ fn expire_in_a_queue(vhost: &mut Fixture, numbers: &[u64]) -> u64 {
     let publisher = vhost.connect("publisher");
     let source = vhost.subscriber("source", "in");
     vhost.disconnect(source);
-    let settings = keeping_dead_letters().message_ttl(Duration::from_secs(1));
+    let settings = Settings::new()
+        .overflow("reject-publish")
+        .dead_letter_strategy("at-least-once")
+        .message_ttl(Duration::from_secs(1));
     vhost.set_policy(
         "source",
         settings.with("dead-letter-exchange", Some("amq.topic")).with("dead-letter-routing-key", Some("t")),
@@ -154,13 +141,4 @@ fn the_session_of_a_restricted_user_takes_no_last_copy_of_a_dead_letter() {
     vhost.subscribe(device, "t", Qos::AtLeastOnce, RetainHandling::Never);
 
     assert_eq!(expire_in_a_queue(&mut vhost, &[1]), 1);
-}
-
-#[test]
-fn dead_letters_of_a_session_make_room_instead_of_refusing_new_messages() {
-    let mut vhost = Fixture::new();
-    with_expired_message(&mut vhost, keeping_dead_letters());
-
-    let config = vhost.driver.state().config_of_queue(client_id("a").queue_name().as_str()).unwrap();
-    assert!(!config.dead_letters.keeps_all);
 }

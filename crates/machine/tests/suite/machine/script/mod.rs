@@ -11,7 +11,7 @@
 //! | `as ID: OP`, `as ID#N: OP` | run OP in session ID (default 1), with the next sequence number or with number N |
 //! | `again` | apply the operations of the previous entry again, unchanged |
 //! | `create-topic T [age=MS] [bytes=N] [ttl=MS] [alternate=T] [window=MS] [compacted] [by-name] [by-hash] [delete-when-unused]`, `configure-topic …`, `delete-topic T [if-unused]` | manage topics |
-//! | `create-queue S [lease=MS] [lease=none] [attempts=N] [no-isolation] [backoff=KIND:MS[:MAX_MS]] [ttl=MS] [dead=T] [dead-routing-key=ROUTING_KEY] [expired] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priority-max=N] [KIND] [messages-max=N] [bytes-max=N] [excludes-leased] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-queue S`, `purge S` | manage queues |
+//! | `create-queue S [lease=MS] [lease=none] [attempts=N] [no-isolation] [backoff=KIND:MS[:MAX_MS]] [ttl=MS] [dead=T] [dead-routing-key=ROUTING_KEY] [at-most-once] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priority-max=N] [KIND] [messages-max=N] [bytes-max=N] [excludes-leased] [drop-oldest] [auto]`, `delete-queue S`, `purge S` | manage queues |
 //! | `create-queue S … [owner=SESSION.CONNECTION] [delete-when-unused] [expires=MS]`, `renew S` | limit and renew the lifetime of a queue |
 //! | `create-queue S … [bind=T:FILTER]… [start=OFFSET]` | create a queue together with its bindings |
 //! | `delete-queue S [if-unused] [if-empty] [owner=SESSION.CONNECTION]` | delete a queue under conditions |
@@ -575,17 +575,16 @@ fn queue_config(options: &[&str]) -> QueueConfig {
             messages_max: number_option(options, "dead-letters-max")
                 .unwrap_or(default.dead_letters.messages_max),
             bytes_max: number_option(options, "dead-letters-bytes").unwrap_or(default.dead_letters.bytes_max),
-            keeps_all: options.contains(&"keep-dead-letters"),
         },
-        dead_letter_expired: options.contains(&"expired"),
+        dead_letter_at_least_once: !options.contains(&"at-most-once"),
         backlog: BacklogLimit {
             messages_max: number_option(options, "messages-max"),
             bytes_max: number_option(options, "bytes-max"),
             excludes_leased: options.contains(&"excludes-leased"),
-            when_full: match options {
-                _ if options.contains(&"drop-oldest") => WhenFull::DropOldest,
-                _ if options.contains(&"dead-letter-oldest") => WhenFull::DeadLetterOldest,
-                _ => WhenFull::RejectPublish,
+            when_full: if options.contains(&"drop-oldest") {
+                WhenFull::DropOldest
+            } else {
+                WhenFull::RejectPublish
             },
         },
         priority_max: number_option(options, "priority-max").map_or(0, |max| u8::try_from(max).unwrap()),
