@@ -251,8 +251,13 @@ impl<'ast> Visit<'ast> for SelectFinder<'_> {
 }
 
 /// The files of `quorate migrate` that build requests in RabbitMQ's formats. They print no JSON.
-const MIGRATE_REQUESTS: &[&str] =
-    &["migrate/definitions.rs", "migrate/delays.rs", "migrate/delivery_limits.rs", "migrate/host.rs"];
+const MIGRATE_REQUESTS: &[&str] = &[
+    "migrate/definitions.rs",
+    "migrate/delays.rs",
+    "migrate/delivery_limits.rs",
+    "migrate/host.rs",
+    "migrate/record.rs",
+];
 
 /// Reports `json!` in the command line. Its output is derived from the messages of the API, so that both have the same
 /// names.

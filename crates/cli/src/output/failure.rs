@@ -120,7 +120,7 @@ pub(crate) enum Failure {
     BackupInterrupted(String),
     #[error("{0}")]
     RestoreMismatch(String),
-    /// The broker that `migrate` reads has refused a request, or its response is invalid.
+    /// The broker that `migrate` reads has refused a request, sent an invalid response, or is not ready for the step.
     #[error("{0}")]
     SourceRefused(String),
     #[error("{0}")]

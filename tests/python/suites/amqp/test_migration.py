@@ -92,17 +92,24 @@ def test_migration_under_traffic_loses_no_message(cluster):
         fail_over(cluster, cluster.nodes[0])
         ledger.wait_for_arrivals(BACKLOG)
 
-        step("Running the command again, with a queue that is new in RabbitMQ")
-        command.start()
-        command.wait_for("Imported the definitions")
+        step("Finishing too early, and running the command again with a queue that is new in RabbitMQ")
         source.declare("late", QUORUM)
         publish_once(old, ledger, late=10)
+        command.start("--finish")
+        command.wait_for_failure("cannot finish")
+        command.start()
+        command.wait_for("Imported the definitions")
 
         step("Moving the publishers, and filling two queues in Quorate")
         publish_once(new, ledger, full=LIMIT, ring=LIMIT)
         start(publish, new, ["orders", "invoices", "retry"]).stop_after(5)
         publish_once(old, ledger, later=3)
         publisher.stop()
+
+        step("Finishing")
+        command.kill()
+        eventually(lambda: source.check_has_no_applications("shop"))
+        command.start("--finish")
         command.wait_for("blocked")
         assert json.loads(cluster.run("queue describe later -p shop"))["stats"]["counters"]["ready"] == 0, (
             "the command has moved delayed messages, whose delay then starts again"
@@ -182,6 +189,10 @@ class Source:
     def check_has_statistics(self):
         assert all("messages" in queue for queue in self.call("GET", "queues")), "RabbitMQ has no statistics of some queues"
 
+    def check_has_no_applications(self, vhost):
+        clients = [connection.get("client_properties") for connection in self.call("GET", f"vhosts/{vhost}/connections")]
+        assert all("quorate-migrate" in str(client) for client in clients), "an application is still connected to RabbitMQ"
+
     def check_limits_lifted(self):
         expected = {"delivery-limit": 10**9, "max-length-bytes": 10**9, "message-ttl": 10**8}
         found = self.call("GET", "queues/shop/full")["effective_policy_definition"]
@@ -230,10 +241,10 @@ class Command:
     def __exit__(self, *_error):
         self.kill()
 
-    def start(self):
+    def start(self, *options):
         with open(self._log, "a") as log:
             self._start = log.tell()
-            self._process = subprocess.Popen(self._command, env=ENVIRONMENT, stdout=log, stderr=log)
+            self._process = subprocess.Popen([*self._command, *options], env=ENVIRONMENT, stdout=log, stderr=log)
 
     def kill(self):
         self._process.kill()
@@ -249,10 +260,20 @@ class Command:
 
         eventually(check)
 
+    def is_running(self):
+        return self._process.poll() is None
+
     def wait_for_success(self):
+        self._wait_for_exit(0)
+
+    def wait_for_failure(self, text):
+        self._wait_for_exit(1)
+        self.wait_for(text)
+
+    def _wait_for_exit(self, status):
         with contextlib.suppress(subprocess.TimeoutExpired):
             self._process.wait(3 * DEADLINE_S)
-        assert self._process.returncode == 0, f"the command has the exit status {self._process.returncode}"
+        assert self._process.returncode == status, f"the exit status is {self._process.returncode}: {self.output()[-1000:]}"
 
 
 class Ledger:

@@ -25,8 +25,6 @@ from .test_migration import ADMIN_PASSWORD, QUORUM, Command, Source
 SEEDS = range(1, 21)
 # A migration mostly waits for RabbitMQ's statistics.
 PARALLEL = 7
-# A late queue needs three rounds of the command. On a busy machine, one takes up to a minute with its pause.
-BINDING_DEADLINE_S = 240
 SIZES = [0] * 30 + [2_000] * 10 + [60_000] * 3 + [1_000_000]
 QUEUE_ARGUMENTS = [{}, QUORUM, {"x-max-priority": 5}, {"x-max-length": 1_000}, QUORUM | {"x-overflow": "reject-publish"}]
 KEYS = ["a", "b", "c"]
@@ -111,19 +109,28 @@ class Migration:
     def run(self):
         self.set_up()
         with contextlib.ExitStack() as old_application, self.command() as command:
-            old_application.enter_context(self.channel(self.old))
+            # The other applications connect only for a moment.
+            if self.random.choice([True, False]):
+                old_application.enter_context(self.channel(self.old))
             command.wait_for("Imported the definitions")
+            self.change_definitions(command)
             self.use_both_brokers(command)
 
-            if self.ending == "cancelled":
+            eventually(self.check_has_links)
+            assert command.is_running() and "draining" not in command.output()
+            is_left_open = self.random.choice([True, False])
+            if not is_left_open:
                 command.kill()
-                with self.command("--cancel") as cancelling:
-                    cancelling.wait_for_success()
+
+            old_application.close()
+            if self.ending == "cancelled":
+                self.cancel()
             else:
-                self.delete_old_shovels()
-                old_application.close()
-                command.wait_for_success()
-                self.check_definitions(command.output().partition("Done")[2])
+                self.finish()
+
+            if is_left_open:
+                command.wait_for_failure("this run stops")
+            assert "quorate-migrate" not in self.quorate("link list")
 
         if self.ending != "done":
             self.go_back()
@@ -136,6 +143,10 @@ class Migration:
         self.add_user(self.name)
         self.put("permissions", "admin", EVERYTHING)
         self.put("policies", "limits", {"pattern": "^q", "definition": {"max-length-bytes": 10**9}})
+        self.put("policies", "obsolete", {"pattern": "^none$", "definition": {"max-length": 1}})
+        self.add_user(f"{self.name}-obsolete")
+        self.put("queues", "expiring", {"durable": True, "arguments": {"x-expires": 10**8}})
+        self.source.call("POST", f"bindings/{self.name}/e/amq.direct/q/expiring", {"routing_key": "a"})
         for name, kind in self.exchanges.items():
             self.put("exchanges", name, {"type": kind, "durable": True})
         for _ in range(self.random.randint(1, 4)):
@@ -144,31 +155,38 @@ class Migration:
             self.add_shovel(exchange)
         self.publish(self.old, self.random.choice([5, 300]))
 
-    def use_both_brokers(self, command):
+    def change_definitions(self, command):
         self.quorate("policy set limits ^q max-length-bytes=2000000000")
+        self.quorate("policy delete obsolete")
+        self.cluster.run(f"user delete {self.name}-obsolete")
+        # This has the same effect as its expiry.
+        self.quorate("queue delete expiring")
         self.add_user(f"{self.name}-late")
         self.put("policies", "late", {"pattern": "^none$", "definition": {"max-length": 1}})
-        command.wait_for(f"{self.name}-late")
-        eventually(lambda: self.check_policy("late", {"max-length": 1}))
-        self.put("policies", "late", {"pattern": "^none$", "definition": {"max-length": 2}})
-        eventually(lambda: self.check_policy("late", {"max-length": 2}))
+        self.run_again(command)
+
+        assert f"{self.name}-late" in self.cluster.run("user list")
+        self.check_policy("late", {"max-length": 1})
+        assert "expiring" in [binding["destination"] for binding in self.exported()["bindings"]]
         self.source.call("DELETE", f"policies/{self.name}/late")
 
+    def use_both_brokers(self, command):
         for _ in range(12):
             address = self.random.choice([self.old, self.new])
             match self.random.randrange(8):
                 case 0:
                     self.bind(self.random.choice(self.queues))
-                    eventually(self.check_has_bindings, BINDING_DEADLINE_S)
+                    self.run_again(command)
+                    self.check_has_bindings()
                 case 1:
+                    command.kill()
                     self.late_queues.add(f"q{len(self.queues)}")
                     self.add_queue()
-                    eventually(self.check_has_bindings, BINDING_DEADLINE_S)
+                    self.run_again(command, "--allow-skipped")
+                    self.run_again(command)
+                    self.check_has_bindings()
                 case 2:
-                    eventually(self.check_has_links)
-                    command.kill()
-                    command.start()
-                    command.wait_for("Imported the definitions")
+                    self.run_again(command)
                 case 3 | 4:
                     self.consume(address, self.random.choice(self.queues), 40)
                 case _:
@@ -176,6 +194,27 @@ class Migration:
 
         for shovel in self.shovels:
             self.quorate(f"link resume {shovel}")
+
+    def run_again(self, command, *options):
+        command.kill()
+        command.start(*options)
+        command.wait_for("Imported the definitions")
+
+    def cancel(self):
+        with self.command("--cancel") as command:
+            command.wait_for_success()
+
+    def finish(self):
+        """Only this last run can import the last queue."""
+        self.add_queue()
+        self.publish(self.old, 20)
+        self.delete_old_shovels()
+        eventually(lambda: self.source.check_has_no_applications(self.name))
+
+        with self.command("--finish") as command:
+            command.wait_for_success()
+            self.check_has_bindings()
+            self.check_definitions(command.output().partition("Done")[2])
 
     def add_user(self, name):
         self.source.call("PUT", f"users/{name}", {"password": PASSWORD, "tags": ""})
@@ -258,6 +297,9 @@ class Migration:
     def check_definitions(self, report):
         self.check_policy("limits", {"max-length-bytes": 2 * 10**9})
         assert "Quorate keeps its own" in report
+        assert "obsolete" not in self.quorate("policy list")
+        assert f"{self.name}-obsolete" not in self.cluster.run("user list")
+        assert f"{self.name}-obsolete" in report
         assert " late " in report.partition("Only in Quorate")[2]
 
     def check_arrivals(self, address):

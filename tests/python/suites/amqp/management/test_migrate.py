@@ -24,11 +24,12 @@ def cluster(linking_cluster):
 
 
 @pytest.fixture
-def source(shared_cluster, cleanup):
+def source(shared_cluster, admin, cleanup):
     """The administrator of the cluster that is migrated."""
     source = User(shared_cluster)
     source.put("vhosts/moving")
     cleanup.callback(source.call, "DELETE", "vhosts/moving")
+    cleanup.callback(admin.call, "DELETE", "vhosts/moving")
     source.put("users/mover", {"password": PASSWORD, "tags": "administrator"})
     source.put("permissions/moving/mover", EVERYTHING)
     source.put("policies/moving/limits", POLICY)
@@ -77,6 +78,20 @@ def test_migration_needs_consent_outlasts_its_command_and_can_be_cancelled(clust
     assert admin.get("parameters/shovel/moving") == []
 
 
+def test_finish_is_refused_until_the_clients_have_left_and_then_drains(admin, source, old):
+    assert_command_fails(migrate(admin, source, "--finish", "--yes"), "cannot finish")
+    assert "moving" not in admin.names("vhosts")
+
+    old.connection.close()
+    eventually(lambda: check_has_no_connections(source))
+    result = migrate(admin, source, "--finish", "--yes")
+
+    assert "Done" in result.stdout, result.stderr
+    assert admin.get("queues/moving/jobs")["messages"] == 1
+    assert admin.get("parameters/shovel/moving") == []
+    assert source.names("policies/moving") == ["limits"]
+
+
 def test_cluster_is_not_migrated_to_itself(admin):
     url = f"https://admin@{admin.node.addresses['management']}"
     options = f"--source-ca=ca.crt --amqp-url=amqp://{admin.node.addresses['amqp']} --dry-run"
@@ -84,6 +99,10 @@ def test_cluster_is_not_migrated_to_itself(admin):
     result = admin.try_command(f"migrate {url} {options}", stdin=admin.password)
 
     assert_command_fails(result, "belongs to the destination")
+
+
+def check_has_no_connections(source):
+    assert source.get("vhosts/moving/connections") == []
 
 
 def migrate_until_linked(admin, source, timeout_s):

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// RabbitMQ's export of all virtual hosts. It contains password hashes and the passwords of shovels.
 pub(crate) struct Definitions(pub(super) Json);
 
-/// The objects that a new migration imports.
+/// The objects that a migration imports.
 pub(crate) struct Selection<'a> {
     pub(crate) virtual_hosts: BTreeSet<&'a str>,
     /// Whether to include the users that have no permission in these virtual hosts.
@@ -84,22 +84,6 @@ impl Definitions {
         })
     }
 
-    /// Selects some queues with their bindings, and the exchanges of these.
-    pub(super) fn select_queues(&self, virtual_host: &str, names: &BTreeSet<String>) -> Json {
-        let is_selected = |item: &Json, queue: &str| item["vhost"] == virtual_host && names.contains(queue);
-
-        let bindings =
-            self.filter("bindings", |item| bound_queue(item).is_some_and(|queue| is_selected(item, queue)));
-        let sources: BTreeSet<&str> = bindings.iter().map(|binding| field(binding, "source")).collect();
-        let is_source = |item: &Json| item["vhost"] == virtual_host && sources.contains(field(item, "name"));
-
-        json!({
-            "exchanges": self.filter("exchanges", is_source),
-            "queues": self.filter("queues", |queue| is_selected(queue, field(queue, "name"))),
-            "bindings": bindings,
-        })
-    }
-
     fn users(&self, selection: &Selection<'_>) -> BTreeSet<&str> {
         if selection.has_all_users {
             return self.list("users").map(|user| field(user, "name")).collect();
@@ -110,7 +94,7 @@ impl Definitions {
         permissions.into_iter().map(|permission| field(permission, "user")).collect()
     }
 
-    fn list(&self, name: &str) -> impl Iterator<Item = &Json> + use<'_> {
+    pub(super) fn list(&self, name: &str) -> impl Iterator<Item = &Json> + use<'_> {
         self.0[name].as_array().into_iter().flatten()
     }
 
@@ -146,11 +130,6 @@ pub(super) fn without(mut file: Json, known: &Objects) -> Json {
 /// Returns a file with only these lists of `file`.
 pub(crate) fn only_lists(file: &Json, lists: &[&str]) -> Json {
     lists.iter().map(|list| (*list, file[list].clone())).collect()
-}
-
-/// Returns a file with one object.
-pub(super) fn file_of(list: &str, object: &Json) -> Json {
-    json!({ list: [object] })
 }
 
 /// Removes the objects that Quorate already has from a file, so that an import overwrites nothing. A virtual host without queues
@@ -195,6 +174,11 @@ pub(crate) async fn import(
 
 pub(super) fn field<'a>(object: &'a Json, name: &str) -> &'a str {
     object[name].as_str().unwrap_or_default()
+}
+
+/// The name of a queue, or of the queue to which a binding leads.
+pub(super) fn queue_of<'a>(list: &str, object: &'a Json) -> Option<&'a str> {
+    if list == "queues" { Some(field(object, "name")) } else { bound_queue(object) }
 }
 
 fn bound_queue(binding: &Json) -> Option<&str> {

@@ -33,7 +33,8 @@ impl Delays {
         virtual_host: &str,
         queue: &SourceQueue,
     ) -> Result<bool, Failure> {
-        if !queue.has("dead-letter-exchange") || queue.messages == Some(0) {
+        // A queue that looks empty is checked too, because the statistics lag.
+        if !queue.has("dead-letter-exchange") {
             return Ok(false);
         }
 

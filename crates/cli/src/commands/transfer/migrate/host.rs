@@ -2,7 +2,6 @@
 
 use super::address::{AmqpAddress, encode};
 use super::api::Api;
-use super::definitions::{Definitions, import, only_new};
 use super::delays::Delays;
 use super::delivery_limits;
 use super::progress::{HostProgress, QueueProgress};
@@ -10,16 +9,10 @@ use super::snapshot::{HostSnapshot, SourceQueue};
 use super::treatment::{Circumstances, Treatment};
 use super::{NAME_PREFIX, fingerprint};
 use crate::output::failure::Failure;
-use quorate_client::{CallError, Client, Reason, v1};
+use quorate_client::{CallError, Client, Reason, Refusal, v1};
 use serde_json::json;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-use tokio::time::Instant;
-
-/// How long no application must be connected before the queues are drained. It covers the restart of an application, and the
-/// lag of RabbitMQ's statistics.
-const ABANDONED_AFTER: Duration = Duration::from_secs(10);
 
 /// Each link has a connection to RabbitMQ, and a virtual host has at most 1,000 links. Further queues take turns.
 const LINKS_MAX: usize = 500;
@@ -36,6 +29,8 @@ pub(super) struct Source {
     pub(super) amqp: AmqpAddress,
     /// The queues that `--force` names.
     pub(super) forced: BTreeSet<String>,
+    /// Whether the user has said with `--finish` that all applications have moved.
+    pub(super) is_finishing: bool,
 }
 
 pub(super) struct Host {
@@ -44,10 +39,6 @@ pub(super) struct Host {
     pub(super) client: Client,
     /// The definitions that this process has stored, by the name of the link. Storing one again would change nothing.
     stored: BTreeMap<String, String>,
-    /// The queues that were missing at the last import. The import is not repeated for a queue that it has skipped.
-    missing: Option<BTreeSet<String>>,
-    /// Since when no application has been connected.
-    unused_since: Option<Instant>,
     /// The queues that were drained in the last round.
     draining: BTreeSet<String>,
     delays: Delays,
@@ -67,8 +58,6 @@ impl Host {
             name: name.to_owned(),
             client: client.vhost(name),
             stored: BTreeMap::new(),
-            missing: None,
-            unused_since: None,
             draining: BTreeSet::new(),
             delays: Delays::default(),
         }
@@ -97,27 +86,26 @@ impl Host {
         source: &Source,
         snapshot: &HostSnapshot,
     ) -> Result<HostProgress, Failure> {
-        self.unused_since =
-            snapshot.applications.is_empty().then(|| self.unused_since.unwrap_or_else(Instant::now));
-        let is_abandoned = self.unused_since.is_some_and(|since| since.elapsed() >= ABANDONED_AFTER);
-
         let (links, local) = match self.links().await? {
             Some(links) => (links, self.client.queues().await?),
             None => Default::default(),
         };
-        let local: BTreeMap<&str, &v1::Queue> = local.iter().map(|queue| (queue.name(), queue)).collect();
+        if !source.is_finishing {
+            self.check_has_stored_links(&links)?;
+        }
 
+        let local: BTreeMap<&str, &v1::Queue> = local.iter().map(|queue| (queue.name(), queue)).collect();
         let mut steps = Vec::new();
         for queue in &snapshot.queues {
             let destination = local.get(queue.name.as_str()).copied();
             let is_forced = source.forced.contains(&queue.name);
-            let treatment = Treatment::of(queue, Circumstances { destination, is_forced, is_abandoned });
+            let circumstances = Circumstances { destination, is_forced, is_finishing: source.is_finishing };
+            let treatment = Treatment::of(queue, circumstances);
 
             steps.push(Step { queue, destination, treatment, link: links.get(&link_name(&queue.name)) });
         }
 
         self.spare_delay_queues(source, &mut steps).await?;
-        self.import_missing_queues(source, &steps).await?;
 
         let limited = steps.iter().filter(|step| step.treatment == Treatment::LiftLimit);
         let limited: Vec<_> = limited.map(|step| step.queue).collect();
@@ -129,7 +117,7 @@ impl Host {
         self.update_links(source, &steps, &links, links_max).await?;
 
         let queues = steps.iter().map(QueueProgress::new).collect();
-        Ok(HostProgress::new(&self.name, snapshot, queues, is_abandoned))
+        Ok(HostProgress::new(&self.name, snapshot, queues))
     }
 
     /// Deletes all links of the migration.
@@ -139,6 +127,15 @@ impl Host {
         }
 
         Ok(())
+    }
+
+    /// A run that was left open in another terminal must not create the links again after the migration has ended.
+    fn check_has_stored_links(&self, links: &BTreeMap<String, v1::Link>) -> Result<(), Failure> {
+        let Some(name) = self.stored.keys().find(|name| !links.contains_key(*name)) else { return Ok(()) };
+
+        let text =
+            format!("this run stops, because another command such as --finish has deleted the link {name:?}");
+        Err(Failure::Refused(Refusal::new(Reason::LinkNotFound, text)))
     }
 
     /// Before a queue without consumers is drained, checks that its messages do not wait for their own time to live.
@@ -159,30 +156,6 @@ impl Host {
         }
 
         self.draining = draining;
-        Ok(())
-    }
-
-    /// A queue is missing if it was declared while the command did not run, or if it was deleted in Quorate. Messages bring it back.
-    /// A queue that expires always returns with its bindings, because its consumers may not have moved yet.
-    async fn import_missing_queues(&mut self, source: &Source, steps: &[Step<'_>]) -> Result<(), Failure> {
-        let missing = steps.iter().filter(|step| {
-            step.treatment == Treatment::Import
-                && (step.queue.messages > Some(0) || step.queue.has("expires"))
-        });
-        let missing: BTreeSet<String> = missing.map(|step| step.queue.name.clone()).collect();
-
-        // While the command did not run, a client may have declared an expired queue again.
-        let expiring = steps
-            .iter()
-            .filter(|step| self.missing.is_none() && step.link.is_some() && step.queue.has("expires"));
-        let wanted = BTreeSet::from_iter(expiring.map(|step| &step.queue.name).chain(&missing).cloned());
-
-        if wanted.iter().any(|name| self.missing.as_ref().is_none_or(|missing| !missing.contains(name))) {
-            let file = Definitions::fetch(&source.api).await?.select_queues(&self.name, &wanted);
-            import(&self.client, &only_new(&self.client, file).await?, false).await?;
-        }
-        self.missing = Some(missing);
-
         Ok(())
     }
 
@@ -207,10 +180,10 @@ impl Host {
         let linked: BTreeMap<String, &Step<'_>> =
             linked.into_iter().map(|step| (link_name(&step.queue.name), step)).collect();
 
+        self.stored.retain(|name, _| linked.contains_key(name) && links.contains_key(name));
         for name in links.keys().filter(|name| !linked.contains_key(*name)) {
             self.delete_link(name).await?;
         }
-        self.stored.retain(|name, _| linked.contains_key(name) && links.contains_key(name));
 
         for (name, step) in linked.into_iter().filter(|(_, step)| step.treatment.wants_link()) {
             let options = LinkOptions {
@@ -219,7 +192,9 @@ impl Host {
             };
             let definition = link_definition(&source.amqp, &self.name, &step.queue.name, options);
 
-            if self.stored.get(&name) != Some(&definition) {
+            // A run without `--finish` may still be open, and may have replaced the definition.
+            let must_drain = step.treatment == Treatment::Drain && step.queue.messages > Some(0);
+            if must_drain || self.stored.get(&name) != Some(&definition) {
                 self.client.put_link(&v1::LinkKey::shovel(&name), &definition, None).await?;
                 self.stored.insert(name, definition);
             }

@@ -8,7 +8,7 @@ use quorate_client::v1;
 /// Turns a line of a dry run into the statement that the migration does not make this change.
 pub(super) fn of_definition(object: v1::ImportedObject) -> v1::ImportedObject {
     let detail = match object.action.as_str() {
-        "create" => "only RabbitMQ has it",
+        "create" => "only RabbitMQ has it: it was deleted in Quorate, or added after the import",
         "change" if object.kind == "user" => {
             "it differs: Quorate keeps its own user, which has the imported permissions"
         }

@@ -1,17 +1,17 @@
 //! The phases of a migration: the plan, the import, the move of the messages, and the end.
 
 use super::definitions::{
-    Definitions, Objects, Selection, field, file_of, import, objects_of, only_lists, only_new, without,
+    Definitions, Objects, Selection, field, import, objects_of, only_new, queue_of, without,
 };
 use super::delivery_limits;
 use super::host::{Host, LinkOptions, Source, link_definition, link_name};
 use super::leftovers;
 use super::plan::{Plan, exceptions};
 use super::progress::HostProgress;
+use super::record::ImportRecord;
 use super::snapshot::{Freshness, HostSnapshot, Snapshot};
-use crate::commands::transfer::definitions::{COLUMNS, check_complete};
+use crate::commands::transfer::definitions::check_complete;
 use crate::output::failure::{Exit, Failure};
-use crate::output::table_of;
 use crate::output::{Output, counted};
 use quorate_client::{Client, Reason, Refusal, v1};
 use quorate_types::VhostName;
@@ -32,17 +32,21 @@ pub(super) struct Migration {
     /// The virtual host that `--vhost` names. Without it, all are moved.
     only: Option<String>,
     hosts: Vec<Host>,
-    /// The objects that RabbitMQ had at the last look. If Quorate lacks one, a user may have deleted it there.
-    seen: Objects,
-    /// New objects that Quorate has not taken. RabbitMQ's export is not atomic, so a binding can appear before its exchange.
-    skipped: Objects,
+    record: ImportRecord,
+    /// The ID of the destination.
+    cluster_id: String,
+    /// The user as which the command is logged in to Quorate.
+    own_user: String,
     client: Client,
     output: Output,
 }
 
 /// The result of [`Migration::plan`].
 pub(super) struct Import {
+    /// The objects that are new.
     file: Json,
+    /// All selected objects of RabbitMQ.
+    everything: Objects,
     preview: v1::ImportDefinitionsResponse,
 }
 
@@ -59,7 +63,7 @@ enum Event<'a> {
 }
 
 impl Migration {
-    pub(super) fn new(
+    pub(super) async fn new(
         source: Source,
         definitions: &Definitions,
         only: Option<String>,
@@ -74,14 +78,16 @@ impl Migration {
             let name = only.map(|name| format!(" {name:?}")).unwrap_or_default();
             return Err(Failure::Usage(format!("RabbitMQ has no virtual host{name}")));
         }
-        Ok(Self { source, only, hosts, seen: Objects::new(), skipped: Objects::new(), client, output })
+
+        let cluster_id = client.status().await?.cluster_id;
+        let own_user = client.who_am_i().await?.user;
+        let record = ImportRecord::read(definitions, &cluster_id, only.as_deref());
+        Ok(Self { source, only, hosts, record, cluster_id, own_user, client, output })
     }
 
     /// Refuses the cluster's own URL, with which each link would return its messages to their queue forever.
-    pub(super) async fn check_is_other_cluster(&self, overview: &Json) -> Result<(), Failure> {
-        let Some(source) = overview["cluster_id"].as_str() else { return Ok(()) };
-
-        if source == self.client.status().await?.cluster_id {
+    pub(super) fn check_is_other_cluster(&self, overview: &Json) -> Result<(), Failure> {
+        if overview["cluster_id"] == self.cluster_id {
             let text =
                 "the URL belongs to the destination: name RabbitMQ in the URL, and Quorate with --nodes";
             return Err(Failure::Usage(text.to_owned()));
@@ -90,11 +96,12 @@ impl Migration {
     }
 
     /// Checks that the migration is possible, and prints its plan. Changes nothing.
-    pub(super) async fn plan(&mut self, definitions: &Definitions) -> Result<Import, Failure> {
+    pub(super) async fn plan(&self, definitions: &Definitions) -> Result<Import, Failure> {
         let mut plan = Plan::new(&self.source);
-        let mut new_hosts = BTreeSet::new();
-        let mut is_in_use = false;
         let snapshots = self.fetch(Freshness::Statistics).await?;
+        if self.source.is_finishing {
+            check_has_no_applications(&snapshots)?;
+        }
 
         let names: BTreeSet<_> =
             snapshots.iter().flat_map(|host| &host.queues).map(|queue| &queue.name).collect();
@@ -103,15 +110,7 @@ impl Migration {
         }
 
         for (host, snapshot) in self.hosts.iter().zip(&snapshots) {
-            // Links follow the import. Repeating it would undo what the user has changed in Quorate since then.
-            let links = host.links().await?;
-            if links.as_ref().is_none_or(|links| links.is_empty()) {
-                new_hosts.insert(host.name.as_str());
-            }
-            if links.is_some() && !host.client.queues().await?.is_empty() {
-                is_in_use = true;
-            }
-            self.check_link(links.map(|_| host)).await?;
+            self.check_link(host.links().await?.map(|_| host)).await?;
 
             plan.add_host(&self.source, &host.name, snapshot);
             let user = self.source.amqp.user();
@@ -123,40 +122,35 @@ impl Migration {
             }
         }
 
-        let own_user = self.client.who_am_i().await?.user;
-        let has_all_users = self.only.is_none() && new_hosts.len() == self.hosts.len();
-        let selection = Selection { virtual_hosts: new_hosts, has_all_users, own_user: &own_user };
+        let selection = self.selection(definitions);
         if definitions.leaves_out_own_user(&selection) {
+            let user = &self.own_user;
             plan.warnings
-                .push(format!("the user {own_user} runs this command, so it keeps its password in Quorate"));
+                .push(format!("the user {user} runs this command, so it keeps its password in Quorate"));
         }
 
-        let file = only_new(&self.client, definitions.select(&selection)).await?;
-        let mut preview = import(&self.client, &file, true).await?;
+        let everything = definitions.select(&selection);
+        let pending = self.without_imported(everything.clone(), &snapshots);
+        let file = only_new(&self.client, pending.clone()).await?;
 
-        let everything = self.select_all(definitions).await?;
+        let mut preview = import(&self.client, &file, true).await?;
+        // This also counts a new queue or exchange that Quorate already has with other arguments.
+        preview.missing_objects = import(&self.client, &pending, true).await?.missing_objects;
+
         let differences = import(&self.client, &everything, true).await?;
         let planned = BTreeSet::from_iter(preview.objects.iter().map(identity));
         let unplanned = differences.objects.into_iter().filter(|object| !planned.contains(&identity(object)));
         plan.import =
             preview.objects.iter().cloned().chain(unplanned.map(leftovers::of_definition)).collect();
 
-        // After an earlier migration, the user may have deleted these in Quorate. A detail makes the plan name each.
-        for object in plan.import.iter_mut().filter(|object| is_in_use && object.detail.is_empty()) {
-            object.detail = "Quorate does not have it".to_owned();
-        }
-        if !selection.virtual_hosts.is_empty() {
-            preview.missing_objects = differences.missing_objects;
-        }
-        self.seen = objects_of(&everything);
-
         self.output.result(plan.text(), &Event::Plan { plan: &plan })?;
-        Ok(Import { file, preview })
+        Ok(Import { file, everything: objects_of(&everything), preview })
     }
 
     pub(super) async fn import(&self, planned: &Import, allows_skipped: bool) -> Result<(), Failure> {
         let mut report = import(&self.client, &planned.file, false).await?;
         let imported = report.objects.clone();
+        self.record_import(planned).await?;
 
         // A dry run does not find every conflict.
         let foreseen: BTreeSet<_> = planned.preview.objects.iter().map(identity).collect();
@@ -168,11 +162,14 @@ impl Migration {
         check_complete(&report, allows_skipped)
     }
 
-    /// Runs until RabbitMQ has neither messages nor applications. It outlasts the failures of both brokers.
+    /// Only `--finish` ends this, when RabbitMQ has neither messages nor applications. It outlasts the failures of both brokers.
     pub(super) async fn move_messages(&mut self) -> Result<(), Failure> {
-        self.output.note(
-            "Now move the consumers to Quorate, and then the publishers. The links keep running if you interrupt this command.\n",
-        );
+        if !self.source.is_finishing {
+            self.output.note(
+                "Now move the consumers to Quorate, and then the publishers. When all have moved, interrupt this command, and run it \
+                 with --finish. The links keep running without it.\n",
+            );
+        }
 
         let mut shown = String::new();
         loop {
@@ -211,81 +208,57 @@ impl Migration {
         }
 
         self.restore_limits().await?;
+        self.record.delete(&self.source.api).await?;
         self.output.result(
             "Deleted the links, and restored the delivery limits.",
             &Event::Cancelled { cancelled: true },
         )
     }
 
-    async fn select_all(&self, definitions: &Definitions) -> Result<Json, Failure> {
+    fn selection<'a>(&'a self, definitions: &'a Definitions) -> Selection<'a> {
         let mut virtual_hosts = definitions.virtual_hosts();
         virtual_hosts.retain(|name| self.only.as_deref().is_none_or(|only| only == *name));
-        let own_user = &self.client.who_am_i().await?.user;
 
-        Ok(definitions.select(&Selection { virtual_hosts, has_all_users: self.only.is_none(), own_user }))
+        Selection { virtual_hosts, has_all_users: self.only.is_none(), own_user: &self.own_user }
     }
 
-    /// Imports the objects that were added or changed on RabbitMQ since the last call. Returns all of its objects.
-    async fn follow_definitions(&mut self) -> Result<Json, Failure> {
-        let definitions = Definitions::fetch(&self.source.api).await?;
-        let everything = self.select_all(&definitions).await?;
-
-        for name in definitions.virtual_hosts() {
-            if self.only.is_none() && self.hosts.iter().all(|host| host.name != name) {
-                self.hosts.push(Host::new(name, &self.client));
-            }
+    /// Removes the objects of earlier imports. A queue that expires remains with its bindings, because it can vanish from Quorate
+    /// before its consumers have moved.
+    fn without_imported(&self, file: Json, snapshots: &[HostSnapshot]) -> Json {
+        let mut expiring = BTreeSet::new();
+        for (host, snapshot) in self.hosts.iter().zip(snapshots) {
+            let queues = snapshot.queues.iter().filter(|queue| queue.has("expires"));
+            expiring.extend(queues.map(|queue| (host.name.as_str(), Some(queue.name.as_str()))));
         }
 
-        let current = objects_of(&everything);
-        let mut objects = leftovers::of_surplus(&self.seen, &current);
-
-        if current.keys().any(|identity| !self.seen.contains_key(identity)) {
-            self.seen.retain(|identity, _| !self.skipped.contains_key(identity));
-            let mut file = only_new(&self.client, without(everything.clone(), &self.seen)).await?;
-            // The end of the migration names the policies that would remove messages.
-            if import(&self.client, &file, true).await?.removed_messages > 0 {
-                file["policies"] = Json::Array(Vec::new());
-                file["parameters"] = Json::Array(Vec::new());
-            }
-
-            objects.extend(import(&self.client, &file, false).await?.objects);
-            self.skipped = objects_of(&only_new(&self.client, file).await?);
-        }
-
-        for (identity, (list, new)) in &current {
-            if let Some((_, old)) = self.seen.get(identity).filter(|(_, old)| old != new) {
-                objects.extend(self.import_change(&file_of(list, old), &file_of(list, new)).await?);
-            }
-        }
-
-        if !objects.is_empty() {
-            self.output.result(
-                format!("Changed on RabbitMQ:\n{}\n", table_of(COLUMNS, &objects)),
-                &Event::Imported { imported: &objects },
-            )?;
-        }
-        self.seen = current;
-        Ok(everything)
+        let mut imported = objects_of(&file);
+        imported.retain(|identity, (list, object)| {
+            self.record.contains(identity)
+                && !expiring.contains(&(field(object, "vhost"), queue_of(list, object)))
+        });
+        without(file, &imported)
     }
 
-    /// Follows a change only if Quorate still has the old version, and loses no message.
-    async fn import_change(&self, old: &Json, new: &Json) -> Result<Vec<v1::ImportedObject>, Failure> {
-        let is_untouched = import(&self.client, old, true).await?.objects.is_empty();
-        let preview = import(&self.client, new, true).await?;
+    /// Leaves out the skipped objects, so that the next run tries them again. RabbitMQ's export is not atomic, so a binding can appear
+    /// before its queue.
+    async fn record_import(&self, planned: &Import) -> Result<(), Failure> {
+        let skipped = objects_of(&only_new(&self.client, planned.file.clone()).await?);
+        let imported: Vec<_> =
+            planned.everything.keys().filter(|identity| !skipped.contains_key(*identity)).collect();
 
-        // An imported link has all permissions, so only the version that an administrator has resumed may run.
-        let component = field(&new["parameters"][0], "component");
-        let is_link = component == "shovel" || component.starts_with("federation");
-
-        if is_untouched && !is_link && preview.removed_messages == 0 {
-            return Ok(import(&self.client, new, false).await?.objects);
+        match self.record.store(&self.source.api, &imported).await {
+            Err(Failure::SourceRefused(why)) => {
+                self.output.note(format!(
+                    "warning: the next run will bring back what you delete in Quorate, because {why}"
+                ));
+                Ok(())
+            }
+            result => result,
         }
-        Ok(preview.objects.into_iter().map(leftovers::of_definition).collect())
     }
 
     /// Returns whether the migration has ended.
     async fn advance(&mut self, shown: &mut String) -> Result<bool, Failure> {
-        self.follow_definitions().await?;
         let snapshots = self.fetch(Freshness::Statistics).await?;
 
         let mut progress = Vec::new();
@@ -293,43 +266,45 @@ impl Migration {
             progress.push(host.advance(&self.source, snapshot).await?);
         }
 
-        let remaining: Vec<String> =
-            progress.iter().filter(|host| !host.is_done).map(|host| host.text()).collect();
-        if remaining.is_empty() {
+        if self.source.is_finishing && progress.iter().all(|host| host.is_idle) {
             let text = "Checking that RabbitMQ stays empty.".to_owned();
             self.show(shown, text, &Event::Progress { progress: &progress, only_in_quorate: &[] })?;
             return self.finish().await;
         }
 
-        let bindings = self.bindings_only_in_quorate(&snapshots).await?;
-        let text = remaining.join("\n") + &exceptions(&bindings).unwrap_or_default();
+        let mut bindings = self.only_in_quorate(&self.fetch_definitions().await?).await?;
+        bindings.retain(|object| object.kind == "binding");
+        for binding in &mut bindings {
+            binding.detail = "it misses the messages that are published on RabbitMQ: add it there".to_owned();
+        }
+
+        let hosts: Vec<String> = progress.iter().map(HostProgress::text).collect();
+        let text = hosts.join("\n") + &exceptions(&bindings).unwrap_or_default();
         self.show(shown, text, &Event::Progress { progress: &progress, only_in_quorate: &bindings })?;
         Ok(false)
     }
 
-    /// The bindings that miss the messages of the publishers on RabbitMQ.
-    async fn bindings_only_in_quorate(
-        &self,
-        snapshots: &[HostSnapshot],
-    ) -> Result<Vec<v1::ImportedObject>, Failure> {
-        let in_use =
-            self.hosts.iter().zip(snapshots).filter(|(_, snapshot)| !snapshot.applications.is_empty());
-        let virtual_hosts = in_use.map(|(host, _)| host.name.as_str()).collect();
-        let own = Definitions::export(&self.client).await?.select(&Selection {
-            virtual_hosts,
-            has_all_users: false,
-            own_user: "",
-        });
+    /// Returns the selected objects that RabbitMQ has now.
+    async fn fetch_definitions(&self) -> Result<Json, Failure> {
+        let definitions = Definitions::fetch(&self.source.api).await?;
 
-        let mut bindings = leftovers::of_surplus(&objects_of(&only_lists(&own, &["bindings"])), &self.seen);
-        for binding in &mut bindings {
-            binding.detail = "it misses the messages that are published on RabbitMQ: add it there".to_owned();
-        }
-        Ok(bindings)
+        Ok(definitions.select(&self.selection(&definitions)))
+    }
+
+    /// The users, and the objects of the migrated virtual hosts, that RabbitMQ's definitions lack.
+    async fn only_in_quorate(&self, rabbitmq: &Json) -> Result<Vec<v1::ImportedObject>, Failure> {
+        let own = Definitions::export(&self.client).await?;
+        let own = own.select(&self.selection(&own));
+
+        let mut surplus = leftovers::of_surplus(&objects_of(&own), &objects_of(rabbitmq));
+        surplus.retain(|object| {
+            object.kind == "user" || self.hosts.iter().any(|host| host.name == object.virtual_host)
+        });
+        Ok(surplus)
     }
 
     /// Ends the migration, unless the live figures contradict the statistics. The next round then creates the links again.
-    async fn finish(&mut self) -> Result<bool, Failure> {
+    async fn finish(&self) -> Result<bool, Failure> {
         if !self.fetch(Freshness::Live).await?.iter().all(HostSnapshot::is_empty) {
             return Ok(false);
         }
@@ -345,11 +320,8 @@ impl Migration {
                 return Ok(false);
             }
         }
-        let everything = self.follow_definitions().await?;
-        if self.hosts.len() > snapshots.len() {
-            return Ok(false);
-        }
 
+        let everything = self.fetch_definitions().await?;
         let differences = import(&self.client, &everything, true).await?.objects;
         let mut left = Vec::from_iter(differences.into_iter().map(leftovers::of_definition));
         for (host, snapshot) in self.hosts.iter().zip(&snapshots) {
@@ -359,15 +331,11 @@ impl Migration {
                 &host.all_links().await?.unwrap_or_default(),
             ));
         }
-        let own = self.select_all(&Definitions::export(&self.client).await?).await?;
-        let mut surplus = leftovers::of_surplus(&objects_of(&own), &self.seen);
-        surplus.retain(|object| {
-            object.kind == "user" || self.hosts.iter().any(|host| host.name == object.virtual_host)
-        });
+        let surplus = self.only_in_quorate(&everything).await?;
 
         self.restore_limits().await?;
 
-        let mut text = "Done: no client is connected to RabbitMQ. The links are deleted, and the delivery limits are restored.".to_owned();
+        let mut text = "Done. The links are deleted, and the delivery limits are restored.".to_owned();
         text += &exceptions(&left).map_or(" Everything has moved.".to_owned(), |table| {
             format!("\n\nEverything has moved, except:\n{table}")
         });
@@ -436,6 +404,19 @@ impl Import {
 
         check_complete(&self.preview, allows_skipped)
     }
+}
+
+/// A drain would take the messages of a consumer that has not moved.
+fn check_has_no_applications(snapshots: &[HostSnapshot]) -> Result<(), Failure> {
+    let Some(client) = snapshots.iter().flat_map(|host| host.applications.keys()).next() else {
+        return Ok(());
+    };
+
+    Err(Failure::SourceRefused(format!(
+        "cannot finish, because the user {:?} is connected to RabbitMQ from {:?}: move or stop all clients, which a run without \
+         --finish lists",
+        client.user, client.host
+    )))
 }
 
 fn identity(object: &v1::ImportedObject) -> [String; 4] {

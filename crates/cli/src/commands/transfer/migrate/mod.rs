@@ -1,7 +1,10 @@
 //! `quorate migrate`: moves the definitions and the messages of a running RabbitMQ to Quorate.
 //!
 //! Links on the cluster move the messages. The command only compares both brokers in rounds, and takes the next step for each
-//! queue (`treatment`). It keeps no state of its own, so it can be interrupted at any point, and run again.
+//! queue (`treatment`). Each step can be repeated, so the command can be interrupted at any point, and run again.
+//!
+//! A look at RabbitMQ cannot show that its applications have left, because some connect only for a moment. So only `--finish`
+//! drains the queues and ends the migration.
 
 mod address;
 mod api;
@@ -13,6 +16,7 @@ mod leftovers;
 mod migration;
 mod plan;
 mod progress;
+mod record;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -34,17 +38,18 @@ use serde_json::Value as Json;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
-/// Begins the names of the links in Quorate, and of the policies that lift the delivery limits in RabbitMQ.
+/// Begins the names of the links in Quorate, and of the migration's policies and global parameters in RabbitMQ.
 const NAME_PREFIX: &str = "quorate-migrate-";
 
 const EXAMPLES: &str = "\
-Shows a plan, imports the definitions, and creates a link for each queue. Then move the consumers to Quorate, and after
-them the publishers. The command ends when RabbitMQ has no messages and no clients. You can interrupt it and run it
-again. Without --vhost, it moves all virtual hosts. The nodes must have RabbitMQ's AMQP port in --links-allow.
+Shows a plan, imports the definitions, creates a link for each queue, and shows the progress until you interrupt it.
+Run it again to import what is new. Move the consumers to Quorate, and after them the publishers. Then run it with
+--finish. Without --vhost, it moves all virtual hosts. The nodes must have RabbitMQ's AMQP port in --links-allow.
 
 Examples:
   quorate migrate https://admin@rabbitmq.internal:15671 --vhost shop --dry-run
   quorate migrate https://admin@rabbitmq.internal:15671 --vhost shop
+  quorate migrate https://admin@rabbitmq.internal:15671 --vhost shop --finish
   quorate migrate https://admin@rabbitmq.internal:15671 --vhost shop --cancel";
 
 #[derive(Args, Debug)]
@@ -73,6 +78,9 @@ pub(crate) struct MigrateArgs {
     /// Consent to the plan without being asked.
     #[arg(long, conflicts_with = "dry_run")]
     yes: bool,
+    /// Drain the queues and end the migration, once all applications have moved.
+    #[arg(long, conflicts_with = "cancel")]
+    finish: bool,
     /// Delete the links of a migration, and restore RabbitMQ's delivery limits.
     #[arg(long, conflicts_with = "dry_run")]
     cancel: bool,
@@ -88,12 +96,13 @@ pub(crate) async fn run(args: MigrateArgs, vhost: Option<&str>, output: Output) 
     let client = args.client.connect().await?;
 
     let definitions = Definitions::fetch(&source.api).await?;
-    let mut migration = Migration::new(source, &definitions, vhost.map(str::to_owned), client, output)?;
+    let mut migration =
+        Migration::new(source, &definitions, vhost.map(str::to_owned), client, output).await?;
     if args.cancel {
         return migration.cancel().await;
     }
 
-    migration.check_is_other_cluster(&overview).await?;
+    migration.check_is_other_cluster(&overview)?;
     let import = migration.plan(&definitions).await?;
     drop(definitions);
     import.check(args.allow_skipped)?;
@@ -138,7 +147,8 @@ async fn connect(args: &MigrateArgs) -> Result<(Source, Json), Failure> {
         Some(url) => AmqpAddress::parse(url, &login)?,
         None => AmqpAddress::discover(&address, &overview, &login)?,
     };
-    Ok((Source { api, amqp, forced: args.force.iter().cloned().collect() }, overview))
+    let forced = args.force.iter().cloned().collect();
+    Ok((Source { api, amqp, forced, is_finishing: args.finish }, overview))
 }
 
 fn ask_for_consent() -> Result<(), Failure> {

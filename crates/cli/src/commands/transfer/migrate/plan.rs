@@ -17,6 +17,8 @@ pub(super) struct Plan {
     pub(super) warnings: Vec<String>,
     /// The address of RabbitMQ's AMQP port, without the login.
     source: String,
+    /// Whether the run drains the queues and ends the migration.
+    finishes: bool,
     /// Number of queues that get a link.
     queues: u64,
     messages: u64,
@@ -43,7 +45,7 @@ const LEFT_COLUMNS: &[Column<LeftQueue>] = &[
 
 impl Plan {
     pub(super) fn new(source: &Source) -> Self {
-        Self { source: source.amqp.public(), ..Self::default() }
+        Self { source: source.amqp.public(), finishes: source.is_finishing, ..Self::default() }
     }
 
     pub(super) fn add_host(&mut self, source: &Source, vhost: &str, snapshot: &HostSnapshot) {
@@ -82,10 +84,15 @@ impl Plan {
     }
 
     pub(super) fn text(&self) -> String {
+        let pace = if self.finishes {
+            "at once, and end the migration"
+        } else {
+            "when consumers in Quorate need them"
+        };
         let mut sections = vec![format!(
             "1. Import the definitions: {}.\n\
              2. Lift the delivery limits of {} on RabbitMQ, and of later ones, until the migration ends.\n\
-             3. Move the messages of {} from {}. RabbitMQ has {} in them.",
+             3. Move the messages of {} from {} {pace}. RabbitMQ has {} in them.",
             summarize(&self.import),
             counted(self.lifted_limits, "quorum queue"),
             counted(self.queues, "queue"),

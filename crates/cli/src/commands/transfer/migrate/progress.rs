@@ -20,8 +20,8 @@ pub(super) struct HostProgress {
     /// The queues that have messages or a blocked link. The blocked ones come first, and then the longest.
     queues: Vec<QueueProgress>,
     clients: Vec<ClientProgress>,
-    /// Whether all applications have left, and all messages are moved.
-    pub(super) is_done: bool,
+    /// Whether no application is connected at the moment, and all messages are moved.
+    pub(super) is_idle: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -65,12 +65,7 @@ const CLIENT_COLUMNS: &[Column<ClientProgress>] = &[
 ];
 
 impl HostProgress {
-    pub(super) fn new(
-        vhost: &str,
-        snapshot: &HostSnapshot,
-        mut queues: Vec<QueueProgress>,
-        is_abandoned: bool,
-    ) -> Self {
+    pub(super) fn new(vhost: &str, snapshot: &HostSnapshot, mut queues: Vec<QueueProgress>) -> Self {
         queues.retain(|queue| {
             !queue.stays_behind && (queue.is_blocked || queue.lacks_consumer || queue.messages != Some(0))
         });
@@ -88,7 +83,7 @@ impl HostProgress {
                 .filter_map(|queue| queue.messages)
                 .fold(snapshot.delayed, u64::saturating_add),
             delayed_in_exchanges: snapshot.delayed,
-            is_done: is_abandoned
+            is_idle: snapshot.applications.is_empty()
                 && snapshot.is_empty()
                 && !queues.iter().any(|queue| queue.has_other_policy),
             queues,
@@ -129,7 +124,9 @@ impl QueueProgress {
             (Treatment::AwaitPolicy, _) => {
                 "another policy applies in Quorate: correct the priorities, or use --force"
             }
-            (Treatment::Import, _) => "missing in Quorate: create it, or empty it on RabbitMQ",
+            (Treatment::AwaitDestination, _) => {
+                "missing in Quorate: run the command again, create it, or empty it on RabbitMQ"
+            }
             (_, Some(LinkState::Blocked)) => &format!("blocked: {error}"),
             (_, Some(LinkState::Paused)) => "its link is paused: use `quorate link resume`",
             (Treatment::AwaitStatistics, _) => "waiting for RabbitMQ's statistics",

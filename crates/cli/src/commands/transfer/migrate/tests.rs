@@ -5,8 +5,10 @@ use super::api::Api;
 use super::definitions::{Definitions, Selection};
 use super::delivery_limits::{Layer, missing_overrides, needs_lifting};
 use super::host::{Step, choose_linked, link_name};
+use super::record::ImportRecord;
 use super::snapshot::{Snapshot, SourceQueue};
 use super::treatment::{Circumstances, Obstacle, Treatment};
+use super::{NAME_PREFIX, fingerprint};
 use crate::output::failure::Failure;
 use quorate_client::v1;
 use serde_json::{Value as Json, json};
@@ -24,9 +26,9 @@ fn queue(fields: Json) -> SourceQueue {
     SourceQueue::new(all)
 }
 
-fn treatment(fields: Json, is_forced: bool, is_abandoned: bool) -> Treatment {
+fn treatment(fields: Json, is_forced: bool, is_finishing: bool) -> Treatment {
     let destination = v1::Queue { policies: vec!["all".into()], ..Default::default() };
-    Treatment::of(&queue(fields), Circumstances { destination: Some(&destination), is_forced, is_abandoned })
+    Treatment::of(&queue(fields), Circumstances { destination: Some(&destination), is_forced, is_finishing })
 }
 
 #[test]
@@ -70,7 +72,7 @@ fn invalid_url_is_refused_without_its_password() {
 }
 
 #[test]
-fn queue_is_drained_only_after_the_applications_have_left() {
+fn queue_is_drained_only_by_finish() {
     assert_eq!(treatment(json!({}), false, false), Treatment::OnDemand);
     assert_eq!(treatment(json!({}), false, true), Treatment::Drain);
     assert_eq!(treatment(json!({ "messages": null }), false, true), Treatment::AwaitStatistics);
@@ -258,6 +260,19 @@ fn import_has_only_the_lasting_objects_of_the_selected_virtual_hosts() {
     assert_eq!(json!(names), json!([["a"], ["app"], ["own"], [], ["q"]]));
     assert_eq!(fields("permissions", "user"), json!(["app"]));
     assert_eq!(fields("bindings", "destination_type"), json!(["exchange"]));
+}
+
+#[test]
+fn record_of_a_rehearsal_hides_no_object_from_another_cluster() {
+    let name = format!("{NAME_PREFIX}{}-{}", fingerprint("rehearsal"), fingerprint("shop"));
+    let definitions =
+        Definitions(json!({ "global_parameters": [{ "name": name, "value": fingerprint("orders") }] }));
+
+    for only in [Some("shop"), None] {
+        assert!(ImportRecord::read(&definitions, "rehearsal", only).contains("orders"));
+        assert!(!ImportRecord::read(&definitions, "rehearsal", only).contains("invoices"));
+        assert!(!ImportRecord::read(&definitions, "production", only).contains("orders"));
+    }
 }
 
 /// Requests a list from a server that writes `head`, and then `filler` again and again. Without one, it stays silent.

@@ -22,7 +22,7 @@ pub(super) enum Obstacle {
 pub(super) enum Treatment {
     Leave(Obstacle),
     /// Quorate has no such queue.
-    Import,
+    AwaitDestination,
     /// Its policies are unknown until RabbitMQ has statistics of it.
     AwaitStatistics,
     /// Another policy applies in Quorate.
@@ -30,7 +30,7 @@ pub(super) enum Treatment {
     LiftLimit,
     /// Move messages while the consumers at Quorate need more.
     OnDemand,
-    /// As [`Self::OnDemand`], also after the applications have left. A move would start the delay of each message again.
+    /// As [`Self::OnDemand`], also with `--finish`. A move would start the delay of each message again.
     AwaitExpiry,
     /// Move all messages.
     Drain,
@@ -43,8 +43,8 @@ pub(super) struct Circumstances<'a> {
     pub(super) destination: Option<&'a v1::Queue>,
     /// Whether `--force` names the queue.
     pub(super) is_forced: bool,
-    /// Whether all applications have left the virtual host.
-    pub(super) is_abandoned: bool,
+    /// Whether the command runs with `--finish`.
+    pub(super) is_finishing: bool,
 }
 
 impl Obstacle {
@@ -79,12 +79,12 @@ impl Obstacle {
 
 impl Treatment {
     pub(super) fn of(queue: &SourceQueue, circumstances: Circumstances<'_>) -> Self {
-        let Circumstances { destination, is_forced, is_abandoned } = circumstances;
+        let Circumstances { destination, is_forced, is_finishing } = circumstances;
 
         if let Some(obstacle) = Obstacle::of(queue, is_forced) {
             return Self::Leave(obstacle);
         }
-        let Some(destination) = destination else { return Self::Import };
+        let Some(destination) = destination else { return Self::AwaitDestination };
 
         // Of two policies with one priority, RabbitMQ applies any. The other could drop the messages.
         let policy = queue.policy("policy").filter(|name| !delivery_limits::is_override(name));
@@ -100,7 +100,7 @@ impl Treatment {
             Self::LiftLimit
         } else if is_delay_queue(queue) && !is_forced {
             Self::AwaitExpiry
-        } else if is_abandoned {
+        } else if is_finishing {
             Self::Drain
         } else {
             Self::OnDemand
