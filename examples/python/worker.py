@@ -128,7 +128,7 @@ class Worker:
             for delivery in response.deliveries.deliveries:
                 for position, job in enumerate(delivery.run.messages, delivery.first_position):
                     lease = {"first": position, "last": position, "attempt": delivery.attempt}
-                    with self.extending(lease, response.deliveries.lease_timeout_ms):
+                    with self.extending(lease, response.deliveries.consumer_timeout_ms):
                         self.handle(publisher, job, lease)
 
     def handle(self, publisher, job, lease):
@@ -157,7 +157,7 @@ class Worker:
 
     @contextlib.contextmanager
     def extending(self, lease, timeout_ms):
-        """Extends a lease in the background, so that a job may take longer than the lease timeout."""
+        """Extends a lease in the background, so that a job may take longer than the consumer timeout."""
         extension = consumer_pb2.Settlement(**lease, verdict=consumer_pb2.VERDICT_EXTEND)
         # A timeout of 0 means that leases do not expire.
         interval_s = timeout_ms / 1000 / 3 if timeout_ms else None

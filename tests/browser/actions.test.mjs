@@ -194,11 +194,11 @@ test("form saves only the edited settings", async (t) => {
   await tab.fill({ "delivery-limit": "many" });
   await tab.press("Change settings", { status: 422 });
   await tab.notice(/Delivery-limit/);
-  await shop.run("queue configure refunds --lease-timeout 2m");
+  await shop.run("queue configure refunds --consumer-timeout 2m");
   await tab.fill({ "delivery-limit": "7" });
   await tab.press("Change settings");
   const { settings } = await shop.queue("refunds");
-  assert.deepEqual([settings["delivery-limit"], settings["lease-timeout"]], [7, 120_000]);
+  assert.deepEqual([settings["delivery-limit"], settings["consumer-timeout"]], [7, 120_000]);
 });
 
 test("setting that would delete messages asks first", async (t) => {

@@ -240,7 +240,7 @@ async fn queue_is_configured_while_a_consumer_is_attached(cluster: &Cluster) -> 
     configure("--delivery-limit 0 --topic jobs --filter urgent").await?;
     let (_, described) = run_json(cluster, &["queue", "describe", "jobs"]).await?;
     assert_eq!(described[0]["settings"]["backoff"], "exponential:100ms:1m");
-    configure("--backoff none --lease-timeout 1m --dead-letter-exchange none --keep-rejected").await?;
+    configure("--backoff none --consumer-timeout 1m --dead-letter-exchange none --keep-rejected").await?;
     configure("--dead-letter-age 1d --dead-letter-messages-max 5 --dead-letter-bytes-max 1MB").await?;
     configure("--max-length 9 --max-length-bytes 1MB --overflow drop-head").await?;
     let publisher = client.publisher(PublisherOptions::default());

@@ -11,9 +11,9 @@ const MESSAGE_BYTES: usize = 1_000_000;
 /// The most messages that may be sent ahead of the worker: the prefetch limit of 4, the HTTP/2 window and the node's
 /// queue, plus a margin.
 const AHEAD_MAX: u64 = 30;
-/// Processing time per message. The total exceeds the lease timeout, so the leases of unsent messages must be extended.
+/// Processing time per message. The total exceeds the consumer timeout, so the leases of unsent messages must be extended.
 const WORK: Duration = Duration::from_millis(100);
-const LEASE_TIMEOUT_MS: u64 = 5_000;
+const CONSUMER_TIMEOUT_MS: u64 = 5_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo xtask check e2e`"]
@@ -21,7 +21,7 @@ async fn slow_worker_prefetches_few_large_messages_and_uses_up_no_attempts() -> 
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?;
     client.create_topic("videos", Default::default()).await?;
-    let config = Settings::new().lease_timeout(Duration::from_millis(LEASE_TIMEOUT_MS));
+    let config = Settings::new().consumer_timeout(Duration::from_millis(CONSUMER_TIMEOUT_MS));
     client.create_queue("videos", config, &[("videos", "#")]).await?;
     let publisher = client.publisher(PublisherOptions::default());
     for _ in 0..MESSAGES {

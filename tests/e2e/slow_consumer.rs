@@ -28,7 +28,7 @@ async fn rule_2_message_acked_elsewhere_is_not_sent_to_slow_consumer() -> Result
     // Retain acked messages. Otherwise the node could not send them by mistake, and the test could not fail.
     let retained = Settings::new().retention_age(Duration::from_secs(3_600));
     client.create_topic("orders", retained).await?;
-    let config = Settings::new().lease_timeout(Duration::from_secs(1));
+    let config = Settings::new().consumer_timeout(Duration::from_secs(1));
     client.create_queue("orders", config, &[("orders", "#")]).await?;
 
     // The slow consumer attaches first and leases all messages, but reads only the `Attached` response.

@@ -117,6 +117,13 @@ impl OpenConnection {
         }
     }
 
+    /// Lets the protocol check its unacked messages against the timeouts in the local replica.
+    pub(crate) fn check_ack_timeouts(&self, protocol: &mut Connection) {
+        protocol.check_ack_timeouts(|queue| {
+            self.vhost().read(|vhost| vhost.config_of_queue(queue.as_str())?.consumer_timeout).ok().flatten()
+        });
+    }
+
     /// Whether the next request, which may be a call, can start now.
     pub(crate) fn may_start_call(&self) -> bool {
         self.consumers.may_start_get()

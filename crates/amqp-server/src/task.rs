@@ -143,6 +143,7 @@ impl ConnectionTask {
         let mut has_progressed = self.poll_events(context);
         if let Some(open) = &mut self.open {
             has_progressed |= open.poll_answers(&mut self.protocol, context);
+            open.check_ack_timeouts(&mut self.protocol);
             open.check_new_bindings(&mut self.protocol);
             open.check_pressure(&mut self.protocol);
         }

@@ -159,7 +159,7 @@ pub struct ConsumeRequest {
     pub no_ack: bool,
     /// Whether the client has limited the consumer's unacked messages.
     pub has_prefetch: bool,
-    /// Replaces the queue's limit on the time until an ack.
+    /// Replaces the queue's limit on the time until an ack. Zero means no limit.
     pub ack_timeout: Option<Duration>,
     /// Where the consumer starts, if the queue is a stream.
     pub stream_start: StreamStart,
@@ -259,10 +259,12 @@ pub struct AttachedConsumer {
     pub id: ConsumerId,
     /// Names the consumer in commits.
     pub token: ConsumerToken,
-    /// Whether the queue can take unacked messages back: after a lease timeout, or to keep the order of a key.
+    /// Whether the queue can take unacked messages back, for example to keep the order of a key.
     pub may_lose_leases: bool,
     /// The consumer's channel is closed if a message stays unacked for this long.
     pub ack_timeout: Option<Duration>,
+    /// Whether `ack_timeout` is independent of the queue's `consumer-timeout`.
+    pub has_own_timeout: bool,
     /// The internal queue through which the consumer reads a stream. `None` unless it consumes from a stream.
     pub stream_reader: Option<QueueName>,
     /// Whether redelivered messages get a [count](Deliveries::delivery_count).

@@ -242,21 +242,15 @@ settings! {
         compare: Compare::Always,
         is_fixed: true,
     }
-    LEASE_TIMEOUT, lease_timeout(Duration) {
-        key: "lease-timeout",
-        summary: "Redeliver a message that is not settled in time",
-        reach: Object,
-        kind: Time(0, TIME_MS_MAX),
-        details: "A later ack does not count. An AMQP consumer cannot extend its lease.",
-        none: Some(0),
-        default_of: &[(Standard, "30m")],
-    }
     CONSUMER_TIMEOUT, consumer_timeout(Duration) {
         key: "consumer-timeout",
-        summary: "Close an AMQP channel that leaves a message unacked this long",
+        summary: "Redeliver a message that stays unacked for this long",
         reach: Object,
-        kind: Time(1, TIME_MS_MAX),
-        default: "30m",
+        kind: Time(0, TIME_MS_MAX),
+        details: "It closes an AMQP channel, and ends a lease of gRPC, HTTP or a webhook. A change also \
+            applies to the messages that consumers hold.",
+        none: Some(0),
+        default_of: &[(Standard, "30m"), (Quorum, "30m")],
         policy: Some(Combine::Own),
         compare: Compare::Never,
     }
@@ -286,7 +280,7 @@ settings! {
     }
     BACKOFF, backoff(Backoff) {
         key: "backoff",
-        summary: "Delay after a nack or a lease timeout",
+        summary: "Delay after a nack or an expired lease",
         reach: Object,
         kind: ValueKind::Backoff,
         details: "One of none, fixed:DELAY, linear:STEP:MAX and exponential:FIRST:MAX. The delayed-retry \

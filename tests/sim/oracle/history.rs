@@ -91,7 +91,7 @@ pub(crate) struct Queue {
     /// The queue must receive all matching messages sent after this time.
     pub(crate) bound_at: Option<Duration>,
     /// Time after which an unsettled lease expires.
-    pub(crate) lease_timeout: Duration,
+    pub(crate) consumer_timeout: Duration,
     /// Number of consumers that have attached or tried to. Automatic reconnects do not count.
     pub(crate) consumers: u64,
     /// A client has requested deletion of the queue.

@@ -16,7 +16,7 @@ const LONG_LEASE: Duration = Duration::from_secs(60);
 /// Checks that a queue's only consumer receives first deliveries in position order.
 pub(super) fn check_sole_consumer(history: &History, arrival: &ObservedDelivery) -> Result<(), Violation> {
     let Some(queue) = history.queues.get(&arrival.queue) else { return Ok(()) };
-    let alone = queue.in_order && queue.consumers == 1 && queue.lease_timeout >= LONG_LEASE;
+    let alone = queue.in_order && queue.consumers == 1 && queue.consumer_timeout >= LONG_LEASE;
     let first = !queue.delivered.contains_key(&arrival.position);
     match queue.delivered.last_key_value() {
         Some((newest, _)) if alone && first && *newest > arrival.position => {
@@ -37,7 +37,7 @@ pub(super) fn check_key_order(history: &mut History, arrival: &ObservedDelivery)
     let Some(queue) = history.queues.get_mut(&arrival.queue) else { return Ok(()) };
     // A message that was evicted, or dead-lettered when its lease expired, can still be in flight while another
     // consumer receives a later message of the key.
-    let can_finish_in_flight = queue.evicts || (queue.limits_attempts && queue.lease_timeout < LONG_LEASE);
+    let can_finish_in_flight = queue.evicts || (queue.limits_attempts && queue.consumer_timeout < LONG_LEASE);
     if !queue.key_ordered || can_finish_in_flight || queue.delivered.contains_key(&arrival.position) {
         return Ok(());
     }

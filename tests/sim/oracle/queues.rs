@@ -77,7 +77,7 @@ impl ChannelHistory {
         }
     }
 
-    /// Queues have no lease timeout, so only a nack can bring a message back to an open channel. A failover must not.
+    /// An AMQP lease does not expire, so only a nack can bring a message back to an open channel. A failover must not.
     fn check_delivery(&mut self, uid: MessageUid, tag: u64) -> Result<(), Violation> {
         self.last_tag += 1;
         if tag != self.last_tag {

@@ -698,9 +698,10 @@ fn reply_is_routed_through_any_node_and_refused_after_the_requester_left() {
 }
 
 /// Creates a topic and a queue that allows only one attempt per message.
-async fn create_single_attempt_queue(client: Client, lease_timeout_ms: u64) -> Result<(), CallError> {
+async fn create_single_attempt_queue(client: Client, consumer_timeout_ms: u64) -> Result<(), CallError> {
     client.create_topic("t", Settings::new()).await?;
-    let config = Settings::new().delivery_limit(0).lease_timeout(Duration::from_millis(lease_timeout_ms));
+    let config =
+        Settings::new().delivery_limit(0).consumer_timeout(Duration::from_millis(consumer_timeout_ms));
     client.create_queue("s", config, &[("t", "#")]).await
 }
 

@@ -17,7 +17,7 @@ const MESSAGE_ID_WINDOW_MS: u64 = 365 * 24 * 3_600_000;
 const FILTERS: [&str; 4] = ["#", "a.#", "*.a", "b.*.d"];
 /// The dead-letter topic. It also retains every message, because the oracle inspects it at the end of the run.
 const DEAD_LETTER_TOPIC: &str = "d0";
-/// The cluster's default lease timeout.
+/// The cluster's default consumer timeout.
 pub(super) const DEFAULT_LEASE: Duration = Duration::from_secs(30 * 60);
 const KINDS: [QueueKind; 6] = [
     QueueKind::Shared,
@@ -81,7 +81,7 @@ async fn create_dead_letter_topic(shared: &Shared, client: &Client) {
     oracle.history.dead_letter_topic = Some(topic);
     let number = oracle.history.add_queue(name, vec![(topic, "#".to_owned())]);
     if let Some(queue) = oracle.history.queues.get_mut(&number) {
-        (queue.bound_at, queue.lease_timeout) = (Some(now()), DEFAULT_LEASE);
+        (queue.bound_at, queue.consumer_timeout) = (Some(now()), DEFAULT_LEASE);
     }
     shared.queues.borrow_mut().push((number, name.to_owned()));
 }
@@ -111,11 +111,11 @@ async fn subscribe(shared: &Shared, client: &Client, rng: &mut Rng) {
         .filter(|(at, _)| *at == first || all_topics)
         .map(|(_, topic)| topic)
         .collect();
-    let lease_timeout_ms = settings_rng.pick(&[1_000, 2_500, 60_000, 60_000]).unwrap_or(2_500);
+    let consumer_timeout_ms = settings_rng.pick(&[1_000, 2_500, 60_000, 60_000]).unwrap_or(2_500);
     let kind = settings_rng.pick(&KINDS).filter(|_| shared.workload.queue_kinds).unwrap_or_default();
     let has_priorities =
         shared.workload.delays_and_priorities && kind != QueueKind::KeyOrdered && settings_rng.percent(40);
-    let settings = choose_redelivery(shared.workload.dead_letters, lease_timeout_ms, &mut settings_rng)
+    let settings = choose_redelivery(shared.workload.dead_letters, consumer_timeout_ms, &mut settings_rng)
         .key_ordered(kind == QueueKind::KeyOrdered)
         .exclusive_consumer(kind == QueueKind::Exclusive)
         .single_active_consumer(kind == QueueKind::Failover)
@@ -147,7 +147,7 @@ async fn subscribe(shared: &Shared, client: &Client, rng: &mut Rng) {
     if let Some(queue) = oracle.history.queues.get_mut(&number) {
         // Topics retain everything, so a queue that starts at the earliest message must get earlier ones too.
         queue.bound_at = Some(if from_earliest { Duration::ZERO } else { now() });
-        queue.lease_timeout = Duration::from_millis(lease_timeout_ms);
+        queue.consumer_timeout = Duration::from_millis(consumer_timeout_ms);
         queue.results = results;
         queue.limits_attempts = config.max_attempts.is_some();
         queue.has_dead_letter_topic = config.dead_letter_topic.is_some();
@@ -180,13 +180,13 @@ fn choose_backlog_limit(shared: &Shared, name: &str) -> Settings {
 }
 
 /// Chooses the redelivery settings of a queue. Backoffs are short because the end of a run waits for them.
-fn choose_redelivery(dead_letters: bool, lease_timeout_ms: u64, settings_rng: &mut Rng) -> Settings {
+fn choose_redelivery(dead_letters: bool, consumer_timeout_ms: u64, settings_rng: &mut Rng) -> Settings {
     let backoff = ["none", "fixed:200ms", "linear:100ms:500ms", "exponential:50ms:2s"][settings_rng.index(4)];
     let has_dead_letter_topic = settings_rng.percent(70) && dead_letters;
     let delivery_limit: Option<i64> = settings_rng.pick(&[None, Some(0), Some(1), Some(3)]).flatten();
 
     Settings::new()
-        .lease_timeout(Duration::from_millis(lease_timeout_ms))
+        .consumer_timeout(Duration::from_millis(consumer_timeout_ms))
         .with("delivery-limit", delivery_limit.filter(|_| has_dead_letter_topic))
         .with("backoff", backoff)
         .with("dead-letter-exchange", has_dead_letter_topic.then_some(DEAD_LETTER_TOPIC))

@@ -52,7 +52,7 @@ async fn set_up(shared: &Shared) {
     let topic = oracle.history.add_topic(NAME);
     let number = oracle.history.add_queue(NAME, vec![(topic, "#".to_owned())]);
     if let Some(queue) = oracle.history.queues.get_mut(&number) {
-        (queue.bound_at, queue.lease_timeout) = (Some(now()), DEFAULT_LEASE);
+        (queue.bound_at, queue.consumer_timeout) = (Some(now()), DEFAULT_LEASE);
     }
     shared.queues.borrow_mut().push((number, NAME.to_owned()));
 }

@@ -48,7 +48,7 @@ pub(super) async fn set_up_forwarding(shared: &Shared, client: &Client, first: &
         oracle.history.forwarding.insert(number, (first.to_owned(), routing_keys));
         let number = oracle.history.add_queue(name, vec![(number, "#".to_owned())]);
         if let Some(queue) = oracle.history.queues.get_mut(&number) {
-            (queue.bound_at, queue.lease_timeout) = (Some(now()), DEFAULT_LEASE);
+            (queue.bound_at, queue.consumer_timeout) = (Some(now()), DEFAULT_LEASE);
         }
         shared.queues.borrow_mut().push((number, name.to_owned()));
     }
@@ -70,7 +70,7 @@ pub(super) async fn set_up_header_binding(shared: &Shared, client: &Client, firs
     let number = oracle.history.topics.len() as u64;
     let number = oracle.history.add_queue(name, vec![(number, "c".to_owned())]);
     if let Some(queue) = oracle.history.queues.get_mut(&number) {
-        (queue.bound_at, queue.lease_timeout) = (Some(now()), DEFAULT_LEASE);
+        (queue.bound_at, queue.consumer_timeout) = (Some(now()), DEFAULT_LEASE);
         queue.selects_marked = true;
     }
     shared.queues.borrow_mut().push((number, name.to_owned()));

@@ -139,7 +139,7 @@ fn record_queue(shared: &Shared, name: String, topics: &[&Object], results: Opti
 
     if let Some(queue) = history.queues.get_mut(&number) {
         queue.bound_at = Some(now());
-        queue.lease_timeout = DEFAULT_LEASE;
+        queue.consumer_timeout = DEFAULT_LEASE;
         queue.key_ordered = results.is_none();
         queue.in_order = results.is_some();
         queue.results = results.map(|topic| topic.number);

@@ -36,8 +36,11 @@ impl VirtualHost {
                 )));
             }
         };
-        attachment.names.ack_timeout = request.ack_timeout.or(attachment.names.ack_timeout);
 
+        if let Some(timeout) = request.ack_timeout {
+            attachment.names.ack_timeout = (!timeout.is_zero()).then_some(timeout);
+            attachment.names.has_own_timeout = true;
+        }
         Ok(attachment)
     }
 
@@ -54,6 +57,7 @@ impl VirtualHost {
             self.attach_as(link.token, queue, Some(queue), *credit, *priority, link.mode).await?;
 
         attachment.names.ack_timeout = None;
+        attachment.names.has_own_timeout = true;
         attachment.names.counts_deliveries = false;
         // A takeover looks like a deleted queue to this connection, whose commit would then succeed without its acks.
         attachment.names.may_lose_leases = true;
@@ -230,8 +234,9 @@ impl VirtualHost {
             Ok(AttachedConsumer {
                 id: consumer.id(),
                 token,
-                may_lose_leases: config.lease_timeout.is_some() || config.kind == QueueKind::KeyOrdered,
+                may_lose_leases: config.kind == QueueKind::KeyOrdered,
                 ack_timeout: config.consumer_timeout,
+                has_own_timeout: false,
                 counts_deliveries: config.queue_type == QueueType::Quorum,
                 has_retry_type: config.retry_type.is_some(),
                 priority_max: if config.queue_type == QueueType::Classic { config.priority_max } else { 0 },

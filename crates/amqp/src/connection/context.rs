@@ -77,7 +77,7 @@ pub(super) struct Context {
     pub(super) activity: ActivityCounts,
     /// The time since the start of the connection.
     pub(super) now: Duration,
-    /// No unacked message of a channel has an earlier deadline. `None` if none has a deadline.
+    /// When the unacked messages of all channels must be checked against their timeouts.
     pub(super) ack_check_at: Option<Duration>,
     /// The buffer of the last complete message, which the next message of the same socket read uses again.
     pub(super) spare_buffer: Vec<u8>,
@@ -144,8 +144,8 @@ impl Context {
     }
 
     /// Ensures that the unacked messages are checked when this deadline passes.
-    pub(super) fn check_acks_by(&mut self, deadline: Option<Duration>) {
-        self.ack_check_at = self.ack_check_at.into_iter().chain(deadline).min();
+    pub(super) fn check_acks_by(&mut self, deadline: Duration) {
+        self.ack_check_at = Some(self.ack_check_at.map_or(deadline, |at| at.min(deadline)));
     }
 
     pub(super) fn report(&mut self, exception: &Exception) {

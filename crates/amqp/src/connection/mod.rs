@@ -30,7 +30,7 @@ use channel::Channel;
 use closing::Ending;
 use context::Context;
 use handshake::{HANDSHAKE_TIMEOUT, Step};
-use quorate_types::{ConsumerId, Parts};
+use quorate_types::{ConsumerId, Parts, QueueName};
 use quorate_wire::{ActivityCounts, ChannelTraffic, ChannelUse};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -107,12 +107,6 @@ impl Connection {
         self.context.now = now;
         self.context.report_block_again_if_due();
 
-        if self.context.ack_check_at.take_if(|at| *at <= now).is_some() && self.is_open() {
-            for number in Vec::from_iter(self.channels.keys().copied()) {
-                self.with_channel(number, |channel, context| channel.check_ack_deadlines(context));
-            }
-        }
-
         if !self.wants_input() {
             self.excuse_silence();
         }
@@ -131,6 +125,19 @@ impl Connection {
             Some(Due::Heartbeat) => {
                 Frame::HEARTBEAT.encode(self.context.output.inline());
                 self.timers.record_sent();
+            }
+        }
+    }
+
+    /// Closes the channels that have left a message unacked for too long. Call it after each [`Self::tick`].
+    pub fn check_ack_timeouts(&mut self, timeout_of_queue: impl Fn(&QueueName) -> Option<Duration>) {
+        let now = self.context.now;
+
+        if self.context.ack_check_at.take_if(|at| *at <= now).is_some() && self.is_open() {
+            for number in Vec::from_iter(self.channels.keys().copied()) {
+                self.with_channel(number, |channel, context| {
+                    channel.check_ack_timeouts(&timeout_of_queue, context)
+                });
             }
         }
     }

@@ -343,7 +343,7 @@ impl Driver {
                 items.push((item, bytes));
             }
         }
-        self.prefetched.push(items, Duration::from_millis(deliveries.lease_timeout_ms));
+        self.prefetched.push(items, Duration::from_millis(deliveries.consumer_timeout_ms));
     }
 }
 

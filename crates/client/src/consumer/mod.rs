@@ -245,7 +245,7 @@ impl Delivery {
         self.settle(v1::Verdict::Release, None)
     }
 
-    /// Extends the lease to a full lease timeout from now. You still have to settle the delivery.
+    /// Extends the lease to a full consumer timeout from now. You still have to settle the delivery.
     pub fn extend(&self) -> SettleFuture {
         self.settle(v1::Verdict::Extend, None)
     }

@@ -54,7 +54,7 @@ struct State {
     /// [`crate::ConsumerOptions::messages_max`] is set. A released delivery would still count towards that limit.
     has_message_limit: bool,
     /// Zero if the node did not report it.
-    lease_timeout: Duration,
+    consumer_timeout: Duration,
     has_ended: bool,
     waker: Option<Waker>,
 }
@@ -87,9 +87,9 @@ impl PrefetchQueue {
 
     /// Appends items, each with its size in bytes. Unless there is a message limit, the oldest items beyond twice the
     /// credit are released, because their leases have most likely ended.
-    pub(super) fn push(&self, items: Vec<(Item, usize)>, lease_timeout: Duration) {
+    pub(super) fn push(&self, items: Vec<(Item, usize)>, consumer_timeout: Duration) {
         let (mut state, now) = (self.0.lock(), Instant::now());
-        state.lease_timeout = lease_timeout;
+        state.consumer_timeout = consumer_timeout;
         state.bytes += items.iter().map(|(_, bytes)| bytes).sum::<usize>();
         state.items.extend(items.into_iter().map(|(item, bytes)| Entry { item, bytes, leased_at: now }));
         if !state.has_message_limit {
@@ -162,7 +162,7 @@ impl State {
     fn extend_leases_if_due(&mut self) {
         let Some(Entry { leased_at: oldest, .. }) = self.items.front() else { return };
         let now = Instant::now();
-        if self.lease_timeout.is_zero() || now - *oldest < self.lease_timeout / EXTENSIONS_PER_TIMEOUT {
+        if self.consumer_timeout.is_zero() || now - *oldest < self.consumer_timeout / EXTENSIONS_PER_TIMEOUT {
             return;
         }
         for Entry { item, leased_at, .. } in &mut self.items {

@@ -18,7 +18,7 @@ fn deliveries(first_position: u64, attempt: u32, count: usize) -> v1::Deliveries
     let run = v1::Run { topic: "t".into(), first_offset: 100, timestamp_ms: 7, messages };
     v1::Deliveries {
         deliveries: vec![v1::Delivery { first_position, attempt, revocations: 0, run: Some(run) }],
-        lease_timeout_ms: 60_000,
+        consumer_timeout_ms: 60_000,
     }
 }
 
@@ -269,7 +269,7 @@ async fn close_releases_prefetched_messages_and_those_still_in_flight() {
 #[tokio::test]
 async fn leases_of_prefetched_messages_are_extended_when_the_application_takes_the_next() {
     let fake = FakeNode::default();
-    fake.state().deliveries.push_back(v1::Deliveries { lease_timeout_ms: 1, ..deliveries(0, 1, 1_000) });
+    fake.state().deliveries.push_back(v1::Deliveries { consumer_timeout_ms: 1, ..deliveries(0, 1, 1_000) });
     let mut consumer = consumer_of(&fake).await;
     while !positions_settled_with(&fake, v1::Verdict::Extend).contains(&999) {
         next_delivery(&mut consumer).await.ack().await.unwrap();

@@ -17,7 +17,7 @@ async fn consumer_of_backlog(
     let run = v1::Run { topic: "t".into(), messages: vec![message.into()], ..Default::default() };
     let response = |first_position| v1::Deliveries {
         deliveries: vec![v1::Delivery { first_position, attempt: 1, revocations: 0, run: Some(run.clone()) }],
-        lease_timeout_ms: 60_000,
+        consumer_timeout_ms: 60_000,
     };
     fake.state().backlog = (0..count).map(response).collect();
     let options = ConsumerOptions { prefetch_bytes, ..ConsumerOptions::default() };

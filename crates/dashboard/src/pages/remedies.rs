@@ -155,8 +155,8 @@ fn for_missing_consumer(backlog: &Backlog, config: &QueueConfig) -> Advice {
 
 /// Says when a consumer loses a message that it does not ack.
 fn end_of_lease(config: &QueueConfig) -> String {
-    match config.lease_timeout {
-        Some(timeout) => format!("after the lease timeout of {}", format_duration(timeout)),
+    match config.consumer_timeout {
+        Some(timeout) => format!("after the consumer timeout of {}", format_duration(timeout)),
         None => "when the channel or connection of that consumer closes".to_owned(),
     }
 }

@@ -251,11 +251,11 @@ impl Connection {
             });
         }
 
-        let lease_timeout_ms = self
+        let consumer_timeout_ms = self
             .consumer
-            .lease_timeout()
+            .consumer_timeout()
             .map_or(0, |timeout| u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
-        let response = Response::Deliveries(v1::Deliveries { deliveries, lease_timeout_ms });
+        let response = Response::Deliveries(v1::Deliveries { deliveries, consumer_timeout_ms });
         Ok(Some(self.outbox.outgoing(response, sent)))
     }
 

@@ -97,7 +97,7 @@ mod tests {
     fn empty_messages_and_settle_results_take_memory() {
         let run = v1::Run { messages: vec![bytes::Bytes::new(); 1_000], ..v1::Run::default() };
         let deliveries = vec![v1::Delivery { run: Some(run), ..v1::Delivery::default() }];
-        let deliveries = v1::Deliveries { deliveries, lease_timeout_ms: 0 };
+        let deliveries = v1::Deliveries { deliveries, consumer_timeout_ms: 0 };
         assert!(memory_bytes(&Response::Deliveries(deliveries)) >= 8_000);
 
         let results = vec![v1::SettleResult::default(); 1_000];

@@ -25,7 +25,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time in which running requests can end after a stop. The others are sent again later.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How often the leases are extended if the queue has no lease timeout. An operator can add one at any time.
+/// How often the leases are extended if the queue has no consumer timeout. An operator can add one at any time.
 const EXTEND_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// Why a dispatcher has ended.
@@ -218,15 +218,11 @@ impl<'a> Dispatcher<'a> {
 
     fn extend_interval(&self) -> Duration {
         self.consumer
-            .lease_timeout()
+            .consumer_timeout()
             .map_or(EXTEND_INTERVAL_MAX, |timeout| EXTEND_INTERVAL_MAX.min(timeout / 3))
     }
 
     async fn extend_leases(&mut self) -> Result<(), Refusal> {
-        if self.consumer.lease_timeout().is_none() {
-            return Ok(());
-        }
-
         let extensions = self.poster.leases()?.into_iter().map(|lease| Settlement {
             first: lease.position,
             last: lease.position + lease.count - 1,

@@ -232,7 +232,7 @@ fn queue_rows() -> Vec<Example> {
         count: 10,
         attempt: 3,
         consumer: consumer(),
-        deadline: Some(Millis::new(1 << 42)),
+        renewed_at: Some(Millis::new(1 << 42)),
         granted_before: 70_000,
         granted_in: 300,
         label: label(),

@@ -94,7 +94,7 @@ pub(super) fn topic_config() -> TopicConfig {
 
 pub(super) fn queue_config() -> QueueConfig {
     QueueConfig {
-        lease_timeout: Some(Duration::from_secs(30)),
+        consumer_timeout: Some(Duration::from_secs(30)),
         max_attempts: Some(5),
         backoff: Backoff::Exponential { first: Duration::from_millis(10), max: Duration::from_secs(60) },
         dead_letter_topic: Some(topic("dead")),
@@ -125,7 +125,6 @@ pub(super) fn queue_config() -> QueueConfig {
         message_id_window: Some(Duration::from_secs(8)),
         message_ids_max: Some(9),
         queue_type: quorate_topology::QueueType::Quorum,
-        consumer_timeout: None,
     }
 }
 

@@ -23,6 +23,7 @@ impl ConsumerIdentity {
     pub const TOKEN_BYTES: usize = 16;
 
     /// The epoch of a consumer that ends with its connection, and needs an identity only for its commits. Its leases are not
-    /// kept for it when its node exits. Its client receives no answer to an ack.
+    /// kept for it when its node exits. Its client receives no answer to an ack, so its leases never expire. Its node enforces
+    /// `consumer-timeout` instead, by closing the AMQP channel.
     pub const LAST_EPOCH: u64 = u64::MAX;
 }

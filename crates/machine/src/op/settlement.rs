@@ -122,7 +122,7 @@ pub enum Verdict {
         /// The delay in milliseconds, at most [`quorate_topology::Backoff::DELAY_MAX`]. With 0 the message is ready immediately.
         delay_ms: u32,
     },
-    /// The message is still being processed. Its lease is extended to a full lease timeout from now.
+    /// The message is still being processed. Its lease is extended to a full consumer timeout from now.
     Extend,
     /// No application has seen the message. It is ready again immediately, at its old position, and the attempt does
     /// not count.

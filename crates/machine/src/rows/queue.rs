@@ -122,7 +122,7 @@ mod tests {
             count: 1,
             attempt: 3,
             consumer: ConsumerId { session: SessionId::new(u64::from(u32::MAX)), number: u64::MAX },
-            deadline: Some(Millis::new(1 << 42)),
+            renewed_at: Some(Millis::new(1 << 42)),
             granted_before: u64::MAX - 2,
             granted_in: 7,
             label: label(),

@@ -1,4 +1,4 @@
-//! Timer tasks: work that the virtual host does without a request, such as lease timeouts, delays and retention, and jobs that
+//! Timer tasks: work that the virtual host does without a request, such as expiring leases, delays and retention, and jobs that
 //! are too large for one log entry. Due tasks run in a *tick*, an operation that the leader proposes. An operation that
 //! starts a job, such as a purge, runs the first part of that job itself.
 //!

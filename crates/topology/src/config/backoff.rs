@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// The delay before a message is redelivered after a lease timeout, or after a nack without a delay of its own.
+/// The delay before a message is redelivered after its lease has expired, or after a nack without a delay of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Backoff {
     /// No delay: the message is ready immediately.

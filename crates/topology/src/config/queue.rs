@@ -9,9 +9,9 @@ use std::time::Duration;
 /// The behaviour of a queue, which follows from its [`Declaration`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueConfig {
-    /// A lease that is not settled within this time expires, and its messages are redelivered. With `None`, a
-    /// lease lasts until it is settled or its consumer leaves.
-    pub lease_timeout: Option<Duration>,
+    /// How long a consumer may leave a message unacked. After that, an AMQP channel is closed, and any other lease expires.
+    /// With `None`, a lease lasts until it is settled or its consumer leaves.
+    pub consumer_timeout: Option<Duration>,
     /// Number of failed attempts after which a message becomes a dead letter, at least 1. `None` means no limit.
     pub max_attempts: Option<u32>,
     /// Whether a message gets one more attempt, alone, if its last attempt cannot be blamed on it. That happens when a
@@ -20,7 +20,7 @@ pub struct QueueConfig {
     /// The whole queue waits until a consumer holds nothing. Switch this off if consumers hold messages for long. A
     /// crash then counts against every message that the consumer held.
     pub isolate_last_attempt: bool,
-    /// The delay before a message is redelivered after a lease timeout, or a nack without its own delay.
+    /// The delay before a message is redelivered after an expired lease, or a nack without its own delay.
     pub backoff: Backoff,
     /// If set, the rules of RabbitMQ 4.3 decide which requeues count as attempts, and which wait for the backoff.
     pub retry_type: Option<RetryType>,
@@ -58,8 +58,6 @@ pub struct QueueConfig {
     pub message_ids_max: Option<u32>,
     /// The type with which the queue was created. Cannot be changed.
     pub queue_type: QueueType,
-    /// How long an AMQP consumer may leave a message unacked before its channel is closed.
-    pub consumer_timeout: Option<Duration>,
 }
 
 /// How many dead letters stay in a queue, and for how long.
@@ -133,7 +131,6 @@ impl QueueConfig {
                 delete_when_unused: values.flag(table::AUTO_DELETE),
                 expires_after: values.time(table::EXPIRES),
             },
-            lease_timeout: retries.time(table::LEASE_TIMEOUT),
             consumer_timeout: values.time(table::CONSUMER_TIMEOUT).filter(|_| !queue_type.is_internal()),
             max_attempts,
             isolate_last_attempt: values.flag(table::ISOLATE_LAST_ATTEMPT),
@@ -191,10 +188,10 @@ impl QueueConfig {
         self.isolate_last_attempt && self.is_last_attempt(attempts)
     }
 
-    /// The deadline of a lease that is granted or extended at `now`.
+    /// The deadline of a lease that was granted or last extended at `renewed_at`.
     #[inline]
-    pub fn lease_deadline(&self, now: Millis) -> Option<Millis> {
-        self.lease_timeout.map(|timeout| now.after(timeout))
+    pub fn lease_deadline(&self, renewed_at: Millis) -> Option<Millis> {
+        self.consumer_timeout.map(|timeout| renewed_at.after(timeout))
     }
 
     /// The time to live of messages from a topic with this time to live.

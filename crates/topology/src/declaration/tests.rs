@@ -188,13 +188,24 @@ fn unknown_arguments_keep_their_types_and_set_nothing() {
 }
 
 #[test]
+fn consumer_timeout_can_be_none_which_is_the_default_of_a_classic_queue() {
+    let none = Settings::new().with("consumer-timeout", table::CONSUMER_TIMEOUT.parse("none").unwrap());
+    let half_an_hour = Some(Duration::from_secs(30 * 60));
+
+    for (queue_type, default) in [("classic", None), ("quorum", half_an_hour), ("standard", half_an_hour)] {
+        assert_eq!(queue(queue_type, &Settings::new()).queue_config().consumer_timeout, default);
+        assert_eq!(queue(queue_type, &none).queue_config().consumer_timeout, None);
+    }
+}
+
+#[test]
 fn mqtt_session_ignores_the_settings_for_retries() {
     let second = Duration::from_secs(1);
     let retries = Settings::new()
         .delayed_retry_type("all")
         .delayed_retry_min(second)
         .delivery_limit(1)
-        .lease_timeout(second);
+        .consumer_timeout(second);
     let session = |settings| Declaration::internal(crate::QueueType::MqttSession, settings).queue_config();
 
     assert_eq!(session(retries), session(Settings::new()));

@@ -51,7 +51,7 @@ def test_grpc_service_answers_an_amqp_request(cluster, channel):
 
 def test_request_is_answered_through_each_of_several_topics(cluster):
     cluster.run("vhost add wide")
-    cluster.run("queue create answering --vhost wide --lease-timeout 1m")
+    cluster.run("queue create answering --vhost wide --consumer-timeout 1m")
 
     for topic in "abcd":
         cluster.run(f"topic create {topic} --vhost wide")

@@ -270,8 +270,8 @@ def test_failing_server_does_not_use_up_the_attempts_of_the_backlog(api, start_r
     api.wait_for_counters(dead=6, acked=194)
 
 
-def test_request_may_outlast_the_lease_timeout(api, start_receiver, create_webhook):
-    api.create_queue("--lease-timeout 3s")
+def test_request_may_outlast_the_consumer_timeout(api, start_receiver, create_webhook):
+    api.create_queue("--consumer-timeout 3s")
     receiver = start_receiver(lambda handler, _: (time.sleep(9), handler.reply(200)))
     create_webhook(receiver.url)
     api.publish(b"a book")

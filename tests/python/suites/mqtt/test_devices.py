@@ -114,6 +114,17 @@ def test_qos_0_needs_no_room_in_the_receive_maximum(site):
     assert [payloads(held), payloads(device.messages(1))] == [["0", "1", "2"], ["3"]]
 
 
+def test_consumer_timeout_does_not_apply_to_a_device(site):
+    site.admin.put("policies/%2F/timeout", {"pattern": site.root, "definition": {"consumer-timeout": 1}})
+    device = site.connect(**LASTING)
+    device.subscribe("~/a", "$share/workers/~/b")
+    site.backend.publish("~/a")
+    site.backend.publish("~/b")
+
+    assert len(device.messages(2, ack=False)) == 2
+    assert (device.messages(), device.status()) == ([], "open")
+
+
 def test_full_session_is_reported_and_stops_no_publisher(site):
     definition = {"max-length": 2, "overflow": "reject-publish"}
     site.admin.put("policies/%2F/small", {"pattern": f"{site.root}device", "definition": definition})

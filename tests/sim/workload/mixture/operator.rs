@@ -105,8 +105,11 @@ impl Mixture {
     /// Gives all dead letters a route and redrives the kept ones, until no queue holds anything.
     pub(super) async fn drain(&self) {
         let route = Settings::new().dead_letter_exchange(LAST).dead_letter_routing_key(ROUTING_KEY);
-        let corrected =
-            route.clone().reset(table::MAX_LENGTH).reset(table::MAX_LENGTH_BYTES).reset(table::LEASE_TIMEOUT);
+        let corrected = route
+            .clone()
+            .reset(table::MAX_LENGTH)
+            .reset(table::MAX_LENGTH_BYTES)
+            .reset(table::CONSUMER_TIMEOUT);
         let mut previous = None;
 
         for round in 0_u32.. {

@@ -1,36 +1,60 @@
-//! Closes a channel that leaves a message unacked for longer than `x-consumer-timeout`
+//! Closes a channel that leaves a message unacked for longer than its consumer timeout
 //! (<https://www.rabbitmq.com/docs/consumers#acknowledgement-timeout>).
 //!
-//! The connection remembers only the earliest deadline of all its channels, and examines their messages when it has passed.
+//! The connection remembers only when the next check of all its channels is due. Each check reads the queues' current timeouts.
 
 use super::unacked::TagRun;
 use super::{Channel, Context};
 use crate::exception::{Exception, ReplyCode};
 use quorate_machine::Verdict;
+use quorate_types::QueueName;
 use std::time::Duration;
 
-/// Deadlines are rounded up to a multiple of this, so that consecutive deliveries share one, and checks are rare.
+/// The time of a delivery is rounded up to a multiple of this, so that consecutive deliveries share one, and checks are rare.
 const RESOLUTION_MS: u64 = 100;
 
-pub(super) fn deadline_after(now: Duration, timeout: Duration) -> Duration {
-    let millis = u64::try_from((now + timeout).as_millis()).unwrap_or(u64::MAX);
+/// The longest time between two checks while a message is unacked. An operator can shorten the timeout at any time.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
+
+pub(super) fn round_up(time: Duration) -> Duration {
+    let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     Duration::from_millis(millis.div_ceil(RESOLUTION_MS).saturating_mul(RESOLUTION_MS))
+}
+
+/// Ensures that a run is checked when its timeout ends, and early enough to notice a new timeout.
+fn schedule_check(run: &TagRun, timeout: Option<Duration>, context: &mut Context) {
+    context.check_acks_by(context.now + CHECK_INTERVAL_MAX);
+
+    if let Some(timeout) = timeout {
+        context.check_acks_by(run.sent_at + timeout);
+    }
 }
 
 impl Channel {
     pub(super) fn add_unacked(&mut self, run: TagRun, context: &mut Context) {
-        context.check_acks_by(run.ack_deadline);
+        let timeout = self.open.consumers.get(run.consumer).and_then(|consumer| consumer.ack_timeout);
+
+        schedule_check(&run, timeout, context);
         self.open.unacked.insert(run);
     }
 
-    /// Fails if a message has passed its deadline. Otherwise schedules the next check.
-    pub(in crate::connection) fn check_ack_deadlines(&self, context: &mut Context) -> Result<(), Exception> {
+    /// Fails if a message has been unacked for too long. Otherwise schedules the next check.
+    pub(in crate::connection) fn check_ack_timeouts(
+        &mut self,
+        timeout_of_queue: impl Fn(&QueueName) -> Option<Duration>,
+        context: &mut Context,
+    ) -> Result<(), Exception> {
+        if self.open.consumers.update_ack_timeouts(timeout_of_queue) {
+            context.changed_channels.insert(self.number);
+        }
+
         for run in self.open.unacked.runs() {
             // The messages of a deleted queue need no ack.
-            let timeout = self.open.consumers.get(run.consumer).and_then(|consumer| consumer.ack_timeout);
-            let Some((timeout, deadline)) = timeout.zip(run.ack_deadline) else { continue };
+            let Some(consumer) = self.open.consumers.get(run.consumer) else { continue };
 
-            if deadline <= context.now {
+            if let Some(timeout) = consumer.ack_timeout
+                && run.sent_at + timeout <= context.now
+            {
                 self.return_after_timeout(context);
                 return Err(ReplyCode::PreconditionFailed.because(format_args!(
                     "delivery acknowledgement on channel {} timed out. Timeout value used: {} ms. This timeout value can be \
@@ -39,7 +63,7 @@ impl Channel {
                     timeout.as_millis()
                 )));
             }
-            context.check_acks_by(Some(deadline));
+            schedule_check(run, consumer.ack_timeout, context);
         }
 
         Ok(())

@@ -31,6 +31,7 @@ pub(super) struct Consumer {
     pub(super) role: Role,
     may_lose_leases: bool,
     pub(super) ack_timeout: Option<Duration>,
+    has_own_timeout: bool,
     pub(super) has_retry_type: bool,
     pub(super) priority_max: u8,
     /// Number of delivered messages whose settlement is not yet submitted.
@@ -123,6 +124,21 @@ impl Consumers {
         self.add(attached, queue, Role::Getter);
     }
 
+    /// Applies the current timeouts of the queues. Returns whether the timeout of any consumer has changed.
+    pub(super) fn update_ack_timeouts(
+        &mut self,
+        timeout_of_queue: impl Fn(&QueueName) -> Option<Duration>,
+    ) -> bool {
+        let mut has_changed = false;
+
+        for consumer in self.by_id.values_mut().filter(|consumer| !consumer.has_own_timeout) {
+            let timeout = timeout_of_queue(&consumer.queue);
+            has_changed |= timeout != consumer.ack_timeout;
+            consumer.ack_timeout = timeout;
+        }
+        has_changed
+    }
+
     /// Frees the tag of a consumer, and keeps the consumer for its unsettled messages.
     pub(super) fn retire(&mut self, id: ConsumerId) {
         if let Some(consumer) = self.remove(id) {
@@ -171,6 +187,7 @@ impl Consumers {
             token,
             may_lose_leases,
             ack_timeout,
+            has_own_timeout,
             has_retry_type,
             priority_max,
             stream_reader,
@@ -186,6 +203,7 @@ impl Consumers {
                 role,
                 may_lose_leases,
                 ack_timeout,
+                has_own_timeout,
                 has_retry_type,
                 priority_max,
                 unsettled: 0,

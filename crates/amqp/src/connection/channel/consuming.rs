@@ -1,6 +1,6 @@
 //! Starts and cancels consumers, and sends their messages.
 
-use super::ack_timeouts::deadline_after;
+use super::ack_timeouts::round_up;
 use super::calls::{Continuation, PendingCall, to_count};
 use super::consumers::{Consumer, Role};
 use super::unacked::TagRun;
@@ -209,7 +209,7 @@ impl Channel {
             first_position,
             attempt,
             priority: 0,
-            ack_deadline: None,
+            sent_at: round_up(context.now),
         };
 
         if no_ack {
@@ -217,8 +217,6 @@ impl Channel {
         } else if let Some(consumer) = self.open.consumers.get_mut(id) {
             consumer.unsettled += count;
 
-            let ack_deadline = consumer.ack_timeout.map(|timeout| deadline_after(context.now, timeout));
-            let run = TagRun { ack_deadline, ..run };
             let priority_max = consumer.priority_max;
             if priority_max == 0 {
                 return self.add_unacked(run, context);

@@ -16,8 +16,8 @@ pub(super) struct TagRun {
     pub(super) attempt: u32,
     /// The priority of the messages in their queue.
     pub(super) priority: u8,
-    /// When the channel is closed unless the messages are settled, counted from the start of the connection.
-    pub(super) ack_deadline: Option<Duration>,
+    /// When the messages were delivered, counted from the start of the connection.
+    pub(super) sent_at: Duration,
 }
 
 impl TagRun {
@@ -48,7 +48,7 @@ impl TagRun {
             && self.first_position + self.count == next.first_position
             && self.attempt == next.attempt
             && self.priority == next.priority
-            && self.ack_deadline == next.ack_deadline
+            && self.sent_at == next.sent_at
     }
 }
 

@@ -174,26 +174,47 @@ fn channel_prefetch_does_not_limit_a_consumer_without_acks() {
     assert_eq!(harness.connection.room(1, consumer), None);
 }
 
+/// Advances the time, while the queue has this timeout.
+fn tick(harness: &mut Harness, now_s: u64, timeout_s: Option<u64>) {
+    harness.connection.tick(Duration::from_secs(now_s));
+    harness.connection.check_ack_timeouts(|_| timeout_s.map(Duration::from_secs));
+}
+
 #[test]
-fn message_that_stays_unacked_beyond_the_timeout_closes_its_channel() {
+fn message_that_stays_unacked_beyond_the_consumers_own_timeout_closes_its_channel() {
     let mut harness = Harness::open();
-    let attached = AttachedConsumer { ack_timeout: Some(Duration::from_secs(2)), ..consumer(1) };
+    let attached =
+        AttachedConsumer { ack_timeout: Some(Duration::from_secs(2)), has_own_timeout: true, ..consumer(1) };
     harness.send(1, BasicConsume { queue: b"q", consumer_tag: b"c", ..BasicConsume::default() });
     harness.requests();
     harness.connection.replied(1, Ok(Reply::Attached(attached)));
     let id = consumer(1).id;
 
     harness.connection.deliver(1, id, &deliveries(0, 1));
-    harness.connection.tick(Duration::from_secs(1));
+    tick(&mut harness, 1, None);
     harness.connection.deliver(1, id, &deliveries(1, 1));
     harness.send(1, BasicAck { delivery_tag: 1, multiple: false });
     harness.requests();
 
-    harness.connection.tick(Duration::from_secs(2));
+    tick(&mut harness, 2, None);
     assert_eq!(harness.requests(), []);
     assert_eq!(harness.connection.next_deadline(), Some(Duration::from_secs(3)));
 
-    harness.connection.tick(Duration::from_secs(3));
+    tick(&mut harness, 3, None);
+    assert_eq!(harness.requests(), [Request::Call { channel: 1, call: Call::Detach(vec![id]) }]);
+}
+
+#[test]
+fn new_timeout_of_the_queue_applies_to_unacked_messages() {
+    let (mut harness, id) = holding(1);
+    assert_eq!(harness.connection.next_deadline(), Some(Duration::from_secs(5)));
+
+    for (now_s, timeout_s) in [(5, Some(7)), (7, Some(60)), (12, None)] {
+        tick(&mut harness, now_s, timeout_s);
+        assert_eq!(harness.requests(), []);
+    }
+
+    tick(&mut harness, 17, Some(10));
     assert_eq!(harness.requests(), [Request::Call { channel: 1, call: Call::Detach(vec![id]) }]);
 }
 

@@ -214,6 +214,7 @@ pub(crate) fn consumer(number: u64) -> AttachedConsumer {
         token: u128::from(number).to_le_bytes(),
         may_lose_leases: false,
         ack_timeout: None,
+        has_own_timeout: false,
         priority_max: 0,
         stream_reader: None,
         counts_deliveries: false,

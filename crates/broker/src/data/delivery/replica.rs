@@ -58,8 +58,8 @@ pub(crate) trait Replica: MessageSource {
     /// slow client.
     fn still_leased(&self, consumer: ConsumerId, run: &LeaseRun) -> Vec<LeaseRun>;
 
-    /// The lease timeout of a consumer's queue. `None` if the consumer is not attached.
-    fn lease_timeout(&self, consumer: ConsumerId) -> Option<Duration>;
+    /// The consumer timeout of a consumer's queue. `None` if the consumer is not attached.
+    fn consumer_timeout(&self, consumer: ConsumerId) -> Option<Duration>;
 
     /// Returns an instant such that this replica has applied every operation confirmed before it, or `None` if no such
     /// instant is known.
@@ -143,8 +143,8 @@ impl Replica for GroupReplica {
         self.group.read(|m| m.vhost().map(|s| s.still_leased(consumer, run))).unwrap_or_default()
     }
 
-    fn lease_timeout(&self, consumer: ConsumerId) -> Option<Duration> {
-        self.group.read(|m| m.vhost()?.lease_timeout(consumer))
+    fn consumer_timeout(&self, consumer: ConsumerId) -> Option<Duration> {
+        self.group.read(|m| m.vhost()?.consumer_timeout(consumer))
     }
 
     fn current_as_of(&self) -> Option<Instant> {

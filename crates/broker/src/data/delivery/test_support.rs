@@ -47,7 +47,7 @@ impl Replica for Fake {
         vec![*run]
     }
 
-    fn lease_timeout(&self, _: ConsumerId) -> Option<Duration> {
+    fn consumer_timeout(&self, _: ConsumerId) -> Option<Duration> {
         None
     }
 

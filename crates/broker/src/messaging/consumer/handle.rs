@@ -172,9 +172,9 @@ impl Consumer {
         self.active.consumer.permission_name.as_ref()
     }
 
-    /// The lease timeout of the queue, if the local replica knows one.
-    pub fn lease_timeout(&self) -> Option<Duration> {
-        self.replica().lease_timeout(self.id())
+    /// The consumer timeout of the queue, if the local replica knows one.
+    pub fn consumer_timeout(&self) -> Option<Duration> {
+        self.replica().consumer_timeout(self.id())
     }
 
     /// Returns whether granted messages can be read now.

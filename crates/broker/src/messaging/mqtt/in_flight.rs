@@ -7,16 +7,9 @@ use quorate_machine::{
 use quorate_types::ConsumerId;
 use quorate_types::mqtt::{Ack, AckReply, Qos};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// The most incomplete deliveries, whatever the client allows. The connection then always finds a spare identifier.
 const LIMIT_MAX: u16 = 2_000;
-
-/// The longest time for which deliveries wait for an acknowledgement. It is the default of `consumer-timeout`.
-const ACK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-
-/// The same if a packet identifier is needed again. The client has then passed over its message for thousands of later ones.
-const SKIPPED_ACK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The lease of one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,11 +130,6 @@ impl InFlight {
 
     pub(super) fn count_of(&self, consumer: ConsumerId) -> u32 {
         self.counts.get(&consumer).copied().unwrap_or(0)
-    }
-
-    /// How long the client may keep further deliveries waiting. `is_blocked` says whether one of them could not begin.
-    pub(super) fn ack_timeout(&self, is_blocked: bool) -> Duration {
-        if is_blocked && self.expected_room() > 0 { SKIPPED_ACK_TIMEOUT } else { ACK_TIMEOUT }
     }
 
     /// Whether the identifier of a position in the session is free.

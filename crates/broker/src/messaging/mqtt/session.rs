@@ -12,7 +12,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::time::{Sleep, sleep};
+
+/// How long a delivery waits for a packet identifier. The client has passed over its former message for thousands of later ones.
+const SKIPPED_ACK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One connection's use of an MQTT session. Dropping it counts as a lost connection, whose will is published.
 ///
@@ -37,7 +41,7 @@ pub struct MqttSession {
     pub(super) shares: BTreeMap<TopicFilter, SubscriptionOptions>,
     /// Set if the connection has withheld a message. Completes when the permissions have changed since.
     pub(super) withheld_since: Option<BoxFuture<'static, ()>>,
-    /// Runs while deliveries wait for the client, and starts again with each of its acknowledgements.
+    /// Runs while a delivery waits for its packet identifier, and starts again with each acknowledgement.
     pub(super) ack_timer: Option<Pin<Box<Sleep>>>,
     /// The session's own queue and its shared subscriptions, in the order in which they are read next.
     pub(super) sources: VecDeque<Source>,
@@ -149,22 +153,25 @@ impl MqttSession {
     }
 
     fn check_ack_timer(&mut self, context: &mut Context<'_>) -> Result<(), Refusal> {
-        let is_stopped = |source: &Source| {
-            source.is_blocked || self.in_flight.count_of(source.consumer.id()) >= source.consumer.credit()
-        };
-        if !self.sources.iter().any(is_stopped) {
+        let needs_packet_id =
+            self.sources.iter().any(|source| source.is_blocked) && self.in_flight.expected_room() > 0;
+        if !needs_packet_id {
             self.ack_timer = None;
             return Ok(());
         }
 
-        let timeout = self.in_flight.ack_timeout(self.sources.iter().any(|source| source.is_blocked));
-        if self.ack_timer.get_or_insert_with(|| Box::pin(sleep(timeout))).poll_unpin(context).is_pending() {
+        if self
+            .ack_timer
+            .get_or_insert_with(|| Box::pin(sleep(SKIPPED_ACK_TIMEOUT)))
+            .poll_unpin(context)
+            .is_pending()
+        {
             return Ok(());
         }
 
         let text = format!(
             "no further message can be sent, because the client has not acknowledged earlier ones for {} s: check that they fit into its buffer",
-            timeout.as_secs()
+            SKIPPED_ACK_TIMEOUT.as_secs()
         );
         Err(Refusal::new(Reason::LimitReached, text))
     }

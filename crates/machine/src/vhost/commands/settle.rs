@@ -6,9 +6,9 @@
 //! leases. Messages in the range that the consumer does not hold are counted as stale and left unchanged.
 
 use crate::context::{Context, STEPS_PER_LEASE};
+use crate::op::VhostOp;
 use crate::op::applied::{Answer, Reply, SettleResult};
 use crate::op::settlement::{Settlement, Verdict};
-use crate::op::{ConsumerIdentity, VhostOp};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::vhost::VhostState;
 use quorate_topology::Backoff;
@@ -22,14 +22,13 @@ const LEASES_COVERED_MAX: u64 = 80_000;
 
 impl VhostState {
     /// Whether no client waits for an operation, so that it can be delayed briefly. That is true of the acks of a consumer that has
-    /// unused credit, and whose protocol does not answer acks: MQTT, or one with [`ConsumerIdentity::LAST_EPOCH`].
+    /// unused credit, and whose protocol does not answer acks: MQTT, or one with [`crate::ConsumerIdentity::LAST_EPOCH`].
     pub fn can_wait(&self, op: &VhostOp) -> bool {
         let VhostOp::Settle { consumer, settlements } = op else { return false };
         let Some(consumer) = self.consumers.get(consumer) else { return false };
 
-        let is_unanswered =
-            consumer.identity.is_some_and(|identity| identity.epoch == ConsumerIdentity::LAST_EPOCH)
-                || self.queue_config(consumer.queue).is_some_and(|config| config.queue_type.is_mqtt());
+        let is_unanswered = consumer.has_unanswered_acks()
+            || self.queue_config(consumer.queue).is_some_and(|config| config.queue_type.is_mqtt());
 
         consumer.available_credit() > 0
             && is_unanswered

@@ -77,7 +77,7 @@ fn leased(attempt: u32) -> Removed<'static> {
             label,
             attempt,
             consumer: ConsumerId::default(),
-            deadline: None,
+            renewed_at: None,
             granted_before: 0,
             granted_in: 0,
         },

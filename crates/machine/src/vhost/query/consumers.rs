@@ -51,10 +51,10 @@ impl VhostState {
         self.queues.get(&consumer.queue).map_or_else(Vec::new, |queue| queue.still_leased(consumer, run))
     }
 
-    /// The lease timeout of a consumer's queue. `None` if it has none, or if the consumer is not attached.
-    pub fn lease_timeout(&self, consumer: ConsumerId) -> Option<std::time::Duration> {
+    /// The consumer timeout of a consumer's queue. `None` if it has none, or if the consumer is not attached.
+    pub fn consumer_timeout(&self, consumer: ConsumerId) -> Option<std::time::Duration> {
         let queue = self.queues.get(&self.consumers.get(&consumer)?.queue)?;
-        queue.config().lease_timeout
+        queue.config().consumer_timeout
     }
 
     /// The number of messages that a consumer holds. 0 if the consumer does not exist.

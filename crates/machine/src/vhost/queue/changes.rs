@@ -173,8 +173,8 @@ impl Queue {
                 } else {
                     self.leased_bytes.wrapping_sub(bytes)
                 };
-                if let Some(deadline) = lease.deadline {
-                    set_member(&mut self.lease_deadlines, (deadline, position), is_added);
+                if let Some(renewed_at) = lease.renewed_at {
+                    set_member(&mut self.lease_renewals, (renewed_at, position), is_added);
                 }
                 if has_sticky_keys {
                     self.keys.set_leased(label.key, position, is_added.then_some(lease.consumer));

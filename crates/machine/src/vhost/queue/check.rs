@@ -156,7 +156,7 @@ impl Queue {
             report(&format!("its messages add up to {found:?}, but the counters are {counters:?}"));
         }
 
-        let has_same_indexes = self.keys == rebuilt.keys && self.lease_deadlines == rebuilt.lease_deadlines;
+        let has_same_indexes = self.keys == rebuilt.keys && self.lease_renewals == rebuilt.lease_renewals;
         if !has_same_indexes || !dead_letters.is_consistent(|run| run.stored_bytes(topics)) {
             report("an index does not match its messages");
         }

@@ -143,9 +143,9 @@ pub(crate) struct Queue {
     /// Which consumer holds which key, in a key-ordered queue. Derived.
     #[serde(skip)]
     keys: KeyAffinity,
-    /// Deadline and first position of each lease that has a deadline. Derived.
+    /// Time of renewal and first position of each lease that can expire. Derived.
     #[serde(skip)]
-    lease_deadlines: BTreeSet<(Millis, u64)>,
+    lease_renewals: BTreeSet<(Millis, u64)>,
     /// Attached consumers that are not passive. Derived.
     #[serde(skip)]
     consumers: BTreeSet<ConsumerId>,
@@ -220,7 +220,7 @@ impl Queue {
             leases: BTreeMap::new(),
             delayed: PagedMap::new(id.get()),
             keys: KeyAffinity::default(),
-            lease_deadlines: BTreeSet::new(),
+            lease_renewals: BTreeSet::new(),
             dead_letters: DeadLetters::default().owned_by(id),
             consumers: BTreeSet::new(),
             passive_consumers: BTreeSet::new(),

@@ -6,6 +6,7 @@ use crate::vhost::{
     Consumers, DeadRun, MoveState, PeekPage, PeekStates, PeekedRun, PeekedState, Queue, QueuedRun, ReadyRun,
     Topics,
 };
+use quorate_topology::QueueConfig;
 
 /// The most runs that one peek visits, to bound its cost.
 const RUNS_MAX: usize = 10_000;
@@ -36,7 +37,9 @@ impl Queue {
 
         let runs = merge(merge(ready, delayed), leased).map(|run| clip(run, start(true, run.1.is_leased())));
         fill_page(
-            runs.filter_map(|(position, queued)| peek_queued(position, queued, topics, consumers)),
+            runs.filter_map(|(position, queued)| {
+                peek_queued(position, queued, &self.config, topics, consumers)
+            }),
             limit,
         )
     }
@@ -62,7 +65,13 @@ impl Queue {
                 && let Some(skipped) = offset.checked_sub(run.offset).filter(|skipped| *skipped < run.count)
                 && start + skipped >= self.purge_end(queued.is_leased())
             {
-                occurrences.extend(peek_queued(start + skipped, queued.part(skipped, 1), topics, consumers));
+                occurrences.extend(peek_queued(
+                    start + skipped,
+                    queued.part(skipped, 1),
+                    &self.config,
+                    topics,
+                    consumers,
+                ));
             }
         }
 
@@ -86,6 +95,7 @@ impl Queue {
 fn peek_queued(
     position: u64,
     queued: QueuedRun,
+    config: &QueueConfig,
     topics: &Topics,
     consumers: &Consumers,
 ) -> Option<PeekedRun> {
@@ -93,7 +103,8 @@ fn peek_queued(
         QueuedRun::Ready(_) => PeekedState::Ready,
         QueuedRun::Leased(lease) => {
             let node = consumers.get(&lease.consumer).map(|consumer| consumer.node);
-            PeekedState::Leased { consumer: lease.consumer, node, until: lease.deadline }
+            let until = lease.renewed_at.and_then(|at| config.lease_deadline(at));
+            PeekedState::Leased { consumer: lease.consumer, node, until }
         }
         QueuedRun::Delayed(delayed) => PeekedState::Delayed { until: delayed.due },
     };

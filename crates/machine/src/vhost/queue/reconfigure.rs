@@ -20,7 +20,7 @@ struct CountedPart {
 }
 
 impl Queue {
-    /// Replaces the settings. Existing leases and delays keep their deadlines.
+    /// Replaces the settings. Existing delays keep their deadlines.
     pub(crate) fn reconfigure(&mut self, config: QueueConfig, ctx: &mut Context) {
         if config.backlog.tracks_bytes() != self.tracks_bytes() {
             self.unmeasured_from = config.backlog.tracks_bytes().then_some(0);

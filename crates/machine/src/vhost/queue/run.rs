@@ -98,8 +98,9 @@ pub(crate) struct Lease {
     /// The number of this delivery attempt, starting at 1.
     pub(crate) attempt: u32,
     pub(crate) consumer: ConsumerId,
-    /// `None` if the lease does not expire.
-    pub(crate) deadline: Option<Millis>,
+    /// When the lease was granted or last extended. The queue's current `consumer-timeout` counts from then. `None` if the lease
+    /// never expires, because its consumer [could not learn of that](crate::vhost::Consumer::has_unanswered_acks).
+    pub(crate) renewed_at: Option<Millis>,
     /// Number of messages granted to the consumer before the first message of this lease.
     pub(crate) granted_before: u64,
     /// Index of the log entry that created the lease.

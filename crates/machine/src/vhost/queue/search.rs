@@ -91,7 +91,9 @@ impl Queue {
 
     /// The lease that expires first.
     pub(super) fn next_lease_end(&self) -> Option<Deadline> {
-        self.lease_deadlines.first().map(|&(at, position)| Deadline { at, position })
+        let &(renewed_at, position) = self.lease_renewals.first()?;
+
+        Some(Deadline { at: self.config.lease_deadline(renewed_at)?, position })
     }
 
     /// Whether the ready messages at `position` have no attempts left. That happens if their last failure could not be

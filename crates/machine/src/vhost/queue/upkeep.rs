@@ -63,7 +63,7 @@ impl Queue {
         if self.consumers.is_empty() && self.leases.is_empty() {
             self.consumers.clear();
             self.leases.clear();
-            self.lease_deadlines.clear();
+            self.lease_renewals.clear();
         }
     }
 }

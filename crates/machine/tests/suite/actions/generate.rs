@@ -10,7 +10,7 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::strategy::Union;
-use quorate_machine::{ConsumerMode, DeadLetterRange, LeaseRange, Settlement, Verdict};
+use quorate_machine::{ConsumerIdentity, ConsumerMode, DeadLetterRange, LeaseRange, Settlement, Verdict};
 use quorate_topology::Settings;
 use std::ops::Range;
 
@@ -246,7 +246,7 @@ prop_compose! {
         credit in credit(),
         priority in -1i32..2,
         identity in 0u8..3,
-        epoch in 0u64..4,
+        epoch in prop_oneof![4 => 0u64..4, 1 => Just(ConsumerIdentity::LAST_EPOCH)],
         held in vec(claimed_lease(), 0..3),
     ) -> NewConsumer {
         NewConsumer { number, credit, priority, identity, epoch, mode: ConsumerMode::Normal, held }

@@ -21,7 +21,7 @@ const ANNOTATION_KEYS: &[&str] = &["team", "purpose"];
 const ANNOTATION_VALUES: &[&str] = &["x", "y", "z"];
 
 /// Short enough for leases to expire in a test case.
-const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
+const CONSUMER_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -65,7 +65,7 @@ fn message_id_window() -> impl Strategy<Value = Duration> {
 
 /// Settings without limits, backoff or a dead-letter topic.
 pub(crate) fn plain_queue_config() -> QueueConfig {
-    QueueConfig { lease_timeout: Some(LEASE_TIMEOUT), ..common::without_backoff() }
+    QueueConfig { consumer_timeout: Some(CONSUMER_TIMEOUT), ..common::without_backoff() }
 }
 
 /// Generates settings of which about a fifth are invalid.
@@ -107,7 +107,7 @@ pub(super) fn queue_changes(names: &'static Names) -> impl Strategy<Value = Sett
 prop_compose! {
     /// Generates each setting independently, so the settings may contradict each other.
     fn unchecked_queue_config(names: &'static Names)(
-        lease_timeout in option::weighted(0.85, prop_oneof![Just(LEASE_TIMEOUT), duration(1_000..20_000)]),
+        consumer_timeout in option::weighted(0.85, prop_oneof![Just(CONSUMER_TIMEOUT), duration(1_000..20_000)]),
         max_attempts in option::weighted(0.7, 1u32..4),
         isolate_last_attempt in prop::bool::weighted(0.7),
         (backoff, retry_type) in (backoff(), option::weighted(0.3, select(&RetryType::ALL))).boxed(),
@@ -129,7 +129,7 @@ prop_compose! {
         ),
     ) -> QueueConfig {
         QueueConfig {
-            lease_timeout,
+            consumer_timeout,
             max_attempts,
             isolate_last_attempt,
             backoff,
@@ -147,7 +147,6 @@ prop_compose! {
             message_id_window,
             message_ids_max: Some(2),
             queue_type,
-            consumer_timeout: None,
         }
     }
 }

@@ -27,7 +27,7 @@ pub fn queue_settings(config: &QueueConfig) -> Settings {
         .single_active_consumer(config.kind == QueueKind::Failover)
         .exclusive_consumer(config.kind == QueueKind::Exclusive)
         .key_ordered(config.kind == QueueKind::KeyOrdered)
-        .lease_timeout(config.lease_timeout.unwrap_or_default())
+        .consumer_timeout(config.consumer_timeout.unwrap_or_default())
         .with("delivery-limit", config.max_attempts.map(|max| i64::from(max) - 1))
         .isolate_last_attempt(config.isolate_last_attempt)
         .backoff(config.backoff)

@@ -85,7 +85,9 @@ impl Host {
 
     pub(super) fn attach(&mut self, queue: &QueueView, credit: u32, mode: ConsumerMode) {
         let consumer = self.new_consumer();
-        let identity = Some(ConsumerIdentity { token: token_of(consumer), epoch: 1 });
+        let uses_amqp = mode.only_forwards() || self.below(3) == 0;
+        let epoch = if uses_amqp { ConsumerIdentity::LAST_EPOCH } else { 1 };
+        let identity = Some(ConsumerIdentity { token: token_of(consumer), epoch });
 
         self.run(VhostOp::Attach {
             consumer,

@@ -21,7 +21,7 @@ fn setup() -> (Driver, SessionId) {
     let (mut driver, session) = Driver::vhost_with(common::without_send_window());
     driver.create_topic(session, "t");
     let config =
-        QueueConfig { lease_timeout: Some(Duration::from_millis(LEASE_MS)), ..common::without_backoff() };
+        QueueConfig { consumer_timeout: Some(Duration::from_millis(LEASE_MS)), ..common::without_backoff() };
     driver.run_ok(session, common::create_queue("s", config));
     driver.run_ok(session, bind("t", "s", "a"));
     (driver, session)
@@ -121,7 +121,7 @@ fn ending_session_is_forgotten_when_its_last_queue_is_deleted() {
     let mut driver = Driver::with_limits(VHOST, limits);
     let (session, other) = (driver.open_node_session(1, 1), driver.open_node_session(2, 1));
     let config =
-        QueueConfig { lease_timeout: Some(Duration::from_millis(LEASE_MS)), ..QueueConfig::default() };
+        QueueConfig { consumer_timeout: Some(Duration::from_millis(LEASE_MS)), ..QueueConfig::default() };
     driver.run_ok(session, common::create_queue("s", config));
     (1..10).for_each(|number| drop(driver.attach(session, number, "s", 10)));
     driver.run_leader(SessionOp::ExpireNode { session }).0.unwrap();

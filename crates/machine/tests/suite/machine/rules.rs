@@ -113,7 +113,7 @@ fn rule_3_a_settle_under_another_session_is_refused() {
 fn rule_3_expired_lease_is_redelivered_and_its_settle_is_stale() {
     let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
-    let config = QueueConfig { lease_timeout: Some(Duration::from_secs(5)), ..common::without_backoff() };
+    let config = QueueConfig { consumer_timeout: Some(Duration::from_secs(5)), ..common::without_backoff() };
     driver.run_ok(session, common::create_queue("s", config));
     driver.run_ok(session, bind("t", "s", "#"));
     let (slow, _) = driver.attach(session, 1, "s", 1);

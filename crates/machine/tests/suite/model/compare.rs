@@ -4,7 +4,7 @@ use crate::common::queue_name;
 use crate::model::case::QUEUES;
 use crate::model::pair::Pair;
 use crate::model::queue::{Message, MessageState, ModelQueue};
-use crate::model::requeue::ExpectedProvenance;
+use crate::model::requeue::{ExpectedProvenance, lease_deadline};
 use quorate_machine::{
     Cause, Effect, EventKind, LeaseRun, MarkView, MessageRef, PeekStates, PeekedRun, PeekedState, Place,
 };
@@ -27,9 +27,9 @@ impl Pair {
         let unsettled = |(position, m): (u64, &Message)| {
             let (attempts, state) = match m.state {
                 MessageState::Ready { attempts } => (attempts, PeekedState::Ready),
-                MessageState::Leased { consumer, attempt, until, .. } => {
-                    let (node, until) = (Some(NodeId::new(1)), until.map(Millis::new));
-                    (attempt, PeekedState::Leased { consumer, node, until })
+                MessageState::Leased { consumer, attempt, since, .. } => {
+                    let until = lease_deadline(&queue.config, since).map(Millis::new);
+                    (attempt, PeekedState::Leased { consumer, node: Some(NodeId::new(1)), until })
                 }
                 MessageState::Delayed { attempts, due } => {
                     (attempts, PeekedState::Delayed { until: Millis::new(due) })

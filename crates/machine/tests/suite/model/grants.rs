@@ -2,9 +2,8 @@
 
 use crate::model::consumers::ModelConsumer;
 use crate::model::queue::{Message, MessageState, check_key, is_grantable_by_key};
-use crate::model::requeue::lease_deadline;
 use crate::model::vhost::Model;
-use quorate_machine::LeaseRun;
+use quorate_machine::{ConsumerIdentity, LeaseRun};
 use quorate_topology::{QueueConfig, QueueKind};
 use quorate_types::{ConsumerId, TopicId};
 
@@ -17,7 +16,8 @@ impl Model {
         holder.granted += run.count;
         let config = self.queues[holder.queue].config.clone();
         let keyed = config.kind == QueueKind::KeyOrdered;
-        let until = lease_deadline(&config, now);
+        let is_amqp = holder.identity.is_some_and(|identity| identity.epoch == ConsumerIdentity::LAST_EPOCH);
+        let since = (!is_amqp).then_some(now);
         let messages = &mut self.queues.get_mut(holder.queue).unwrap().messages;
         for i in 0..run.count {
             if keyed {
@@ -33,7 +33,7 @@ impl Model {
             );
             assert_eq!(message.revocations, run.revocations);
             let nth = run.granted_before + i;
-            message.state = MessageState::Leased { consumer, attempt: run.attempt, nth, until };
+            message.state = MessageState::Leased { consumer, attempt: run.attempt, nth, since };
         }
         let held = messages
             .iter()

@@ -19,7 +19,8 @@ pub(crate) enum MessageState {
         consumer: ConsumerId,
         attempt: u32,
         nth: u64,
-        until: Option<u64>,
+        /// When the lease was granted or extended. `None` if it never expires.
+        since: Option<u64>,
     },
     Delayed {
         attempts: u32,

@@ -42,9 +42,9 @@ fn backoff(config: &QueueConfig, attempt: u32) -> u64 {
     }
 }
 
-/// When a lease expires that is granted or extended at `now`.
-pub(crate) fn lease_deadline(config: &QueueConfig, now: u64) -> Option<u64> {
-    config.lease_timeout.map(|timeout| now + u64::try_from(timeout.as_millis()).unwrap())
+/// When a lease expires that was granted or extended at `since`.
+pub(crate) fn lease_deadline(config: &QueueConfig, since: Option<u64>) -> Option<u64> {
+    Some(since? + u64::try_from(config.consumer_timeout?.as_millis()).unwrap())
 }
 
 /// Whether a verdict is refused after an earlier message with the same key was requeued.
@@ -108,9 +108,9 @@ impl Model {
                 }
                 Verdict::Release => self.requeue(queue, position, s.attempt - 1, 0),
                 Verdict::Extend => {
-                    let until = lease_deadline(&self.queues[queue].config, self.now);
-                    let MessageState::Leased { consumer, attempt, nth, .. } = place else { continue };
-                    self.set_state(queue, position, MessageState::Leased { consumer, attempt, nth, until });
+                    let MessageState::Leased { consumer, attempt, nth, since } = place else { continue };
+                    let since = since.map(|_| self.now);
+                    self.set_state(queue, position, MessageState::Leased { consumer, attempt, nth, since });
                 }
             }
 
@@ -162,8 +162,8 @@ impl Model {
     pub(crate) fn run_timeouts(&mut self) {
         let now = self.now;
         self.expire_producers();
-        let time = |m: &Message| match m.state {
-            MessageState::Leased { until, .. } => until,
+        let time = |queue: &ModelQueue, m: &Message| match m.state {
+            MessageState::Leased { since, .. } => lease_deadline(&queue.config, since),
             MessageState::Delayed { due, .. } => m.expiry().into_iter().chain([due]).min(),
             MessageState::Ready { .. } => m.expiry(),
             _ => None,
@@ -176,7 +176,7 @@ impl Model {
         };
         let first = |name: &&'static str| {
             let queue = &self.queues[*name];
-            let times = queue.messages.iter().flat_map(|m| [time(m), dead(queue, m)]);
+            let times = queue.messages.iter().flat_map(|m| [time(queue, m), dead(queue, m)]);
             times.flatten().chain(queue.excess_dead_letter().map(|_| 0)).min().filter(|at| *at <= now)
         };
         let due =
@@ -188,8 +188,9 @@ impl Model {
             let mut expired: Vec<(u64, usize, u32)> = messages
                 .clone()
                 .filter_map(|(position, m)| match m.state {
-                    MessageState::Leased { attempt, until: Some(until), .. } if until <= now => {
-                        Some((until, position, attempt))
+                    MessageState::Leased { attempt, since, .. } => {
+                        let until = lease_deadline(&self.queues[name].config, since)?;
+                        (until <= now).then_some((until, position, attempt))
                     }
                     _ => None,
                 })

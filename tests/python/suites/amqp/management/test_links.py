@@ -278,3 +278,14 @@ def test_blocked_move_does_not_name_a_queue_that_its_owner_may_not_see(porter, a
     assert_command_fails(result, "BACKLOG_FULL")
     assert "unseen" not in result.stderr
     assert "moved 1 message" in result.stdout
+
+
+def test_shovel_has_no_consumer_timeout(cluster, admin, amqp, put_shovel):
+    admin.command("queue create patient.in --consumer-timeout=1h", HOST)
+    put_shovel("patient", shovel("patient.in", "patient.out", src_uri=remote(cluster, "word")))
+    amqp.basic_publish("", "patient.in", "moves")
+
+    # After a delivery, a channel reads the timeout of its queue again within this time.
+    amqp.connection.sleep(7)
+    consumers = [consumer for consumer in admin.get("consumers/links") if consumer["queue"]["name"] == "patient.in"]
+    assert [length(amqp, "patient.out"), *(consumer["consumer_timeout"] for consumer in consumers)] == [1, 0]

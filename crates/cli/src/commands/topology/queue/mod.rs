@@ -38,7 +38,7 @@ Examples:
   quorate queue create audit orders --start earliest          including retained messages
   quorate queue bind archive returns '#'
   quorate queue bind vip orders --header tier=gold --header tier=platinum --match any
-  quorate queue configure packing --delivery-limit 4 --lease-timeout 2m
+  quorate queue configure packing --delivery-limit 4 --consumer-timeout 2m
   quorate queue configure packing --topic orders --filter '*.paid' --filter '*.free'
   quorate queue list --state behind --sort oldest
   quorate queue describe packing

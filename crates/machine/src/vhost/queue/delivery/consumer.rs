@@ -80,7 +80,12 @@ impl Consumer {
 
     /// Whether the consumer cannot attach again to keep its leases.
     pub(crate) fn ends_with_connection(&self) -> bool {
-        self.identity.is_none_or(|identity| identity.epoch == ConsumerIdentity::LAST_EPOCH)
+        self.identity.is_none() || self.has_unanswered_acks()
+    }
+
+    /// Whether the consumer has [`ConsumerIdentity::LAST_EPOCH`], so that its client cannot learn that an ack came too late.
+    pub(crate) fn has_unanswered_acks(&self) -> bool {
+        self.identity.is_some_and(|identity| identity.epoch == ConsumerIdentity::LAST_EPOCH)
     }
 
     /// Whether the consumer holds a message that must be delivered alone.

@@ -275,7 +275,7 @@ fn create_lease(
         count: run.count,
         attempt: run.attempts.saturating_add(1),
         consumer: consumer.id,
-        deadline: queue.config.lease_deadline(ctx.now),
+        renewed_at: (!consumer.has_unanswered_acks()).then_some(ctx.now),
         granted_before: consumer.granted,
         granted_in: ctx.id.index,
         label: run.label,

@@ -134,9 +134,9 @@ impl Queue {
         count
     }
 
-    /// Leases the messages to the same consumer again, for a full lease timeout from now.
+    /// Leases the messages to the same consumer again, for a full consumer timeout from now.
     fn extend_lease(&mut self, part: &LeasePart, consumers: &mut Consumers, ctx: &mut Context) -> u64 {
-        let lease = Lease { deadline: self.config.lease_deadline(ctx.now), ..part.lease };
+        let lease = Lease { renewed_at: part.lease.renewed_at.map(|_| ctx.now), ..part.lease };
         self.put(part.position, QueuedRun::Leased(lease), ctx);
 
         if let Some(consumer) = consumers.get_mut(&lease.consumer) {
@@ -147,11 +147,11 @@ impl Queue {
         lease.count
     }
 
-    /// The number of messages of the lease that the settlement covers, if the lease already has the extended deadline.
+    /// The number of messages of the lease that the settlement covers, if an extension would not change the lease.
     /// A repeated extension at the same log time then does not split or rewrite the lease.
     fn already_extended_count(&self, position: u64, settlement: &Settlement, now: Millis) -> Option<u64> {
         let lease = self.leases.get(&position)?;
-        if lease.deadline != self.config.lease_deadline(now) {
+        if lease.renewed_at.is_some_and(|at| at != now) {
             return None;
         }
 

@@ -557,8 +557,8 @@ fn topic_config(options: &[&str]) -> TopicConfig {
 fn queue_config(options: &[&str]) -> QueueConfig {
     let default = QueueConfig::default();
     QueueConfig {
-        lease_timeout: match text_option(options, "lease") {
-            None => default.lease_timeout,
+        consumer_timeout: match text_option(options, "lease") {
+            None => default.consumer_timeout,
             Some("none") => None,
             Some(ms) => Some(Duration::from_millis(number(ms))),
         },
