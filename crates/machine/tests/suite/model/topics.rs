@@ -264,7 +264,6 @@ impl Model {
             return Ok(first);
         }
         self.check_routable(publish)?;
-        if !self.committing {}
         self.check_backlogs(publish)?;
         let first = stored.len() as u64;
         let each = publish.runs.flat_map(|run| (0..run.count).map(move |_| run));

@@ -378,7 +378,7 @@ impl Model {
             }
         }
         self.check_key_order(&parts)?;
-        let (mut ids, mut new) = (BTreeSet::new(), Vec::new());
+        let mut ids = BTreeSet::new();
         for publish in commit.publishes.iter() {
             self.topics.get(publish.topic).ok_or(Reason::TopicNotFound)?;
             let is_duplicate =
@@ -403,7 +403,6 @@ impl Model {
                     return Err(Reason::Unroutable);
                 }
             }
-            new.extend((!is_duplicate).then_some(publish));
         }
         // Settlements come first, because they free backlog space. If a publish is still refused, everything is rolled
         // back.
