@@ -61,7 +61,7 @@ impl IncomingMessage<'_> {
     ) -> Result<PublishOptions, Exception> {
         let properties = &self.properties;
         let mut key = rules.has_routing_key_as_key.then_some(Cow::Borrowed(self.routing_key));
-        let mut id = properties.message_id.filter(|_| rules.has_message_id_as_id).map(Cow::Borrowed);
+        let mut id_header = None;
         let mut id_ttl_ms = 0;
         let mut has_further_keys = false;
 
@@ -74,7 +74,7 @@ impl IncomingMessage<'_> {
             } else if is(KEY_HEADER) {
                 key = header.value.to_text().or(key);
             } else if is(ID_HEADER) {
-                id = header.value.to_text().or(id);
+                id_header = header.value.to_text().filter(|id| !id.is_empty());
             } else if is(ID_TTL_HEADER) {
                 id_ttl_ms = header.value.to_text().map_or(0, |text| parse_id_ttl_ms(&text));
             } else if is(DELAY_HEADER) && rules.has_delays {
@@ -83,10 +83,12 @@ impl IncomingMessage<'_> {
         }
 
         let key = key.unwrap_or_default().into_owned();
+        let id_property = properties.message_id.filter(|_| rules.has_message_id_as_id);
         let options = MessageOptions {
             key: KeyHash::of(&key),
             tombstone: !key.is_empty() && self.body_bytes == 0,
-            message_id: KeyHash::of(&id.unwrap_or_default()),
+            message_id: KeyHash::of(id_header.as_deref().or(id_property).unwrap_or_default()),
+            is_id_from_header: id_header.is_some(),
             id_ttl_ms,
             ttl_ms: properties.expiration.map(parse_expiration).transpose()?.unwrap_or(0),
             priority: properties.priority.unwrap_or(0),
@@ -209,12 +211,13 @@ mod tests {
     fn only_a_deduplication_window_uses_the_property_message_id() {
         let id = |has_message_id_as_id, name| {
             let rules = PublishRules { has_message_id_as_id, ..PublishRules::default() };
-            options(rules, name, Value::String(b"header")).unwrap().options.message_id
+            let options = options(rules, name, Value::String(b"header")).unwrap().options;
+            (options.message_id, options.is_id_from_header)
         };
 
-        assert_eq!(id(true, ID_HEADER), KeyHash::of(b"header"));
-        assert_eq!(id(true, "other"), KeyHash::of(b"property"));
-        assert_eq!(id(false, "other"), KeyHash::NONE);
+        assert_eq!(id(true, ID_HEADER), (KeyHash::of(b"header"), true));
+        assert_eq!(id(true, "other"), (KeyHash::of(b"property"), false));
+        assert_eq!(id(false, "other"), (KeyHash::NONE, false));
     }
 
     #[test]

@@ -3,7 +3,9 @@
 use crate::message::Message;
 use bytes::BytesMut;
 use quorate_types::Millis;
-use quorate_types::message::{DEATH_HEADER, Properties, Table, TableBuilder, Value, is_death_header};
+use quorate_types::message::{
+    DEATH_HEADER, ID_HEADER, Properties, Table, TableBuilder, Value, is_death_header,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -75,15 +77,15 @@ impl Message {
     }
 
     /// A new message with the same content and properties, but without the history of this one. It has no delay, and no
-    /// [`Self::message_id`], because its topic could then drop it as a duplicate.
+    /// [`Self::message_id`] or `x-deduplication-header`, because a topic or queue could then drop it as a duplicate.
     #[must_use]
     pub fn fresh_copy(&self) -> Self {
         let mut copy = self.clone().without_decoded_headers();
-        copy.headers.retain(|(name, _)| !name.starts_with(ADDED_HEADER_PREFIX));
+        copy.headers.retain(|(name, _)| !name.starts_with(ADDED_HEADER_PREFIX) && name != ID_HEADER);
 
         if let Some(properties @ Properties { headers: Some(table), .. }) = self.properties() {
             let mut headers = TableBuilder::default();
-            headers.copy_from(table, |name| !is_death_header(name));
+            headers.copy_from(table, |name| !is_death_header(name) && name != ID_HEADER.as_bytes());
 
             let mut encoded = BytesMut::new();
             Properties { headers: Some(headers.table()), ..properties }.encode(&mut encoded);

@@ -488,8 +488,8 @@ settings! {
         summary: "Skip messages that repeat a message ID within this time",
         reach: AllMessages,
         kind: Time(1, TIME_MS_MAX),
-        details: "The type x-message-deduplication uses cache-ttl instead. For a queue, an AMQP message \
-            needs the header x-deduplication-header, or an exchange with a window.",
+        details: "The type x-message-deduplication uses cache-ttl instead. A queue compares the header \
+            x-deduplication-header, and the ID of a gRPC or HTTP publish that names it.",
         types: &[Standard, Classic, Quorum, Topic],
         policy: Some(Combine::Own),
         compare: Compare::Always,

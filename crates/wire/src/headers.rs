@@ -3,7 +3,7 @@
 //! In protobuf, fields appended to an encoded message become part of it, and repeated fields accumulate. Headers can
 //! therefore be added by appending their encoding.
 
-use crate::v1;
+use crate::{MessageView, v1};
 use bytes::Bytes;
 use prost::Message as _;
 
@@ -11,6 +11,21 @@ use prost::Message as _;
 pub fn add_headers(message: &[u8], headers: Vec<v1::Header>) -> Bytes {
     let added = v1::Message { headers, ..v1::Message::default() }.encode_to_vec();
     [message, &added].concat().into()
+}
+
+/// Returns a copy of the encoded message in which the headers with this name have another value. `None` if it is malformed.
+pub fn replace_header(message: &Bytes, name: &str, value: &Bytes) -> Option<Bytes> {
+    let mut decoded = v1::Message::decode(message.clone()).ok()?;
+    for header in decoded.headers.iter_mut().filter(|header| header.name == name) {
+        header.value = value.clone();
+    }
+
+    // The decoder drops the field that only nodes know.
+    let mut replaced = decoded.encode_to_vec();
+    if let Some(exchange) = MessageView::parse(message).ok()?.original_exchange {
+        prost::encoding::bytes::encode(15, &exchange.to_vec(), &mut replaced);
+    }
+    Some(replaced.into())
 }
 
 /// Returns a copy of the encoded message with another routing key, which may be empty.

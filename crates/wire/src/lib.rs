@@ -48,7 +48,7 @@ pub use buffered_socket::BufferedSocket;
 pub use change::ChangeRequest;
 pub use client_name::{CLIENT_NAME_BYTES_MAX, CLIENT_NAME_KEY, is_control, sanitize_client_name};
 pub use closed_port::closes_its_port;
-pub use headers::{add_headers, replace_routing_key};
+pub use headers::{add_headers, replace_header, replace_routing_key};
 pub use in_process::InProcess;
 pub use known_addresses::KnownAddresses;
 pub use limits::{

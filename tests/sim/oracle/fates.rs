@@ -42,6 +42,8 @@ pub(crate) struct Sent {
     pub(crate) has_ttl: bool,
     /// The message has an ID that others have too.
     pub(crate) is_repeated: bool,
+    /// That ID is the header that queues compare.
+    pub(crate) is_id_in_header: bool,
     pub(crate) is_confirmed: bool,
 }
 
@@ -144,7 +146,7 @@ impl Ledger {
             let has_lifetime = config.lifetime.delete_when_unused || config.lifetime.expires_after.is_some();
 
             (queue.is_gone && has_lifetime)
-                || (sent.is_repeated && config.message_id_window.is_some())
+                || (sent.is_repeated && sent.is_id_in_header && config.message_id_window.is_some())
                 || (config.queue_type.is_mqtt() && (sent.has_ttl || self.may_be_full(queue, config)))
                 || (sent.topic != queue.topic
                     && config.backlog.rejects_publishes()

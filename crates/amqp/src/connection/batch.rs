@@ -14,6 +14,8 @@ use std::ops::Range;
 pub(super) struct Message {
     pub(super) target: PublishTarget,
     pub(super) mandatory: bool,
+    /// Whether the channel is that of a link.
+    pub(super) is_copy: bool,
     /// The stored form (see [`crate::message`]).
     pub(super) stored: Vec<u8>,
     /// The part of `stored` by which the message is routed.
@@ -97,7 +99,8 @@ impl Batch {
     }
 
     pub(super) fn push(&mut self, channel: u16, message: &Message) {
-        let Message { target, mandatory, stored, routing_key, further_routing_keys, options } = message;
+        let Message { target, mandatory, is_copy, stored, routing_key, further_routing_keys, options } =
+            message;
 
         let has_same_sender =
             self.publishes.last().is_some_and(|last| last.channel == channel && last.mandatory == *mandatory);
@@ -108,6 +111,8 @@ impl Batch {
             routing_key: routing_key.clone(),
             further_routing_keys,
             options: *options,
+            // A link takes a returned message for lost, so retention must count for it.
+            mandatory: *mandatory && !is_copy,
             may_share_outcome: has_same_sender,
         });
         self.steps = self.steps.saturating_add(message.steps());

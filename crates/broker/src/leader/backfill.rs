@@ -237,7 +237,7 @@ mod tests {
         let mut death = Death::new(packing, DeathReason::Rejected, topic.clone(), topic.clone());
         death.next_address.routing_key = routing_key.map(|routing_key| routing_key.parse().unwrap());
 
-        Provenance { topic, offset: 7, stored: Millis::new(1), deaths: vec![death] }
+        Provenance { topic, offset: 7, stored: Millis::new(1), deaths: vec![death], is_after_delay: false }
     }
 
     #[tokio::test]

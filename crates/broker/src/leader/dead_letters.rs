@@ -7,7 +7,7 @@
 use super::block_work::{LeaderTerm, Proposal, StepResult};
 use crate::data::delivery::{MessageReader, MessageRun, dead_letter_content};
 use crate::message::amqp_properties::routing_key_list;
-use crate::message::options::options_after_delay;
+use crate::message::options::publish_options;
 use crate::message::options::routing_options;
 use quorate_machine::Machine;
 use quorate_machine::{DeadLetterRun, Death, Op, PendingRun, Provenance, VhostOp};
@@ -154,7 +154,7 @@ impl Mover {
                         self.bytes_left.saturating_sub(content.as_ref().map_or(0, |content| content.len()));
 
                     let options = if pending.were_delayed {
-                        options_after_delay(&view)
+                        publish_options(message, &view)
                     } else {
                         routing_options(&view).of_dead_letter()
                     };
@@ -225,6 +225,7 @@ fn provenance_after(death: &Death, read: &MessageRun) -> Provenance {
         offset: read.first,
         stored: Millis::new(read.run.timestamp_ms),
         deaths: Vec::new(),
+        is_after_delay: false,
     });
 
     provenance.add_death(death.clone());

@@ -7,9 +7,9 @@
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use quorate_machine::{AddedHeaders, Death};
-use quorate_types::message::Properties;
 use quorate_types::message::amqp_properties;
 use quorate_types::message::append_further_routing_keys;
+use quorate_types::message::{DELAY_HEADER, Properties, TableBuilder, Value, header_text, parse_delay_ms};
 use quorate_types::{Reason, Refusal, RoutingKey};
 use quorate_wire::{self as wire, HEADERS_MAX, MessageView, v1};
 use std::borrow::Cow;
@@ -64,8 +64,35 @@ pub(crate) fn add_deaths(message: &mut Bytes, deaths: &[Death]) {
         FRAME_BYTES_MAX,
         &mut encoded,
     );
-    let amqp_properties = encoded.freeze();
+    replace_properties(message, encoded.freeze());
+}
 
+/// Negates the header `x-delay` of an encoded message whose delay has ended, so that it is not delayed if it is published again.
+pub(crate) fn negate_delay(message: &mut Bytes) {
+    let delay_ms = header_text(message, DELAY_HEADER).map_or(0, |text| parse_delay_ms(&text));
+    let negated = -i64::try_from(delay_ms).unwrap_or(i64::MAX);
+
+    if wire::headers(message).any(|(name, _)| name == DELAY_HEADER)
+        && let Some(replaced) = wire::replace_header(message, DELAY_HEADER, &negated.to_string().into())
+    {
+        *message = replaced;
+    }
+
+    let Some(published) = amqp_properties(message) else { return };
+    let Some(table) = published.headers.filter(|table| table.get(DELAY_HEADER).is_some()) else { return };
+    let mut headers = TableBuilder::default();
+    headers.copy_from(table, |name| name != DELAY_HEADER.as_bytes());
+    headers.push(DELAY_HEADER, Value::Integer(negated));
+
+    // The new number can take more bytes than the old one.
+    let mut encoded = BytesMut::new();
+    Properties { headers: Some(headers.table()), ..published }.encode(&mut encoded);
+    if encoded.len() <= PROPERTIES_BYTES_MAX {
+        replace_properties(message, encoded.freeze());
+    }
+}
+
+fn replace_properties(message: &mut Bytes, amqp_properties: Bytes) {
     // The last occurrence of a field wins.
     let replacement = v1::Message { amqp_properties, ..v1::Message::default() }.encode_to_vec();
     *message = [&message[..], &replacement[..]].concat().into();
@@ -119,7 +146,6 @@ pub(crate) fn routing_key_list<'a>(view: &MessageView<'a>) -> Cow<'a, str> {
 mod tests {
     use super::*;
     use bytes::BytesMut;
-    use quorate_types::message::{TableBuilder, Value};
 
     fn encode(properties: Properties<'_>) -> Bytes {
         let mut buffer = BytesMut::new();
@@ -168,6 +194,23 @@ mod tests {
 
         let expected: [(&str, &[u8]); 2] = [("region", b"us"), ("tier", b"gold")];
         assert_eq!(wire::headers(&message).collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn delay_is_negated_in_both_kinds_of_headers() {
+        let mut table = TableBuilder::default();
+        table.push(DELAY_HEADER, Value::Integer(500)).push("other", Value::Integer(1));
+        let own = v1::Header { name: DELAY_HEADER.to_owned(), value: Bytes::from_static(b"500") };
+        let mut message = message_with(&table, vec![own]);
+
+        negate_delay(&mut message);
+
+        let table = amqp_properties(&message).unwrap().headers.unwrap();
+        assert_eq!(
+            [DELAY_HEADER, "other"].map(|name| table.get(name)),
+            [-500, 1].map(Value::Integer).map(Some)
+        );
+        assert_eq!(wire::headers(&message).collect::<Vec<_>>(), [(DELAY_HEADER, &b"-500"[..])]);
     }
 
     #[test]

@@ -12,6 +12,7 @@ use crate::error::PublishError;
 use crate::message::Receipt;
 use bytes::BytesMut;
 use prost::Message as _;
+use quorate_types::message::{ID_HEADER, Properties};
 use quorate_wire::v1;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -154,7 +155,7 @@ impl Batch {
 
     /// Adds messages whose waiter is already in the batch.
     pub(super) fn add_messages(&mut self, topic: &str, messages: &[v1::Message], arena: &mut BytesMut) {
-        let has_id = messages.iter().any(|message| !message.message_id.is_empty());
+        let has_id = messages.iter().any(has_message_id);
         let continues_last_run = !has_id && self.continues_last_run(topic);
         match self.runs.back_mut() {
             Some(run) if continues_last_run => run.messages += messages.len(),
@@ -320,4 +321,14 @@ fn make_room(arena: &mut BytesMut, bytes: usize) {
     if arena.capacity() < bytes {
         *arena = BytesMut::with_capacity(ARENA_BYTES);
     }
+}
+
+/// Whether a topic with a deduplication window would compare the message, which must then be alone in its run.
+pub(super) fn has_message_id(message: &v1::Message) -> bool {
+    let amqp_headers =
+        Properties::decode(&message.amqp_properties).ok().and_then(|properties| properties.headers);
+
+    !message.message_id.is_empty()
+        || message.headers.iter().any(|header| header.name == ID_HEADER)
+        || amqp_headers.is_some_and(|headers| headers.get(ID_HEADER).is_some())
 }

@@ -22,7 +22,7 @@ use crate::commit::Commit;
 use crate::error::PublishError;
 use crate::message::{Message, Receipt};
 use crate::options::PublisherOptions;
-use batch::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ConfirmSender};
+use batch::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ConfirmSender, has_message_id};
 use bytes::Bytes;
 use handle::{Handle, Shared};
 use queue::Queue;
@@ -183,9 +183,9 @@ impl Handle {
             let (mut part, mut bytes, mut has_id) = (Vec::new(), 0, false);
             while let Some((size, message)) = rest.next_if(|(size, message)| {
                 let fits = part.len() < messages_max && bytes + size <= BATCH_BYTES_MAX;
-                part.is_empty() || (fits && !has_id && message.message_id.is_empty())
+                part.is_empty() || (fits && !has_id && !has_message_id(message))
             }) {
-                has_id = !message.message_id.is_empty();
+                has_id = has_message_id(&message);
                 part.push(message);
                 bytes += size;
             }

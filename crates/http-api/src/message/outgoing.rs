@@ -131,7 +131,8 @@ impl Outgoing {
         let derived = incoming.options(rules).map_err(|exception| Refusal::invalid(exception.text))?;
 
         let id = self.idempotency_key.clone().or_else(|| self.event_id());
-        let message_id = id.as_ref().map_or(derived.options.message_id, |id| KeyHash::of(id.as_bytes()));
+        let own_id = id.as_ref().filter(|_| !derived.options.is_id_from_header);
+        let message_id = own_id.map_or(derived.options.message_id, |id| KeyHash::of(id.as_bytes()));
         let options = MessageOptions { message_id, delay_ms: self.delay_ms, ..derived.options };
 
         let message = v1::Message {

@@ -58,7 +58,7 @@ fn replay_finds_the_options_of_the_publish() {
     let stored = message.encode(PublishRules::default()).unwrap();
 
     let view = quorate_wire::message_view(&stored.bytes).unwrap();
-    assert_eq!(quorate_broker::publish_options(&view), stored.options);
+    assert_eq!(quorate_broker::publish_options(&stored.bytes, &view), stored.options);
     assert!(stored.options.tombstone && stored.options.message_id == KeyHash::of(b"once"));
 }
 

@@ -121,6 +121,7 @@ fn block(origin: Option<Origin>) -> Block {
 fn origins() -> [(&'static str, Option<Origin>); 3] {
     let origin = |deaths| Origin {
         provenance: Provenance {
+            is_after_delay: true,
             topic: topic("orders"),
             offset: 1 << 40,
             stored: Millis::new(1 << 40),

@@ -161,6 +161,7 @@ pub(super) fn selector() -> Selector {
 fn options() -> MessageOptions {
     MessageOptions {
         id_ttl_ms: 700,
+        is_id_from_header: true,
         key: KeyHash::of(b"customer 7"),
         message_id: KeyHash::of(b"order 1"),
         tombstone: true,

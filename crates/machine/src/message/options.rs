@@ -6,7 +6,7 @@ use crate::message::mqtt_options::MqttOptions;
 use crate::message::provenance::DeathReason;
 use crate::op_error::InvalidMessage;
 use bytes::{Buf, BufMut};
-use quorate_types::{Millis, TopicId};
+use quorate_types::Millis;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_128;
@@ -19,6 +19,9 @@ pub struct MessageOptions {
     /// Hash of the id that the publisher gave the message, for topics that deduplicate
     /// ([`quorate_topology::TopicConfig::message_id_window`]).
     pub message_id: KeyHash,
+    /// Whether the id is the header `x-deduplication-header`, which every window on the message's route compares. Any other id
+    /// counts only in the topic or queue that the publisher has named.
+    pub is_id_from_header: bool,
     /// A topic forgets the id after this many milliseconds, if its window is longer. 0 means no limit of its own.
     pub id_ttl_ms: u32,
     /// Whether the message has a key and an empty payload. In a compacted topic such a message deletes its key.
@@ -154,11 +157,6 @@ impl KeyHash {
         Self(low | u64::from(low == 0 && high == 0), high)
     }
 
-    /// A hash of a message ID that differs for each topic, and from the ID's own hash.
-    pub(crate) fn in_topic(self, topic: TopicId) -> Self {
-        Self::of([self.0, self.1, topic.get()].map(u64::to_le_bytes).as_flattened())
-    }
-
     /// Whether this is the hash of a key, and not [`Self::NONE`].
     #[must_use]
     pub fn is_some(self) -> bool {
@@ -198,6 +196,11 @@ impl MessageOptions {
         Self { key: self.key, priority: self.priority, ..Self::default() }
     }
 
+    /// The id, if it [is from the header](Self::is_id_from_header).
+    pub(crate) fn id_from_header(&self) -> KeyHash {
+        if self.is_id_from_header { self.message_id } else { KeyHash::NONE }
+    }
+
     /// The earliest delivery time of a message that was stored at log time `stored_at`.
     pub(crate) fn delivery_time(&self, stored_at: Millis) -> Millis {
         stored_at.after(Duration::from_millis(self.delay_ms)).max(self.deliver_at)
@@ -230,7 +233,7 @@ impl MessageOptions {
     }
 
     /// Appends the encoding: `[flags u8]`, followed by the fields that are set: `[key u64 u64][message id
-    /// u64 u64 u32][priority u8][ttl u64][deliver at u64][delay u64][MQTT]`. A tombstone is only a flag.
+    /// u64 u64 u32 u8][priority u8][ttl u64][deliver at u64][delay u64][MQTT]`. A tombstone is only a flag.
     pub(crate) fn append(&self, out: &mut Vec<u8>) {
         let flags = [
             (self.key.is_some(), KEY),
@@ -252,6 +255,7 @@ impl MessageOptions {
         }
         if flag_bits & MESSAGE_ID > 0 {
             out.put_u32_le(self.id_ttl_ms);
+            out.put_u8(self.is_id_from_header.into());
         }
         if flag_bits & PRIORITY > 0 {
             out.put_u8(self.priority);
@@ -273,13 +277,25 @@ impl MessageOptions {
         let key = KeyHash(number(KEY)?, number(KEY)?);
         let message_id = KeyHash(number(MESSAGE_ID)?, number(MESSAGE_ID)?);
         let id_ttl_ms = if flag_bits & MESSAGE_ID > 0 { bytes.try_get_u32_le().ok()? } else { 0 };
+        let is_id_from_header = flag_bits & MESSAGE_ID > 0 && bytes.try_get_u8().ok()? > 0;
         let priority = if flag_bits & PRIORITY > 0 { bytes.try_get_u8().ok()? } else { 0 };
         let mut number = |flag| if flag_bits & flag > 0 { bytes.try_get_u64_le().ok() } else { Some(0) };
         let (ttl_ms, deliver_at, delay_ms) = (number(TTL)?, Millis::new(number(DELIVER_AT)?), number(DELAY)?);
         let tombstone = flag_bits & TOMBSTONE > 0;
         let mqtt = if flag_bits & MQTT > 0 { Some(MqttOptions::decode(bytes)?) } else { None };
 
-        Some(Self { key, message_id, id_ttl_ms, tombstone, priority, ttl_ms, deliver_at, delay_ms, mqtt })
+        Some(Self {
+            key,
+            message_id,
+            is_id_from_header,
+            id_ttl_ms,
+            tombstone,
+            priority,
+            ttl_ms,
+            deliver_at,
+            delay_ms,
+            mqtt,
+        })
     }
 }
 
@@ -301,6 +317,7 @@ mod tests {
                     id_ttl_ms: 0,
                     key,
                     message_id,
+                    is_id_from_header: message_id.is_some() && priority > 5,
                     tombstone: priority > 10,
                     priority,
                     ttl_ms,

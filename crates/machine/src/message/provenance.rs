@@ -17,6 +17,9 @@ pub struct Provenance {
     /// The deaths of dead letters, newest first: one per queue and reason, and at most [`Self::DEATHS_MAX`].
     /// Empty if the messages were only forwarded.
     pub deaths: Vec<Death>,
+    /// Whether a topic has held the messages for their `x-delay`. That header then counts as negative, as in RabbitMQ's plugin:
+    /// consumers receive it negated, and no topic delays the messages again.
+    pub is_after_delay: bool,
 }
 
 /// A record that a queue dead-lettered a message.
@@ -88,16 +91,10 @@ impl Death {
 
     /// Whether the message may return to the queues in which it has died so far.
     ///
-    /// RabbitMQ allows that after a rejection. Applications also retry through a delay. Without a consumer, that works only for
-    /// the first death, or a message could multiply forever. RabbitMQ's plugin also delays a message only once.
+    /// RabbitMQ allows that after a rejection. Applications also retry through a delay. That cannot repeat forever, because a
+    /// message is [delayed only once](Provenance::is_after_delay).
     fn allows_return(&self) -> bool {
-        match self.reason {
-            DeathReason::Rejected => true,
-            DeathReason::MaxAttempts => self.was_delayed,
-            DeathReason::Expired | DeathReason::BacklogFull => {
-                self.was_delayed && self.is_first && self.count == 1
-            }
-        }
+        self.reason == DeathReason::Rejected || self.was_delayed
     }
 }
 
@@ -206,7 +203,7 @@ mod tests {
 
     fn without_deaths() -> Provenance {
         let topic = TopicName::parse("t").unwrap();
-        Provenance { topic, offset: 0, stored: Millis::default(), deaths: Vec::new() }
+        Provenance { topic, offset: 0, stored: Millis::default(), deaths: Vec::new(), is_after_delay: false }
     }
 
     #[test]

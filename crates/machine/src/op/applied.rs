@@ -162,7 +162,7 @@ pub struct Appended {
     /// The log entry that first published this message id, if the publish is a duplicate. The other fields then repeat
     /// the original result.
     pub duplicate_of: Option<LogId>,
-    /// Messages that no queue has matched and no topic retains, in order.
+    /// Messages that no queue has matched and no topic retains, in order. Retention does not count for a mandatory publish.
     pub discarded: Vec<Discarded>,
     /// Messages that at least one queue has refused, in order. Empty for an all-or-nothing publish.
     pub refused: Vec<Discarded>,

@@ -29,6 +29,8 @@ pub struct NewMessage<'a> {
     pub further_routing_keys: &'a str,
     /// The options that the state machine needs.
     pub options: MessageOptions,
+    /// See [`PublishView::mandatory`].
+    pub mandatory: bool,
     /// Whether the message may share the outcome of the previous one.
     pub may_share_outcome: bool,
 }
@@ -44,6 +46,7 @@ struct BatchedMessage {
 #[derive(Debug)]
 struct BatchedPublish {
     topic: TopicName,
+    mandatory: bool,
     count: usize,
 }
 
@@ -83,17 +86,21 @@ impl PublishBatch {
         }
         self.messages.push(BatchedMessage { stored: start..end, routing_key, options: message.options });
 
-        if let Some(last) =
-            self.publishes.last_mut().filter(|last| suits_previous && last.topic == *message.topic)
-        {
+        if let Some(last) = self.publishes.last_mut().filter(|last| {
+            suits_previous && last.topic == *message.topic && last.mandatory == message.mandatory
+        }) {
             last.count += 1;
             return true;
         }
-        self.publishes.push(BatchedPublish { topic: message.topic.clone(), count: 1 });
+        self.publishes.push(BatchedPublish {
+            topic: message.topic.clone(),
+            mandatory: message.mandatory,
+            count: 1,
+        });
         false
     }
 
-    /// Returns the publishes and their fragments. No publish is mandatory, so the outcomes list unroutable messages one by one.
+    /// Returns the publishes and their fragments. The outcomes list unroutable and refused messages one by one.
     pub fn encode(self) -> (Publishes, Bytes) {
         let Self { stored, messages, publishes } = self;
         let header_bytes: usize =
@@ -123,7 +130,7 @@ impl PublishBatch {
                 fragment_bytes: to_u32(fragments.len()) - fragment_start,
                 message_bytes_max: to_u32(bodies.iter().map(|body| body.len()).max().unwrap_or(0)),
                 create_topic: false,
-                mandatory: false,
+                mandatory: publish.mandatory,
             });
         }
 

@@ -70,7 +70,7 @@ pub struct PublishView<'a> {
     /// setting).
     pub create_topic: bool,
     /// Whether to refuse the entire publish (`UNROUTABLE`) if one of its messages reaches no queue, either
-    /// directly or through forwarding.
+    /// directly or through forwarding. With `allow_partial`, such messages are only listed in [`crate::Appended::discarded`].
     pub mandatory: bool,
     /// Whether each message is stored wherever it fits ([`crate::Appended::refused`]). Otherwise one full queue refuses the
     /// whole publish, as it always does in a commit.

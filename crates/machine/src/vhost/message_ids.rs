@@ -16,11 +16,6 @@ use serde::{Deserializer, Serializer};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Without a window of its own, a queue or topic remembers only the messages that another queue has refused, until their retry.
-/// These two constants limit that.
-const RETRY_WINDOW: Duration = Duration::from_secs(3_600);
-const RETRY_IDS_MAX: u32 = 10_000;
-
 /// A message ID and the result of the publish that first stored the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MessageIdRecord {
@@ -223,7 +218,7 @@ impl<'de> Deserialize<'de> for MessageIds {
 #[derive(Clone, Copy)]
 pub(crate) struct Window {
     owner: Target,
-    /// `None` for a deleted topic.
+    /// `None` if the owner has no window, or was deleted. All its IDs have then expired.
     duration: Option<Duration>,
     ids_max: Option<u32>,
 }
@@ -231,15 +226,7 @@ pub(crate) struct Window {
 impl Window {
     /// The window of a topic or queue with these settings.
     pub(crate) fn new(owner: Target, duration: Option<Duration>, ids_max: Option<u32>) -> Self {
-        match duration {
-            Some(_) => Self { owner, duration, ids_max },
-            None => Self { owner, duration: Some(RETRY_WINDOW), ids_max: Some(RETRY_IDS_MAX) },
-        }
-    }
-
-    /// The same window for an owner that was deleted, in which all IDs have expired.
-    pub(crate) fn closed(self) -> Self {
-        Self { duration: None, ..self }
+        Self { owner, duration, ids_max }
     }
 
     /// When the oldest of the IDs can be removed; 0 means immediately.

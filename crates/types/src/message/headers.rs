@@ -244,6 +244,14 @@ pub fn amqp_properties(message: &[u8]) -> Option<Properties<'_>> {
     Properties::decode(last_field(message, AMQP_PROPERTIES)?).ok()
 }
 
+/// The value of one header as text. The message's own headers take precedence over those in its AMQP properties.
+pub fn header_text<'a>(message: &'a [u8], name: &str) -> Option<Cow<'a, [u8]>> {
+    match own_headers(message).find(|(own, _)| *own == name) {
+        Some((_, value)) => Some(value.into()),
+        None => amqp_properties(message)?.headers?.get(name)?.to_text(),
+    }
+}
+
 /// The ID that the publisher gave a message, through either protocol.
 pub fn message_id(message: &[u8]) -> Option<&[u8]> {
     last_field(message, MESSAGE_ID).or_else(|| amqp_properties(message)?.message_id)

@@ -68,6 +68,7 @@ impl Mixture {
             payload_bytes: bytes,
             has_ttl: rng.percent(15),
             is_repeated: rng.percent(10),
+            is_id_in_header: rng.percent(60),
             is_confirmed: false,
         });
         (number, messages[number].clone())
@@ -84,7 +85,7 @@ impl Mixture {
         for (number, sent) in batch {
             let mut headers = TableBuilder::default();
             headers.push("x-delay", Value::String(delay(rng).as_bytes()));
-            if sent.is_repeated {
+            if sent.is_repeated && sent.is_id_in_header {
                 headers.push("x-deduplication-header", Value::String(b"repeated"));
             }
 
@@ -131,7 +132,9 @@ fn grpc_message(number: usize, sent: &Sent, rng: &mut Rng) -> Message {
     if sent.has_ttl {
         message = message.ttl(TTL);
     }
-    if sent.is_repeated {
+    if sent.is_repeated && sent.is_id_in_header {
+        message = message.header("x-deduplication-header", "repeated");
+    } else if sent.is_repeated {
         message = message.message_id("repeated");
     }
     message

@@ -31,8 +31,6 @@ pub(super) struct Content {
     message: Message,
     /// Number of body bytes that have not arrived. `None` until the content header has arrived.
     missing_bytes: Option<u64>,
-    /// Whether the channel is that of a link.
-    is_copy: bool,
     /// Whether a link has announced that the properties stand for the fields of a gRPC message.
     is_native: bool,
 }
@@ -60,7 +58,8 @@ impl Content {
         let header = expect_header(frame)?;
         let properties = Properties::decode(header.properties)
             .map_err(|_| ReplyCode::FrameError.because("cannot decode the properties of the message"))?;
-        let Message { stored, options, routing_key, further_routing_keys, target, .. } = &mut self.message;
+        let Message { stored, options, routing_key, further_routing_keys, target, is_copy, .. } =
+            &mut self.message;
 
         let incoming = IncomingMessage {
             routing_key: &stored[routing_key.clone()],
@@ -73,7 +72,7 @@ impl Content {
         {
             return Err(context.refuse_impersonation(&target.topic, claimed));
         }
-        let published = if self.is_copy {
+        let published = if *is_copy {
             incoming.options_of_copy(target.rules)?
         } else {
             incoming.options(target.rules)?
@@ -200,13 +199,13 @@ impl Channel {
         let message = Message {
             target,
             mandatory: method.mandatory,
+            is_copy: self.open.link.is_some(),
             stored,
             routing_key: start..start + key_bytes,
             further_routing_keys: String::new(),
             options: MessageOptions::default(),
         };
-        let is_copy = self.open.link.is_some();
-        self.open.content = Some(Content { message, missing_bytes: None, is_copy, is_native });
+        self.open.content = Some(Content { message, missing_bytes: None, is_native });
         Ok(Progress::Done)
     }
 
@@ -364,7 +363,7 @@ impl Channel {
         }
     }
 
-    /// Counts where the messages went, and sends `basic.return` for each mandatory message that was stored nowhere.
+    /// Counts where the messages went, and sends `basic.return` for each mandatory message that reached no queue or stream.
     pub(super) fn return_unroutable(
         &self,
         publish: &Publish,

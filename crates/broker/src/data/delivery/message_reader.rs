@@ -50,7 +50,7 @@ impl MessageRun {
 pub enum MessageForm {
     /// As gRPC clients see them, with their decoded AMQP headers, and headers that describe their origin.
     Grpc,
-    /// The stored bytes, unchanged.
+    /// The stored bytes. Only `x-delay` changes, [after its delay](Provenance::is_after_delay).
     Stored,
 }
 
@@ -178,6 +178,9 @@ impl MessageReader {
             messages,
         };
 
+        if slice.provenance.as_ref().is_some_and(|provenance| provenance.is_after_delay) {
+            run.messages.iter_mut().for_each(amqp_properties::negate_delay);
+        }
         if self.form == MessageForm::Grpc {
             self.convert_for_grpc(&mut run, slice);
         }

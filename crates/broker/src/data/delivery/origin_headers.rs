@@ -85,6 +85,7 @@ mod tests {
         let death =
             Death { attempts: 3, ..Death::new(packing, DeathReason::MaxAttempts, orders.clone(), orders) };
         let forwarded = Provenance {
+            is_after_delay: false,
             topic: TopicName::parse("orders").unwrap(),
             offset: 7,
             stored: Millis::new(100),

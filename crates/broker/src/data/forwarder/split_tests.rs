@@ -109,6 +109,7 @@ fn submit(queue: &mut Queue, first_number: usize, messages: &[TestMessage]) -> o
             routing_key: 0..stored.len(),
             further_routing_keys: "",
             options: MessageOptions::default(),
+            mandatory: false,
             may_share_outcome: true,
         });
     }

@@ -84,6 +84,7 @@ impl MqttSession {
                 routing_key: stored.routing_key,
                 further_routing_keys: "",
                 options: stored.options,
+                mandatory: false,
                 may_share_outcome: can_share && previous_can_share,
             });
 

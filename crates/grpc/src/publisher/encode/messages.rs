@@ -87,7 +87,7 @@ fn add_to_runs<'a>(message: &'a Bytes, runs: &mut Vec<RunView<'a>>) -> Result<()
     }
     amqp_properties::validate(view.amqp_properties)?;
 
-    let options = publish_options(&view);
+    let options = publish_options(message, &view);
     match runs.last_mut() {
         Some(run) if run.routing_key == view.routing_key && run.options == options => run.count += 1,
         _ => {

@@ -58,8 +58,7 @@ impl VhostState {
             Err(_) if simulation::bug_enabled("a commit with a stale lease still publishes") => Vec::new(),
             pending => pending?,
         };
-        let is_move = pending.iter().any(|one| self.is_mover(one.consumer));
-        let admitted = self.admit_publishes(commit, is_move, fragment, ctx)?;
+        let admitted = self.admit_publishes(commit, fragment, ctx)?;
         self.check_commit_backlogs(&pending, &commit.publishes, &admitted, ctx.now)?;
         self.report_acks(&pending, ctx);
         let (late, early): (Vec<_>, Vec<_>) = pending.into_iter().partition(|one| self.settles_last(one));
@@ -227,7 +226,6 @@ impl VhostState {
     fn admit_publishes(
         &self,
         commit: &Commit,
-        is_move: bool,
         mut fragment: u32,
         ctx: &mut Context,
     ) -> Result<Vec<AdmittedPublish>, OpError> {
@@ -266,23 +264,37 @@ impl VhostState {
                 &publish,
                 fragment,
                 (!commit.must_store && !is_duplicate).then_some(&mut new_ids),
-                is_move,
+                false,
                 ctx,
             )?;
             publish::check_fan_out(&publish, routing.as_ref(), ctx)?;
-            fragment = fragment.saturating_add(publish.fragment_bytes);
             self.check_key_limits(publish.runs, routing.as_ref(), &mut new_keys, &ctx.limits)?;
 
-            if publish.mandatory && !is_duplicate {
+            if !is_duplicate {
                 self.router().check_routable(&publish, routing.as_ref())?;
             }
             if commit.must_store {
                 refuse_if!(is_duplicate, OpError::AlreadyPublished(publish.topic.to_owned()));
-                self.router().check_stored(&publish, routing.as_ref(), &self.mqtt)?;
+                self.check_stored_when_due(&publish, routing.as_ref(), fragment, ctx)?;
             }
+            fragment = fragment.saturating_add(publish.fragment_bytes);
             admitted.push(AdmittedPublish { target, checked, is_duplicate, routing });
         }
         Ok(admitted)
+    }
+
+    /// A delay does not count as storing a message: the present bindings must store it when it is due.
+    fn check_stored_when_due(
+        &self,
+        publish: &PublishView<'_>,
+        routing: Option<&RoutingPlan>,
+        fragment: u32,
+        ctx: &mut Context,
+    ) -> Result<(), OpError> {
+        let is_delayed = routing.is_some_and(RoutingPlan::has_delays);
+        let when_due = if is_delayed { self.routing_of(publish, fragment, None, true, ctx)? } else { None };
+
+        self.router().check_stored(publish, when_due.as_ref().or(routing), &self.mqtt)
     }
 
     fn is_mover(&self, id: ConsumerId) -> bool {

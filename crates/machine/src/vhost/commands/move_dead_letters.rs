@@ -208,7 +208,9 @@ impl VhostState {
             let death = self.queues.get(&part.source)?.death_of(dead, &destination.address, &self.topics)?;
             block.add_death(Death { at: ctx.now, ..death }, dead.run.label);
         }
-        block.update_death(|death| death.was_delayed = skips_delays);
+        if skips_delays {
+            block.end_delay();
+        }
 
         let runs = [run_of(&block, read)];
         let content = Content::Shared {
@@ -217,7 +219,7 @@ impl VhostState {
         };
         let mut new_ids = is_due.then(NewIds::new);
         let messages = Messages::new(Runs::Listed(&runs), content)
-            .after_delay(skips_delays)
+            .after_delay(block.is_after_delay())
             .deduplicated(new_ids.as_mut(), ctx.now);
 
         let mut steps_left = u64::MAX;

@@ -58,7 +58,7 @@ impl VhostState {
 
         let routing = self.routing_of(publish, fragment, Some(&mut NewIds::new()), false, ctx)?;
         check_fan_out(publish, routing.as_ref(), ctx)?;
-        if publish.mandatory && (publish.create_topic || routing.is_some()) {
+        if publish.create_topic || routing.is_some() {
             self.router().check_routable(publish, routing.as_ref())?;
         }
         if let Some(routing) = routing.as_ref().filter(|_| !publish.allow_partial) {
@@ -78,7 +78,7 @@ impl VhostState {
     }
 
     /// Computes where the messages of a publish go. Returns `None` if its topic does not exist. Without `new_ids`, no message
-    /// counts as a duplicate on its way. A message that an operator moves is not delayed again, so its route is known at once.
+    /// counts as a duplicate on its way. With `skips_delays`, the result is the route that delayed messages would take if they were due.
     ///
     /// # Errors
     /// `LIMIT_REACHED` if routing needs more steps than the operation has left, or the error of
@@ -88,30 +88,26 @@ impl VhostState {
         publish: &PublishView<'_>,
         fragment: u32,
         mut new_ids: Option<&mut NewIds>,
-        is_moved: bool,
+        skips_delays: bool,
         ctx: &mut Context,
     ) -> Result<Option<RoutingPlan>, OpError> {
         let Some(id) = self.topic_names.get(publish.topic) else { return Ok(None) };
-        let message_id = new_ids.as_ref().and_then(|_| id_of_single_message(publish));
 
         let block = std::mem::take(&mut ctx.block);
         let content = Content::Fragments(block.get(fragment as usize..).unwrap_or_default());
         let messages = Messages::new(publish.runs, content)
             .deduplicated(new_ids.as_deref_mut(), ctx.now)
-            .after_delay(is_moved);
+            .mandatory(publish.mandatory)
+            .after_delay(skips_delays);
         let routing = ctx.with_steps_left(|steps_left| self.router().route_within(id, messages, steps_left));
         ctx.block = block;
         ctx.has_read_block |= routing.as_ref().is_none_or(RoutingPlan::has_read_messages);
 
-        let Some(mut routing) = routing else {
+        let Some(routing) = routing else {
             simulation::reached("publish refused for its work");
             return Err(Limit::PublishWork { topic: publish.topic.to_owned(), count: publish.count() }.into());
         };
 
-        if let Some(message_id) = message_id {
-            let ttl_ms = publish.runs.into_iter().next().map_or(0, |run| run.options.id_ttl_ms);
-            self.router().leave_out_receivers(&mut routing, message_id, ttl_ms, ctx.now);
-        }
         if let Some(new_ids) = new_ids {
             self.router().release_discarded_ids(publish, &routing, new_ids)?;
         }
@@ -259,13 +255,6 @@ pub(super) struct ValidatedPublish {
     pub(super) message_id: Option<KeyHash>,
     /// Whether any message has its own time to live, delivery time or delay.
     has_timing: bool,
-}
-
-/// The ID of the message, if a publish has only one.
-fn id_of_single_message(publish: &PublishView<'_>) -> Option<KeyHash> {
-    let id = publish.runs.into_iter().next()?.options.message_id;
-
-    (id.is_some() && publish.count() == 1).then_some(id)
 }
 
 /// Checks that an operation has at least one publish, and not too many messages.

@@ -212,6 +212,7 @@ impl DueWill {
                 routing_key: 0..0,
                 further_routing_keys: self.will.topic.routing_key().as_str(),
                 options: self.will.options,
+                mandatory: false,
                 may_share_outcome: false,
             });
         }

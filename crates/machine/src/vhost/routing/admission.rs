@@ -76,7 +76,6 @@ impl VhostState {
         ctx: &mut Context,
     ) -> Vec<Discarded> {
         let mut refused = Vec::new();
-        let mut refusing = Vec::new();
 
         for &StoredRoute { route, topic, offset, bytes, ttl, is_cycle } in routes {
             let queue_id = route.queue;
@@ -119,7 +118,6 @@ impl VhostState {
                     && !is_session
                 {
                     refused.push(rest);
-                    refusing.push(queue_id);
                 }
                 if id.is_some() && admitted > 0 {
                     self.remember_message_id(
@@ -135,9 +133,6 @@ impl VhostState {
             }
         }
 
-        for (receiver, record) in arrivals.routing.records_of_receivers(refusing, ctx) {
-            self.remember_message_id(receiver, record, ctx);
-        }
         discarded_ranges(&union(refused))
     }
 

@@ -33,6 +33,28 @@ impl Arrival {
     }
 }
 
+/// The message IDs that a queue with a window compares.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum ComparedIds {
+    /// Dead letters and moved messages always pass.
+    #[default]
+    None,
+    /// Any other ID is unique only within its topic, and a queue can receive from several topics.
+    FromHeader,
+    /// The publish names the queue. AMQP's `message_id` is no ID then, because the default exchange has no window.
+    All,
+}
+
+impl ComparedIds {
+    fn id_of(self, options: MessageOptions) -> KeyHash {
+        match self {
+            Self::None => KeyHash::NONE,
+            Self::FromHeader => options.id_from_header(),
+            Self::All => options.message_id,
+        }
+    }
+}
+
 /// Splits the routes of one publish.
 pub(super) struct Arrivals<'a> {
     runs: Runs<'a>,
@@ -93,8 +115,8 @@ impl<'a> Arrivals<'a> {
 
             let label =
                 Label { payload_bytes: routing.payload_bytes(messages.start), ..options.label(now, ttl) };
-            let deduplicates = queue.config().message_id_window.is_some() && !routing.ignores_ids;
-            let id = if deduplicates { options.message_id } else { KeyHash::NONE };
+            let has_window = queue.config().message_id_window.is_some();
+            let id = if has_window { routing.compared_by_queues.id_of(options) } else { KeyHash::NONE };
             Arrival {
                 messages,
                 label: queue.relevant_label(label),

@@ -15,7 +15,7 @@ use super::{Route, Router, STEPS_PER_ROUTE, TopicRouting, take_steps};
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::vhost::topic::copies::SharedCopy;
-use crate::vhost::{RoutingPlan, Target, Topic};
+use crate::vhost::{RoutingPlan, Topic};
 use quorate_types::{QueueId, TopicId};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -139,28 +139,6 @@ impl RoutingPlan {
                 let copy = SharedCopy { count: messages.count, other_offset };
                 topic.record_shared(queue, here.of(messages).start, self.topics[other].topic, copy, ctx);
             }
-        }
-    }
-
-    /// Removes queues from the routing of messages that are all routed alike. Also removes the listed topics, unless they
-    /// still route the messages to a queue. `targets` must be sorted.
-    pub(crate) fn leave_out(&mut self, targets: &[Target]) {
-        let stays = |id| targets.binary_search(&Target::Queue(id)).is_err();
-        let mut new_indexes = Vec::new();
-        let mut kept = 0;
-
-        self.topics.retain_mut(|reached| {
-            reached.routes.retain(|route| stays(route.queue));
-            reached.shared.retain(|route| stays(route.queue));
-
-            let is_kept =
-                !reached.routes.is_empty() || targets.binary_search(&Target::Topic(reached.topic)).is_err();
-            new_indexes.push(kept);
-            kept += usize::from(is_kept);
-            is_kept
-        });
-        for route in self.topics.iter_mut().flat_map(|reached| &mut reached.shared) {
-            route.other = new_indexes[route.other];
         }
     }
 }

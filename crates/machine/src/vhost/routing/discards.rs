@@ -1,4 +1,5 @@
-//! Finds the messages that a topic *discards*: neither that topic nor one behind it stores them.
+//! Finds the messages that a topic *discards*: neither that topic nor one behind it stores them, or they return
+//! to their publisher.
 //!
 //! A deduplication window must not remember the ID of such a message. It would otherwise drop a second attempt that has a route.
 
@@ -19,10 +20,8 @@ impl Router<'_> {
         runs: Runs<'_>,
         steps_left: &mut u64,
     ) -> Option<()> {
-        let has_window = |reached: &TopicRouting| reached.deduplicated_by.is_some();
-        if !routing.topics.iter().any(has_window)
-            || !runs.into_iter().any(|run| run.options.message_id.is_some())
-        {
+        let mut topics = routing.topics.iter().filter_map(|reached| self.topics.get(&reached.topic));
+        if !topics.any(Topic::deduplicates) || !runs.into_iter().any(|run| run.options.message_id.is_some()) {
             return Some(());
         }
 
@@ -58,7 +57,8 @@ impl Router<'_> {
         }
 
         for reached in &mut routing.topics {
-            reached.discarded = difference(&reached.received, stored.entry(reached.topic).or_default());
+            let kept = difference(stored.entry(reached.topic).or_default(), &routing.returned);
+            reached.discarded = difference(&reached.received, &kept);
         }
         Some(())
     }
@@ -100,12 +100,10 @@ impl Router<'_> {
 
         let numbered = NumberedRuns::new(publish.runs);
         let mut released = NewIds::new();
-        for reached in &routing.topics {
-            if self.topics.get(&reached.topic).is_some_and(Topic::deduplicates) {
-                let runs = reached.discarded.iter().flat_map(|range| numbered.in_range(*range));
-                released.extend(
-                    runs.filter_map(|(_, run)| new_ids.take(&(reached.topic, run.options.message_id))),
-                );
+        for (index, reached) in routing.topics.iter().enumerate() {
+            for (_, run) in reached.discarded.iter().flat_map(|range| numbered.in_range(*range)) {
+                let id = if index == 0 { run.options.message_id } else { run.options.id_from_header() };
+                released.extend(new_ids.take(&(reached.topic, id)));
             }
         }
 

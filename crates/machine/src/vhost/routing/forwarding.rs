@@ -42,7 +42,7 @@ impl VhostState {
         let arrivals = Arrivals::new(runs, routing, ctx.now);
         source.report_arrival(state, block.count.into(), ctx);
 
-        if others.is_empty() && routing.duplicates.is_empty() && routing.retried().is_none() {
+        if others.is_empty() && routing.duplicates.is_empty() && routing.returned.is_empty() {
             let (appended, routes) =
                 self.append_block(first.topic, runs, block, &first.routes, &first.forwarded, ctx);
             return Appended { refused: self.enqueue_routes(&routes, arrivals, admission, ctx), ..appended };
@@ -75,9 +75,7 @@ impl VhostState {
         }
         let refused = self.enqueue_routes(&routes, arrivals, admission, ctx);
 
-        // A message counts as discarded only if no topic has stored it or its original.
-        stored.extend(routing.retried());
-        self.router().report_earlier_receivers(routing, begin, ctx);
+        // A message counts as discarded if it is returned, or if no topic has stored it or its original.
         for (id, range) in &routing.duplicates {
             stored.push(*range);
             if let Some(topic) = self.topics.get(id).expected() {
@@ -89,7 +87,8 @@ impl VhostState {
                 );
             }
         }
-        let discarded = discarded_ranges(&difference(&[all_messages], &union(stored)));
+        let stored = difference(&union(stored), &routing.returned);
+        let discarded = discarded_ranges(&difference(&[all_messages], &stored));
 
         // The ID of a message that a queue has refused is not recorded, so that the message can be published again.
         for ForwardedId { topic, message, record } in forwarded_ids {
@@ -117,7 +116,7 @@ impl VhostState {
         topic.append_block(runs, block, routes, forwarded, &cycles, ctx)
     }
 
-    /// The IDs that topics with a window receive and do not discard. Call this before the topics store the messages.
+    /// The ID headers that topics with a window receive and do not discard. Call this before the topics store the messages.
     fn forwarded_ids(&self, topics: &[TopicRouting], runs: Runs<'_>, ctx: &Context) -> Vec<ForwardedId> {
         let mut ids = Vec::new();
         let mut numbered = None;
@@ -131,13 +130,14 @@ impl VhostState {
             let discarded = discarded_ranges(&reached.discarded);
             let mut offset = topic.next_offset();
             for (message, run) in reached.received.iter().flat_map(|range| runs.in_range(*range)) {
-                if run.options.message_id.is_some() && !contains(&discarded, message) {
+                let id = run.options.id_from_header();
+                if id.is_some() && !contains(&discarded, message) {
                     ids.push(ForwardedId {
                         topic: topic.id(),
                         message,
                         record: MessageIdRecord {
                             ttl_ms: run.options.id_ttl_ms,
-                            ..MessageIdRecord::new(run.options.message_id, offset, ctx)
+                            ..MessageIdRecord::new(id, offset, ctx)
                         },
                     });
                 }

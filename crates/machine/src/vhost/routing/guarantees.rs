@@ -19,28 +19,40 @@ impl Router<'_> {
         mqtt: &MqttState,
     ) -> Result<(), OpError> {
         let retained = routing.map(|routing| self.retained_messages(routing, publish.runs, mqtt));
-        let Some((index, routing_key)) = first_message_outside(publish, retained) else { return Ok(()) };
+        let lost = difference(&[MessageRange::all(publish.count())], &retained.unwrap_or_default());
+        let Some(index) = lost.first().map(|range| range.start) else { return Ok(()) };
+
+        let routing_key = routing_key_of(publish, index);
         Err(OpError::WouldDiscard { topic: publish.topic.to_owned(), index, routing_key })
     }
 
-    /// Refuses a mandatory publish if one of its messages matches no queue or stream. `routing` is `None` if the topic
-    /// does not exist yet.
+    /// Refuses a mandatory publish if one of its messages matches no queue or stream, unless it returns such messages one by one.
+    /// `routing` is `None` if the topic does not exist yet.
     pub(crate) fn check_routable(
         &self,
         publish: &PublishView<'_>,
         routing: Option<&RoutingPlan>,
     ) -> Result<(), OpError> {
-        let routed = routing.map(|routing| {
-            let in_streams = routing
-                .topics
-                .iter()
-                .filter(|reached| self.topics.get(&reached.topic).is_some_and(Topic::is_stream))
-                .flat_map(|stream| &stream.received);
-            union(routing.routed().into_iter().chain(in_streams.copied()).collect())
-        });
-        let Some((index, routing_key)) = first_message_outside(publish, routed) else { return Ok(()) };
+        let first = routing.map_or(Some(0), |routing| routing.returned.first().map(|range| range.start));
+        let Some(index) = first.filter(|_| publish.mandatory && !publish.allow_partial) else {
+            return Ok(());
+        };
+
+        let routing_key = routing_key_of(publish, index);
         simulation::reached("mandatory publish refused");
         Err(OpError::Unroutable { topic: publish.topic.to_owned(), index, routing_key })
+    }
+
+    /// The messages, out of `count`, that reach no queue or stream. The retention of a topic does not count.
+    pub(super) fn unroutable(&self, routing: &RoutingPlan, count: u64) -> Vec<MessageRange> {
+        let in_streams = routing
+            .topics
+            .iter()
+            .filter(|reached| self.topics.get(&reached.topic).is_some_and(Topic::is_stream))
+            .flat_map(|stream| &stream.received);
+        let routed = union(routing.routed().into_iter().chain(in_streams.copied()).collect());
+
+        difference(&[MessageRange::all(count)], &routed)
     }
 
     /// Whether a topic on the routes has retention.
@@ -87,13 +99,8 @@ impl Router<'_> {
     }
 }
 
-/// The number and routing key of the first message of a publish that is in none of the ranges.
-fn first_message_outside(
-    publish: &PublishView<'_>,
-    ranges: Option<Vec<MessageRange>>,
-) -> Option<(u64, String)> {
-    let number =
-        difference(&[MessageRange::all(publish.count())], &ranges.unwrap_or_default()).first()?.start;
-    let run = NumberedRuns::new(publish.runs).in_range(MessageRange { start: number, count: 1 }).next();
-    Some((number, run.map_or("", |(_, run)| run.routing_key).to_owned()))
+fn routing_key_of(publish: &PublishView<'_>, message: u64) -> String {
+    let run = NumberedRuns::new(publish.runs).in_range(MessageRange { start: message, count: 1 }).next();
+
+    run.map_or("", |(_, run)| run.routing_key).to_owned()
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::STEPS_PER_ROUTE;
+use super::arrivals::ComparedIds;
 use super::range_set::MessageRange;
 use super::range_set::{NumberedRuns, difference, intersection, union};
 use super::take_steps;
@@ -49,6 +50,8 @@ pub(crate) struct Messages<'a> {
     pub(super) duplicates: Vec<(TopicId, MessageRange)>,
     /// Whether a topic has already held the messages, so that no topic delays them again.
     pub(super) is_after_delay: bool,
+    /// Whether the messages that reach no queue or stream return to their publisher.
+    pub(super) is_mandatory: bool,
     /// The delay of each message. Empty until a topic needs them.
     pub(super) delays: Vec<Duration>,
 }
@@ -72,8 +75,8 @@ impl<'a> Messages<'a> {
             numbered: None,
             deduplication: None,
             duplicates: Vec::new(),
-
             is_after_delay: false,
+            is_mandatory: false,
             delays: Vec::new(),
         }
     }
@@ -82,17 +85,25 @@ impl<'a> Messages<'a> {
         Self { is_after_delay, ..self }
     }
 
-    /// Makes the topics to which the messages are forwarded skip duplicates, unless `new_ids` is `None`.
+    pub(crate) fn mandatory(self, is_mandatory: bool) -> Self {
+        Self { is_mandatory, ..self }
+    }
+
+    /// Makes the queues and later topics on the route skip duplicates, unless `new_ids` is `None`.
     pub(crate) fn deduplicated(self, new_ids: Option<&'a mut NewIds>, now: Millis) -> Self {
         Self { deduplication: new_ids.map(|ids| (ids, now)), ..self }
     }
 
-    /// Whether queues must take the messages even if they know their IDs.
-    pub(super) fn ignores_ids(&self) -> bool {
-        self.deduplication.is_none()
+    /// The IDs that queues compare, if the messages enter through the topic `source`.
+    pub(super) fn compared_by_queues(&self, source: Option<&Topic>) -> ComparedIds {
+        match self.deduplication {
+            None => ComparedIds::None,
+            Some(_) if source.is_some_and(Topic::routes_by_name) => ComparedIds::All,
+            Some(_) => ComparedIds::FromHeader,
+        }
     }
 
-    /// Leaves out the messages whose IDs a topic knows. `None` if `steps_left` does not suffice.
+    /// Leaves out the forwarded messages whose ID header a topic knows. `None` if `steps_left` does not suffice.
     pub(super) fn without_duplicates(
         &mut self,
         topic: &Topic,
@@ -110,7 +121,7 @@ impl<'a> Messages<'a> {
         for (start, RunView { count, options, .. }) in arrived.iter().flat_map(|range| runs.in_range(*range))
         {
             take_steps(steps_left, STEPS_PER_ROUTE)?;
-            let id = options.message_id;
+            let id = options.id_from_header();
             if id.is_some() {
                 let is_new =
                     topic.message_ids().find(id, window, *now).is_none() && new_ids.insert((topic.id(), id));

@@ -22,7 +22,6 @@ mod guarantees;
 mod hash;
 pub(super) mod messages;
 pub(super) mod range_set;
-mod receivers;
 pub(super) mod room;
 pub(super) mod routing_key_index;
 mod select;
@@ -33,13 +32,12 @@ use super::{Queue, Topic, VhostState};
 use crate::boxed_map::BoxedMap;
 use crate::expected::Expected;
 use crate::op::publishes::Runs;
-use arrivals::UsedOptions;
+use arrivals::{ComparedIds, UsedOptions};
 use copies::SharedRoute;
 use messages::Messages;
 use quorate_topology::TopicConfig;
 use quorate_types::{QueueId, QueueName, TopicId, simulation};
 use range_set::{MessageRange, difference, run_starts, union, union_by_target};
-use receivers::Receivers;
 use routing_key_index::Target;
 use select::Selection;
 use std::collections::BTreeMap;
@@ -81,15 +79,13 @@ pub(crate) struct TopicRouting {
     pub(crate) forwarded: Vec<MessageRange>,
     /// The topics to which it forwards messages.
     destinations: Vec<(TopicId, MessageRange)>,
-    /// The messages that neither this topic nor one behind it stores. Empty unless a message ID meets a window.
+    /// The messages that this topic [discards](discards). Empty unless a message ID meets a window.
     discarded: Vec<MessageRange>,
     /// The routes that were left out, because the queue receives those messages through another topic. Ordered
     /// by queue.
     second_copies: Vec<Route>,
     /// The routes whose messages a backfill from another topic may route too.
     shared: Vec<SharedRoute>,
-    /// The last topic with a deduplication window on the way here, this one included. Meaningful only for a single message.
-    deduplicated_by: Option<TopicId>,
 }
 
 /// All topics that a publish reaches, starting with its own. The others are in the order of their creation.
@@ -104,9 +100,10 @@ pub(crate) struct RoutingPlan {
     delays: Vec<Duration>,
     /// The messages that a topic has skipped, because it knows their IDs.
     duplicates: Vec<(TopicId, MessageRange)>,
-    receivers: Receivers,
-    /// Whether queues take the messages even if they know their IDs.
-    ignores_ids: bool,
+    /// The IDs that queues with a window compare.
+    compared_by_queues: ComparedIds,
+    /// The messages that return to their publisher, because they are mandatory and reach no queue or stream.
+    returned: Vec<MessageRange>,
     /// Whether a topic has read the headers or properties of the messages.
     pub(crate) depends_on_content: bool,
 }
@@ -117,7 +114,6 @@ struct Visit {
     received: Vec<MessageRange>,
     selected: Selection,
     forwarded: Vec<(TopicId, MessageRange)>,
-    deduplicated_by: Option<TopicId>,
 }
 
 impl Route {
@@ -151,7 +147,6 @@ impl TopicRouting {
             discarded: Vec::new(),
             second_copies: Vec::new(),
             shared: Vec::new(),
-            deduplicated_by: None,
         }
     }
 }
@@ -167,7 +162,7 @@ impl RoutingPlan {
     pub(crate) fn routed(&self) -> Vec<MessageRange> {
         let routed = self.topics.iter().flat_map(|reached| &reached.routes).map(|route| route.messages);
 
-        union(routed.chain(self.duplicates.iter().map(|(_, range)| *range)).chain(self.retried()).collect())
+        union(routed.chain(self.duplicates.iter().map(|(_, range)| *range)).collect())
     }
 
     /// The queues that receive a message, once for each route.
@@ -185,6 +180,11 @@ impl RoutingPlan {
         let routes = self.topics.iter().flat_map(|reached| &reached.routes);
 
         routes.filter(|route| route.messages.count == count).count() as u64
+    }
+
+    /// Whether a topic holds one of the messages back.
+    pub(crate) fn has_delays(&self) -> bool {
+        self.delays.iter().any(|delay| !delay.is_zero())
     }
 
     /// Whether the result needs the bytes of the messages.
@@ -245,7 +245,8 @@ impl Router<'_> {
     ) -> Option<RoutingPlan> {
         take_steps(steps_left, 1)?;
         let runs = messages.runs;
-        let all_messages = vec![MessageRange::all(runs.counts().map(u64::from).sum())];
+        let count = runs.counts().map(u64::from).sum();
+        let all_messages = vec![MessageRange::all(count)];
 
         let topics = match self.topics.get(&source) {
             Some(topic) if self.forwards(topic) => {
@@ -253,8 +254,7 @@ impl Router<'_> {
             }
             Some(topic) => {
                 let selected = self.select(topic, &mut messages, &all_messages, steps_left)?;
-                let only = TopicRouting::new(source, all_messages, &selected, Vec::new());
-                vec![TopicRouting { deduplicated_by: topic.deduplicates().then_some(source), ..only }]
+                vec![TopicRouting::new(source, all_messages, &selected, Vec::new())]
             }
             None => Vec::new(),
         };
@@ -270,12 +270,14 @@ impl Router<'_> {
             options: UsedOptions::of(runs),
             sizes,
             depends_on_content: messages.was_content_read(),
-            ignores_ids: messages.ignores_ids(),
+            compared_by_queues: messages.compared_by_queues(self.topics.get(&source)),
             delays: messages.delays,
             duplicates: messages.duplicates,
-
-            receivers: Receivers::default(),
+            returned: Vec::new(),
         };
+        if messages.is_mandatory {
+            routing.returned = self.unroutable(&routing, count);
+        }
 
         self.find_discarded(&mut routing, runs, steps_left)?;
         self.count_storage_steps(&routing, runs, steps_left)?;
@@ -304,7 +306,6 @@ impl Router<'_> {
     ) -> Option<Vec<TopicRouting>> {
         let mut pending = BTreeMap::from([(source, all_messages)]);
         let mut visits: BTreeMap<TopicId, Visit> = BTreeMap::new();
-        let mut earlier_windows: BTreeMap<TopicId, TopicId> = BTreeMap::new();
 
         while let Some((id, arrived)) = pending.pop_first() {
             let Some(topic) = self.topics.get(&id).expected() else { continue };
@@ -315,15 +316,10 @@ impl Router<'_> {
             let new = if is_repeated { arrived } else { difference(&union(arrived), &visit.received) };
             let new = if id == source { new } else { messages.without_duplicates(topic, new, steps_left)? };
             let selected = self.select(topic, messages, &new, steps_left)?;
-            if !new.is_empty() {
-                visit.deduplicated_by =
-                    if topic.deduplicates() { Some(id) } else { earlier_windows.get(&id).copied() };
-            }
 
             for (to, range) in self.forwarded_by(topic, &new, &selected) {
                 visit.forwarded.push((to, range));
                 pending.entry(to).or_default().push(range);
-                earlier_windows.extend(visit.deduplicated_by.map(|by| (to, by)));
             }
             visit.selected.extend(selected);
             visit.received.extend(new);
@@ -333,12 +329,15 @@ impl Router<'_> {
         }
 
         let mut topics = Vec::with_capacity(visits.len());
-        for (id, Visit { received, selected, forwarded, deduplicated_by }) in
+        for (id, Visit { received, selected, forwarded }) in
             visits.remove_entry(&source).into_iter().chain(visits)
         {
-            let reached =
-                TopicRouting::new(id, received, &union_by_target(selected), union_by_target(forwarded));
-            topics.push(TopicRouting { deduplicated_by, ..reached });
+            topics.push(TopicRouting::new(
+                id,
+                received,
+                &union_by_target(selected),
+                union_by_target(forwarded),
+            ));
         }
 
         self.remove_second_copies(&mut topics, steps_left)?;

@@ -33,9 +33,8 @@ impl Topic {
     }
 
     fn id_window(&self) -> Window {
-        let window =
-            Window::new(Target::Topic(self.id), self.config.message_id_window, self.config.message_ids_max);
+        let duration = self.config.message_id_window.filter(|_| !self.is_deleted);
 
-        if self.is_deleted { window.closed() } else { window }
+        Window::new(Target::Topic(self.id), duration, self.config.message_ids_max)
     }
 }

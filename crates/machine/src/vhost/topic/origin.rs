@@ -39,12 +39,15 @@ impl Origin {
     /// The names and the deaths go into the page's table. Their times are made relative to the timestamp, so that
     /// messages with the same history share one value.
     pub(super) fn to_fields(&self, timestamp: Millis, table: &mut Table) -> [u64; 3] {
-        let Provenance { topic, offset, stored, deaths } = &self.provenance;
+        let Provenance { topic, offset, stored, deaths, is_after_delay } = &self.provenance;
         let deaths: Vec<Death> =
             deaths.iter().map(|death| Death { at: before(timestamp, death.at), ..death.clone() }).collect();
 
         let mut history = Vec::new();
-        codec::append(&mut history, &(topic, deaths, self.key, self.priority, self.payload_bytes));
+        codec::append(
+            &mut history,
+            &(topic, deaths, is_after_delay, self.key, self.priority, self.payload_bytes),
+        );
 
         [1 + table.index_of(history), *offset, before(timestamp, *stored).get()]
     }
@@ -54,11 +57,18 @@ impl Origin {
         let [history, offset, age] = fields;
         let mut history = *table.get(usize::try_from(history.checked_sub(1)?).ok()?)?;
 
-        let (topic, mut deaths, key, priority, payload_bytes): (TopicName, Vec<Death>, _, _, _) =
-            codec::take(&mut history)?;
+        let (topic, mut deaths, is_after_delay, key, priority, payload_bytes): (
+            TopicName,
+            Vec<Death>,
+            _,
+            _,
+            _,
+            _,
+        ) = codec::take(&mut history)?;
         deaths.iter_mut().for_each(|death| death.at = before(timestamp, death.at));
 
-        let provenance = Provenance { topic, offset, stored: before(timestamp, Millis::new(age)), deaths };
+        let stored = before(timestamp, Millis::new(age));
+        let provenance = Provenance { topic, offset, stored, deaths, is_after_delay };
         Some(Self { provenance, key, priority, payload_bytes })
     }
 
@@ -66,6 +76,7 @@ impl Origin {
     pub(super) fn is_continued_by(&self, next: &Self, count: u32) -> bool {
         let (provenance, next_provenance) = (&self.provenance, &next.provenance);
         provenance.offset.checked_add(u64::from(count)) == Some(next_provenance.offset)
+            && provenance.is_after_delay == next_provenance.is_after_delay
             && (self.key, self.priority, self.payload_bytes) == (next.key, next.priority, next.payload_bytes)
             && (&provenance.topic, provenance.stored, &provenance.deaths)
                 == (&next_provenance.topic, next_provenance.stored, &next_provenance.deaths)
@@ -89,6 +100,7 @@ impl BlockPart<'_> {
                 offset: self.offset(),
                 stored: part.timestamp,
                 deaths: Vec::new(),
+                is_after_delay: false,
             };
             part.origin =
                 Some(Box::new(Origin { provenance, key: ShortKey::NONE, priority: 0, payload_bytes: None }));
@@ -108,6 +120,19 @@ impl Block {
 
         // Dead letters lose their own delay and TTL.
         self.has_timed_messages = false;
+    }
+
+    /// Records in a reference block that the delay of its messages has ended.
+    pub(crate) fn end_delay(&mut self) {
+        let Some(origin) = self.origin.as_deref_mut().expected() else { return };
+
+        origin.provenance.is_after_delay = true;
+        self.update_death(|death| death.was_delayed = true);
+    }
+
+    /// See [`Provenance::is_after_delay`].
+    pub(crate) fn is_after_delay(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.provenance.is_after_delay)
     }
 
     /// A copy of `label` with the key and priority that the block's dead letters had before their last death.

@@ -2,14 +2,16 @@
 
 use super::host::Host;
 use super::message::Message;
-use super::oracle::{Published, Requests};
+use super::oracle::Requests;
+use super::publishes::Published;
 use crate::common::{self, queue_name, topic};
 use crate::properties::backup::backup_and_restore;
 use bytes::Bytes;
 use quorate_machine::{
     Answer, Commit, CommitSettle, ConfigureMode, ConsumerIdentity, ConsumerMode, ConsumerToken, ConsumerView,
-    DeadLetterRange, Declare, DeleteConditions, Entity, KeyHash, MessageOptions, MqttConnect, MqttOp,
-    MqttOptions, MqttUser, NewMessage, PublishBatch, QueueView, SeekTo, Settlement, Start, Verdict, VhostOp,
+    DeadLetterRange, Declare, DeleteConditions, Discarded, Entity, KeyHash, MessageOptions, MqttConnect,
+    MqttOp, MqttOptions, MqttUser, NewMessage, PublishBatch, QueueView, SeekTo, Settlement, Start, Verdict,
+    VhostOp,
 };
 use quorate_topology::generate::{SettingsGenerator, payload_bytes};
 use quorate_topology::{
@@ -401,7 +403,7 @@ impl Host {
 
         let mut requests =
             link.as_ref().map_or_else(Requests::default, |(consumer, ack)| settling(consumer, ack));
-        let is_moved = link.as_ref().is_some_and(|(consumer, _)| consumer.mode == ConsumerMode::Mover);
+        let must_store = link.is_some() && self.below(2) == 0;
         let op = match link {
             None => VhostOp::Publish(publishes.clone()),
             Some((consumer, ack)) => {
@@ -414,7 +416,7 @@ impl Host {
                 VhostOp::Commit(Box::new(Commit {
                     settles: vec![settle],
                     publishes: publishes.clone(),
-                    must_store: self.below(2) == 0,
+                    must_store,
                 }))
             }
         };
@@ -429,11 +431,21 @@ impl Host {
         for (publish, outcome) in publishes.iter().zip(&outcomes) {
             for (index, number) in (0..u32::try_from(publish.count()).unwrap()).zip(&mut numbers) {
                 let Ok(appended) = outcome else { continue };
-                let is_refused = appended
-                    .refused
-                    .iter()
-                    .any(|range| (range.first..range.first + range.count).contains(&index));
-                requests.published.push(Published { number, topic: name, is_refused, is_moved });
+                let is_refused = contains(&appended.refused, index);
+                let is_discarded = contains(&appended.discarded, index);
+
+                // A delayed copy reaches later topics, whatever the other queues have done.
+                if !(is_refused || is_discarded) || self.ledger.messages[number].asks_for_delay {
+                    self.ledger.accepted.insert(number);
+                }
+                let is_returned = publish.mandatory.then_some(is_discarded);
+                requests.published.push(Published {
+                    number,
+                    topic: name,
+                    is_refused,
+                    is_returned,
+                    must_store,
+                });
             }
         }
         self.check(&requests);
@@ -446,6 +458,7 @@ impl Host {
         // Neighbours that are alike share runs and blocks.
         let variety = self.pick(&[1, 3, 100]);
         let mut kind = None;
+        let mandatory = self.below(3) == 0;
 
         for _ in 0..count {
             if kind.is_none() || self.below(variety) == 0 {
@@ -466,6 +479,7 @@ impl Host {
                 routing_key: 0..0,
                 further_routing_keys: routing_key,
                 options,
+                mandatory,
                 may_share_outcome: true,
             });
             self.ledger.messages.push(message);
@@ -483,6 +497,7 @@ impl Host {
         MessageOptions {
             key,
             message_id,
+            is_id_from_header: message_id.is_some() && self.below(2) == 0,
             id_ttl_ms: if message_id.is_some() && self.ledger.messages.len().is_multiple_of(3) {
                 100
             } else {
@@ -495,6 +510,10 @@ impl Host {
             ..MessageOptions::default()
         }
     }
+}
+
+fn contains(ranges: &[Discarded], index: u32) -> bool {
+    ranges.iter().any(|range| (range.first..range.first + range.count).contains(&index))
 }
 
 fn settling(consumer: &ConsumerView, settlement: &Settlement) -> Requests {

@@ -8,6 +8,7 @@ mod drain;
 mod host;
 mod message;
 mod oracle;
+mod publishes;
 mod routes;
 mod snapshot;
 
@@ -42,7 +43,7 @@ fn rule_1_every_message_arrives_or_has_a_cause_that_its_user_chose() {
     let mut missing = Vec::from_iter(settings.chain(Cause::ALL.map(Cause::code)));
 
     // A rare cause can need more than the first seeds.
-    for seed in 0..300 {
+    for seed in 0..1_000 {
         if seed < 100 || !missing.is_empty() {
             let probes = run(seed);
             missing.retain(|name| !probes.contains(*name));

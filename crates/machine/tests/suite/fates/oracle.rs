@@ -1,6 +1,7 @@
 //! Justifies the differences between the snapshots before and after one log entry.
 
 use super::message::Message;
+use super::publishes::Published;
 use super::routes::{Routes, Sending};
 use super::snapshot::{QueueContent, QueuedCopy, Snapshot, Stored, TopicContent};
 use quorate_machine::{DeathReason, PeekedState, Verdict, delayed_topic};
@@ -27,19 +28,12 @@ pub(super) struct Requests {
     pub(super) starts_replay: bool,
 }
 
-pub(super) struct Published {
-    pub(super) number: usize,
-    pub(super) topic: &'static str,
-    /// Whether the reply says that a queue has refused the message.
-    pub(super) is_refused: bool,
-    /// An operator has moved the message, so it is not delayed again.
-    pub(super) is_moved: bool,
-}
-
 /// The memory of the test.
 #[derive(Default)]
 pub(super) struct Ledger {
     pub(super) messages: Vec<Message>,
+    /// The messages whose IDs a topic may remember. A message that was refused or returned is not among them.
+    pub(super) accepted: BTreeSet<usize>,
     /// The position below which an unfinished purge removes messages.
     pub(super) purges: BTreeMap<QueueId, u64>,
     /// The earliest time at which a queue may let the message at an offset of a topic expire.
@@ -58,13 +52,15 @@ pub(super) struct Change<'a> {
 }
 
 /// A message that is routed in this entry.
-struct Arrival<'a> {
-    number: usize,
-    may_be_refused: bool,
+pub(super) struct Arrival<'a> {
+    pub(super) number: usize,
+    pub(super) may_be_refused: bool,
+    /// Whether a queue with a window may skip it.
+    pub(super) may_be_duplicate: bool,
     /// Whether a full MQTT session may miss it.
-    may_miss_sessions: bool,
+    pub(super) may_miss_sessions: bool,
     /// The queues that it must not enter, because it has died there and no consumer has rejected it since.
-    cycle: &'a [&'a str],
+    pub(super) cycle: &'a [&'a str],
 }
 
 impl Ledger {
@@ -110,16 +106,15 @@ impl Ledger {
         let Some(topic) = &config.dead_letter_topic else { return Vec::new() };
         let message = &self.messages[copy.stored.number];
         let replaced = config.dead_letter_routing_key.as_ref().map(|key| key.as_str());
-        let is_after_delay = config.queue_type == QueueType::Delay;
+        let is_due = config.queue_type == QueueType::Delay;
 
         let sending = Sending {
             message,
             topic: topic.as_str(),
             routing_key: replaced.or(copy.stored.new_routing_key()).unwrap_or(message.routing_key),
-            is_after_delay,
-            may_be_duplicate: is_after_delay
-                && message.options.message_id.is_some()
-                && copy.stored.deaths.is_empty(),
+            is_after_delay: is_due || copy.stored.is_after_delay,
+            may_stop_at_once: false,
+            may_stop_later: is_due && self.has_id_header(copy),
         };
 
         let later = snapshot.routes(Sending { is_after_delay: true, ..sending });
@@ -144,10 +139,9 @@ impl Ledger {
         own.into_iter().chain(ttl).min().map_or(Millis::new(u64::MAX), |ttl| stored_at.after(ttl))
     }
 
-    fn has_repeated_id(&self, number: usize) -> bool {
-        let id = self.messages[number].options.message_id;
-
-        id.is_some() && self.messages.iter().filter(|other| other.options.message_id == id).count() > 1
+    /// A dead letter has no ID.
+    fn has_id_header(&self, copy: &QueuedCopy) -> bool {
+        self.messages[copy.stored.number].options.is_id_from_header && copy.stored.deaths.is_empty()
     }
 }
 
@@ -161,29 +155,7 @@ impl Change<'_> {
             }
         }
         self.before.topics.iter().for_each(|topic| self.check_retention(topic));
-
-        for &Published { number, topic, is_refused, is_moved } in &self.requests.published {
-            let message = &self.ledger.messages[number];
-            let may_be_duplicate = self.ledger.has_repeated_id(number);
-            let sending = Sending {
-                message,
-                topic,
-                routing_key: message.routing_key,
-                is_after_delay: is_moved,
-                may_be_duplicate,
-            };
-            let arrival = Arrival { number, may_be_refused: is_refused, may_miss_sessions: true, cycle: &[] };
-
-            let routes = self.before.routes(sending);
-            assert!(
-                routes.iter().any(|routes| self.has_arrived(&arrival, routes)),
-                "a published message is missing: {number}, {routes:?}"
-            );
-
-            for queue in &self.after.queues {
-                assert!(self.new_copies(queue, number) <= 1, "a published message is doubled: {number}");
-            }
-        }
+        self.requests.published.iter().for_each(|published| self.check_published(published));
     }
 
     fn check_deletion(&self, queue: &QueueContent) {
@@ -363,6 +335,7 @@ impl Change<'_> {
         let arrival = Arrival {
             number: copy.stored.number,
             may_be_refused: !is_due && !must_stay_somewhere,
+            may_be_duplicate: is_due && self.ledger.has_id_header(copy),
             may_miss_sessions: false,
             cycle: &cycle,
         };
@@ -393,14 +366,12 @@ impl Change<'_> {
         self.after.copies().any(|copy| copy.stored.number == number && needs_route(copy))
     }
 
-    fn has_arrived(&self, arrival: &Arrival<'_>, routes: &Routes) -> bool {
+    pub(super) fn has_arrived(&self, arrival: &Arrival<'_>, routes: &Routes) -> bool {
         let mut topics = routes.topics.iter().filter_map(|id| self.after.topic(*id));
         let mut queues = routes.queues.iter().filter_map(|(id, from)| Some((self.after.queue(*id)?, from)));
 
-        topics.all(|topic| routes.topic_may_know_id(topic.view.id) || self.has_stored(arrival.number, topic))
-            && queues.all(|(queue, from)| {
-                routes.queue_may_know_id(queue.view.id) || self.has_entered(arrival, queue, from)
-            })
+        topics.all(|topic| self.has_stored(arrival.number, topic))
+            && queues.all(|(queue, from)| self.has_entered(arrival, queue, from))
     }
 
     fn has_stored(&self, number: usize, topic: &TopicContent) -> bool {
@@ -410,7 +381,7 @@ impl Change<'_> {
     }
 
     fn has_entered(&self, arrival: &Arrival<'_>, queue: &QueueContent, from: &[TopicId]) -> bool {
-        let Arrival { number, may_be_refused, may_miss_sessions, cycle } = *arrival;
+        let Arrival { number, may_be_refused, may_be_duplicate, may_miss_sessions, cycle } = *arrival;
         let config = &queue.view.config;
         let message = &self.ledger.messages[number];
 
@@ -428,9 +399,7 @@ impl Change<'_> {
             || (may_be_refused && is_full)
             || (may_miss_sessions && self.is_full_session(queue))
             || cycle.contains(&queue.view.stats.name.as_str())
-            || (config.message_id_window.is_some()
-                && message.options.message_id.is_some()
-                && cycle.is_empty())
+            || (may_be_duplicate && config.message_id_window.is_some())
             || (is_absent(queue) && (has_qos_0 || is_careless(queue)))
             || self.may_be_dropped(queue, &copy, Some(expiry))
     }
@@ -443,7 +412,7 @@ impl Change<'_> {
             && self.may_overflow(queue)
     }
 
-    fn new_copies(&self, queue: &QueueContent, number: usize) -> usize {
+    pub(super) fn new_copies(&self, queue: &QueueContent, number: usize) -> usize {
         let earlier = self.before.queue(queue.view.id);
 
         queue
@@ -521,23 +490,20 @@ pub(super) fn cycle_of<'a>(queue: &'a QueueContent, copy: &'a QueuedCopy) -> Vec
 
 fn cycle_with<'a>(queue: &'a QueueContent, copy: &'a QueuedCopy, is_delayed: bool) -> Vec<&'a str> {
     let earlier = &copy.stored.deaths;
-    let mut deaths = Vec::from_iter(earlier.iter().map(|death| {
-        (death.queue.as_str(), death.reason, death.was_delayed, death.is_first && death.count == 1)
-    }));
+    let mut deaths =
+        Vec::from_iter(earlier.iter().map(|death| (death.queue.as_str(), death.reason, death.was_delayed)));
     if let PeekedState::Dead { reason, .. } = copy.state
         && queue.view.config.queue_type != QueueType::Delay
     {
         deaths.retain(|other| (other.0, other.1) != (queue.view.stats.name.as_str(), reason));
-        deaths.insert(0, (queue.view.stats.name.as_str(), reason, false, earlier.is_empty()));
+        deaths.insert(0, (queue.view.stats.name.as_str(), reason, false));
     }
 
-    let automatic =
-        deaths.into_iter().enumerate().map_while(|(index, (name, reason, was_delayed, is_first))| {
-            let has_delay = was_delayed || (index == 0 && is_delayed);
-            let is_retry = reason == DeathReason::Rejected
-                || (has_delay && (is_first || reason == DeathReason::MaxAttempts));
-            (!is_retry).then_some(name)
-        });
+    let automatic = deaths.into_iter().enumerate().map_while(|(index, (name, reason, was_delayed))| {
+        let has_delay = was_delayed || (index == 0 && is_delayed);
+        let is_retry = reason == DeathReason::Rejected || has_delay;
+        (!is_retry).then_some(name)
+    });
     automatic.collect()
 }
 

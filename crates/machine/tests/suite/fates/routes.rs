@@ -3,7 +3,7 @@
 use super::message::Message;
 use super::snapshot::Snapshot;
 use quorate_machine::{STREAM_PREFIX, TopicView, delay_queue};
-use quorate_topology::Routing;
+use quorate_topology::{Routing, is_stream_topic};
 use quorate_types::message::Headers;
 use quorate_types::{QueueId, Selector, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,8 +15,10 @@ pub(super) struct Sending<'a> {
     pub(super) topic: &'a str,
     pub(super) routing_key: &'a str,
     pub(super) is_after_delay: bool,
-    /// Whether another message has the same ID.
-    pub(super) may_be_duplicate: bool,
+    /// Whether the window of `topic` may know the message's ID.
+    pub(super) may_stop_at_once: bool,
+    /// Whether the window of a later topic may know it.
+    pub(super) may_stop_later: bool,
 }
 
 /// The destinations of a message.
@@ -27,19 +29,8 @@ pub(super) struct Routes {
     pub(super) queues: BTreeMap<QueueId, Vec<TopicId>>,
     /// The message would have no destination after its delay.
     pub(super) is_dead_end: bool,
-    /// The routes behind each window that knows the message's ID. A destination that has taken a refused attempt knows the ID too,
-    /// whichever other path leads to it.
-    pub(super) behind_windows: Vec<Routes>,
-}
-
-impl Routes {
-    pub(super) fn topic_may_know_id(&self, id: TopicId) -> bool {
-        self.behind_windows.iter().any(|behind| behind.topics.contains(&id))
-    }
-
-    pub(super) fn queue_may_know_id(&self, id: QueueId) -> bool {
-        self.behind_windows.iter().any(|behind| behind.queues.contains_key(&id))
-    }
+    /// A topic has skipped the message as a duplicate.
+    pub(super) is_stopped: bool,
 }
 
 /// The next stop of a message.
@@ -67,14 +58,15 @@ impl Snapshot {
                 Hop::Queue(queue, from) => routes.queues.entry(queue).or_default().push(from),
                 Hop::Topic(topic) if routes.topics.contains(&topic.id) => {}
                 Hop::Topic(topic) => {
-                    if sending.may_be_duplicate && topic.config.message_id_window.is_some() {
-                        let onward =
-                            Sending { topic: topic.name.as_str(), may_be_duplicate: false, ..sending };
-
-                        let mut stopped = routes.clone();
-                        stopped.behind_windows.extend(self.routes(onward));
-                        unfinished.push((stopped, hops.clone()));
+                    let may_stop = if topic.name.as_str() == sending.topic {
+                        sending.may_stop_at_once
+                    } else {
+                        sending.may_stop_later
+                    };
+                    if may_stop && topic.config.message_id_window.is_some() {
+                        unfinished.push((Routes { is_stopped: true, ..routes.clone() }, hops.clone()));
                     }
+
                     routes.topics.insert(topic.id);
                     choices = self.choices(topic, sending);
                 }
@@ -83,6 +75,15 @@ impl Snapshot {
                 .extend(choices.into_iter().map(|next| (routes.clone(), [hops.clone(), next].concat())));
         }
         results
+    }
+
+    /// Whether a mandatory message with these routes returns to its publisher.
+    pub(super) fn is_unroutable(&self, routes: &Routes) -> bool {
+        let mut topics = routes.topics.iter().filter_map(|id| self.topic(*id));
+
+        !routes.is_stopped
+            && routes.queues.is_empty()
+            && !topics.any(|topic| is_stream_topic(topic.view.name.as_str()))
     }
 
     fn choices(&self, topic: &TopicView, sending: Sending<'_>) -> Vec<Vec<Hop<'_>>> {

@@ -31,6 +31,7 @@ pub(super) struct Stored {
     pub(super) offset: u64,
     pub(super) at: Millis,
     pub(super) deaths: Vec<Death>,
+    pub(super) is_after_delay: bool,
 }
 
 /// A message in a queue.
@@ -128,6 +129,7 @@ pub(super) fn read(driver: &Driver, topic: TopicId, offset: u64, count: u64) -> 
         assert!(!driver.dropped.contains(&slice.index), "the log entry of a message was deleted");
         let (_, batch) = &driver.log[usize::try_from(slice.index).unwrap()];
         let bodies = block::bodies(&batch.block, slice.start, slice.count).unwrap();
+        let is_after_delay = slice.provenance.as_ref().is_some_and(|provenance| provenance.is_after_delay);
         let deaths = slice.provenance.map(|provenance| provenance.deaths).unwrap_or_default();
 
         for (offset, body) in (slice.offset..).zip(bodies) {
@@ -137,6 +139,7 @@ pub(super) fn read(driver: &Driver, topic: TopicId, offset: u64, count: u64) -> 
                 offset,
                 at: slice.timestamp,
                 deaths: deaths.clone(),
+                is_after_delay,
             });
         }
     }

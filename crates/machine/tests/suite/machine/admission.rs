@@ -84,6 +84,7 @@ fn publish_step(driver: &mut Driver, session: SessionId, sizes: &[u8]) -> Step {
             routing_key: 0..0,
             further_routing_keys: "",
             options: MessageOptions::default(),
+            mandatory: false,
             may_share_outcome: true,
         });
     }

@@ -60,13 +60,18 @@ impl Host {
 
     /// Publishes one message as AMQP does: each queue decides for itself.
     fn offer(&mut self, topic_name: &str, id: u8) -> Appended {
+        self.offer_with(topic_name, with_id(&[id]), false)
+    }
+
+    fn offer_with(&mut self, topic_name: &str, options: MessageOptions, mandatory: bool) -> Appended {
         let mut batch = PublishBatch::default();
         batch.push(&NewMessage {
             topic: &topic(topic_name),
             stored: self.driver.bodies[0],
             routing_key: 0..0,
-            further_routing_keys: "",
-            options: with_id(&[id]),
+            further_routing_keys: "s",
+            options,
+            mandatory,
             may_share_outcome: true,
         });
 
@@ -116,8 +121,9 @@ impl Host {
     }
 }
 
+/// The options of a message with the header `x-deduplication-header`.
 fn with_id(id: &[u8]) -> MessageOptions {
-    MessageOptions { message_id: KeyHash::of(id), ..MessageOptions::default() }
+    MessageOptions { message_id: KeyHash::of(id), is_id_from_header: true, ..MessageOptions::default() }
 }
 
 fn delay_queue() -> QueueConfig {
@@ -212,57 +218,7 @@ fn retry_of_a_refused_message_is_confirmed_when_the_full_queue_is_gone() {
     let retry = host.offer("t", 2);
 
     assert!(retry.refused.is_empty() && retry.discarded.is_empty(), "{retry:?}");
-    assert_eq!([host.routed("large"), host.driver.topic_view("t").unrouted], [2, 0]);
-}
-
-#[test]
-fn refused_messages_displace_no_id_and_are_forgotten_after_an_hour() {
-    let mut host = Host::new(TopicConfig {
-        message_id_window: Some(2 * HOUR),
-        message_ids_max: Some(1),
-        ..Default::default()
-    });
-    host.queue("small", "t", limited(1));
-    host.queue("large", "t", limited(100));
-
-    for id in [1, 2, 3, 1, 2, 3] {
-        host.offer("t", id);
-    }
-    assert_eq!(host.routed("large"), 3);
-
-    host.wait(3_600_000);
-    host.offer("t", 2);
-    assert_eq!(host.routed("large"), 4);
-}
-
-#[test]
-fn refusal_in_one_topic_hides_no_message_with_the_same_id_in_another() {
-    let config = TopicConfig { message_id_window: Some(HOUR), ..Default::default() };
-    let mut host = Host::new(config.clone());
-    host.run(common::create_topic("other", config));
-    host.queue("small", "t", limited(1));
-    host.queue("both", "t", limited(100));
-    host.run(common::bind("other", "both", "#"));
-
-    for (topic_name, id) in [("t", 1), ("t", 2), ("other", 2)] {
-        host.offer(topic_name, id);
-    }
-    assert_eq!(host.routed("both"), 3);
-}
-
-#[test]
-fn stream_with_a_new_reader_skips_a_retry() {
-    let mut host = host_with_window(&[(0, 1)], None);
-    host.offer("once", 1);
-    host.offer("once", 2);
-
-    host.queue(
-        "reader",
-        "amq.stream.s",
-        QueueConfig { queue_type: QueueType::StreamReader, ..Default::default() },
-    );
-    host.offer("once", 2);
-    assert_eq!(host.driver.topic_view("amq.stream.s").messages, 2);
+    assert_eq!([host.routed("large"), host.driver.topic_view("t").unrouted], [3, 0]);
 }
 
 #[test]
@@ -327,6 +283,52 @@ fn queue_skips_a_duplicate_but_not_a_dead_letter_with_the_same_id() {
 
     host.wait(10);
     assert_eq!(host.routed("once"), 4);
+}
+
+#[test]
+fn id_that_is_no_header_counts_only_where_its_publisher_sends_it() {
+    let window = TopicConfig { message_id_window: Some(HOUR), ..Default::default() };
+    let mut host = Host::new(window.clone());
+    host.run(common::create_topic("other", window.clone()));
+    host.run(common::create_topic("behind", window));
+    host.run(common::create_topic("names", TopicConfig { routing: Routing::Name, ..Default::default() }));
+    host.queue("s", "behind", QueueConfig { message_id_window: Some(HOUR), ..Default::default() });
+    for from in ["t", "other"] {
+        host.run(VhostOp::BindTopic {
+            from: topic(from),
+            to: topic("behind"),
+            selectors: vec![common::selector("#")],
+        });
+    }
+
+    for (name, expected) in [("t", 1), ("t", 1), ("other", 2), ("behind", 3), ("names", 4), ("names", 4)] {
+        host.offer_with(name, MessageOptions { is_id_from_header: false, ..with_id(b"a") }, false);
+        assert_eq!(host.routed("s"), expected, "{name}");
+    }
+}
+
+#[test]
+fn mandatory_message_returns_despite_retention_and_can_be_published_again() {
+    for first in ["t", "dead"] {
+        let mut host = Host::new(TopicConfig {
+            message_id_window: Some(HOUR),
+            retention_age: Some(HOUR),
+            ..Default::default()
+        });
+        host.run(VhostOp::BindTopic {
+            from: topic("dead"),
+            to: topic("t"),
+            selectors: vec![common::selector("#")],
+        });
+
+        assert_ne!(host.offer_with(first, with_id(b"a"), true).discarded, []);
+        assert_eq!(host.offer_with(first, with_id(b"b"), false).discarded, []);
+        assert_eq!(host.driver.topic_view("t").messages, 2);
+
+        host.queue("q", "t", QueueConfig::default());
+        assert_eq!(host.offer_with(first, with_id(b"a"), true).discarded, []);
+        assert_eq!(host.routed("q"), 1);
+    }
 }
 
 #[test]
@@ -524,6 +526,19 @@ fn expired_message_returns_through_a_delay_but_does_not_multiply_forever() {
         host.wait_with_delays(5_000);
         assert_eq!(host.routed("first"), expected);
     }
+}
+
+#[test]
+fn dead_letter_is_not_delayed_a_second_time() {
+    let mut host = Host::new(TopicConfig { has_delays: true, ..Default::default() });
+    host.run(common::create_topic("later", TopicConfig { has_delays: true, ..Default::default() }));
+    host.queue("source", "t", QueueConfig { dead_letter_topic: Some(topic("later")), ..delay_queue() });
+    host.queue("work", "later", QueueConfig::default());
+    host.publish(1, MessageOptions::default(), DELAYED_BODY);
+
+    host.wait_with_delays(5_000);
+    host.wait_with_delays(10);
+    assert_eq!([host.routed("amq.delayed.later"), host.routed("work")], [0, 1]);
 }
 
 #[test]
@@ -798,37 +813,42 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn each_queue_behind_a_window_takes_an_id_once_even_if_others_refuse_it(
+    fn window_remembers_an_id_when_no_queue_refuses_its_message(
         destinations in prop::collection::vec((0..4usize, 1..4u64), 1..5),
         retention_age in prop::option::of(Just(HOUR)),
         steps in prop::collection::vec((any::<bool>(), 0..5u8, 0..8usize), 1..25),
     ) {
         let mut host = host_with_window(&destinations, retention_age);
-        let mut taken = vec![BTreeSet::new(); destinations.len()];
-        let mut published = BTreeSet::new();
+        let mut taken = vec![0; destinations.len()];
+        let mut remembered = BTreeSet::new();
+        let mut attempts = 0;
         let mut forwarded = 0;
 
         for (is_forwarded, id, purged) in steps {
             if purged < destinations.len() {
                 host.run(VhostOp::Purge { queue: queue_name(&format!("q{purged}")), before: None });
             }
-            for (number, (_, max)) in destinations.iter().enumerate() {
-                if host.driver.queue(&format!("q{number}")).stats.counters.ready < *max {
-                    taken[number].insert(id);
-                }
+
+            let is_new = !remembered.contains(&id);
+            let mut is_refused = false;
+            for (number, (_, max)) in destinations.iter().enumerate().filter(|_| is_new) {
+                let has_room = host.driver.queue(&format!("q{number}")).stats.counters.ready < *max;
+                taken[number] += u64::from(has_room);
+                is_refused |= !has_room;
             }
-            published.insert(id);
+            remembered.extend((!is_refused).then_some(id));
+            attempts += u64::from(is_new);
             forwarded += u64::from(is_forwarded);
 
             let appended = host.offer(if is_forwarded { "t" } else { "once" }, id);
             host.wait(1);
 
-            prop_assert_eq!(appended.refused.is_empty(), taken.iter().all(|ids| ids.contains(&id)));
+            prop_assert_eq!(!appended.refused.is_empty(), is_refused);
             prop_assert_eq!(appended.discarded, []);
-            for (number, ids) in taken.iter().enumerate() {
-                prop_assert_eq!(host.routed(&format!("q{number}")), ids.len() as u64);
+            for (number, count) in taken.iter().enumerate() {
+                prop_assert_eq!(host.routed(&format!("q{number}")), *count);
             }
-            prop_assert_eq!(host.driver.topic_view("amq.stream.s").messages, published.len() as u64);
+            prop_assert_eq!(host.driver.topic_view("amq.stream.s").messages, attempts);
             prop_assert_eq!(host.routed("before"), forwarded);
         }
     }

@@ -104,6 +104,10 @@ fn forwarding_to_a_window() -> (Driver, SessionId) {
     (driver, session)
 }
 
+fn with_id_header(id: &str) -> MessageOptions {
+    MessageOptions { message_id: KeyHash::of(id.as_bytes()), is_id_from_header: true, ..Default::default() }
+}
+
 #[test]
 fn discarded_message_makes_no_other_message_of_its_commit_a_duplicate() {
     let kinds = [("bound", "a"), ("bound", "b"), ("unbound", "a"), ("unbound", "b")];
@@ -111,9 +115,7 @@ fn discarded_message_makes_no_other_message_of_its_commit_a_duplicate() {
     // Every sequence of three messages, with every division into two publishes or one.
     for number in 0..kinds.len().pow(3) {
         let messages = [number % 4, number / 4 % 4, number / 16].map(|index| kinds[index]);
-        let runs = messages.map(|(routing_key, id)| {
-            (routing_key, 1, MessageOptions { message_id: KeyHash::of(id.as_bytes()), ..Default::default() })
-        });
+        let runs = messages.map(|(routing_key, id)| (routing_key, 1, with_id_header(id)));
         let wanted = BTreeSet::from_iter(messages.iter().filter(|(routing_key, _)| *routing_key == "bound"));
 
         for split in 0..3 {
@@ -144,7 +146,7 @@ fn discarded_message_makes_no_other_message_of_its_commit_a_duplicate() {
 
 #[test]
 fn commit_stores_an_id_once_whichever_topics_it_passes() {
-    let options = MessageOptions { message_id: KeyHash::of(b"a"), ..Default::default() };
+    let options = with_id_header("a");
 
     for topics in [["t", "once"], ["once", "t"], ["t", "t"], ["once", "once"]] {
         for first_key in ["bound", "unbound"] {
@@ -162,7 +164,7 @@ fn commit_stores_an_id_once_whichever_topics_it_passes() {
 
 #[test]
 fn window_remembers_an_id_only_if_a_queue_behind_it_has_the_message() {
-    let options = MessageOptions { message_id: KeyHash::of(b"a"), ..Default::default() };
+    let options = with_id_header("a");
     let attempts =
         ["unbound", "far", "bound"].map(|routing_key| publish_with("t", &[(routing_key, 1, options)]));
 

@@ -33,6 +33,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                     id_ttl_ms: 0,
                     key,
                     message_id,
+                    is_id_from_header: priority % 2 == 1,
                     tombstone: priority % 3 == 1,
                     priority,
                     ttl_ms,

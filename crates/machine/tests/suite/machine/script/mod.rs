@@ -24,7 +24,7 @@
 //! | `bind T S FILTER[,FILTER]… [start=OFFSET] [time=MS] [auto]`, `unbind T S FILTER` | manage bindings; a filter is a pattern, `exact:TEXT` or `all:TEXT`, and may match headers: `#{all:K=V&K=V}`, `a.*{any:K=V}` |
 //! | `bind-topic FROM TO FILTER[,FILTER]…`, `unbind-topic FROM TO FILTER` | manage bindings between topics |
 //! | `backfill T S VERSION FROM-TO [OFFSET*COUNT[OPTION…]]…` | the matches of the leader's scan; TO is exclusive, and T and S are ids |
-//! | `publish T ROUTING_KEY[*COUNT][OPTION…]… [mandatory] [auto]` | publish messages of ten bytes; `''` is the empty routing key; an OPTION is `|key=K`, `|priority=N`, `|ttl=MS`, `|at=MS`, `|delay=MS`, `|id=ID` or `|empty` |
+//! | `publish T ROUTING_KEY[*COUNT][OPTION…]… [mandatory] [auto]` | publish messages of ten bytes; `''` is the empty routing key; an OPTION is `|key=K`, `|priority=N`, `|ttl=MS`, `|at=MS`, `|delay=MS`, `|id=ID`, `|header-id=ID` or `|empty` |
 //! | `cancel T OFFSET` | cancel a scheduled message; alone on a line, it is refused, as on a node, until all backfills have passed the message |
 //! | `publish-each T ROUTING_KEY[*COUNT]… [auto] / T …` | publish to several topics in one operation |
 //! | `attach N S CREDIT [priority=N] [identity=IDENTITY] [epoch=N]`, `credit N C`, `detach N WRITTEN` | manage consumer N of the session |
@@ -299,6 +299,10 @@ fn parse_run(word: &str) -> (&str, u32, MessageOptions) {
             None if part == "empty" => options.tombstone = true,
             Some(("k", "v")) => {}
             Some(("id", id)) => options.message_id = KeyHash::of(id.as_bytes()),
+            Some(("header-id", id)) => {
+                options.message_id = KeyHash::of(id.as_bytes());
+                options.is_id_from_header = true;
+            }
             _ => panic!("not an option: {part:?}"),
         }
     }
