@@ -63,7 +63,7 @@ pub use op::applied::{
 };
 pub use op::batch::{Batch, Envelope, Origin};
 pub use op::declare::{Conflict, Declare};
-pub use op::mqtt::{HandshakeStep, MqttConnect, MqttOp, MqttUser, MqttWill, Unscreened};
+pub use op::mqtt::{HandshakeStep, MqttConnect, MqttOp, MqttUser, MqttWill};
 pub use op::publishes::{MalformedPublishes, PublishView, Publishes, PublishesBuilder, RunView, Runs};
 pub use op::settlement::{LeaseRange, Settlement, Verdict};
 pub use op::{
@@ -86,7 +86,7 @@ pub use system::users::{
 };
 pub use system::{Drain, Move, NodeStatus, Placement, RecoverySource, ReplicaCount, System, VhostView};
 pub use vhost::mqtt::{
-    DeviceUsage, DueWill, MqttFilters, MqttMatch, MqttSessionView, MqttStats, NewArrivals, RetainedView,
+    DeviceUsage, DueWill, MqttFilters, MqttMatch, MqttSessionView, MqttStats, RetainedView,
     SESSION_PACKET_IDS, UnknownIds, session_packet_id,
 };
 pub use vhost::{

@@ -131,7 +131,7 @@ attempts! {
         MqttOp::Connect(_) | MqttOp::RequestFlush { .. } | MqttOp::ConfirmFlush { .. } | MqttOp::Configure { .. } => [
             Mqtt("clean CLIENT"),
         ],
-        MqttOp::Subscribe { .. } | MqttOp::Reoffer { .. } | MqttOp::Screen { .. } => [
+        MqttOp::Subscribe { .. } => [
             Mqtt("subscribe eve #"),
             Mqtt("subscribe eve $share/bob/+/a"),
             Mqtt("subscribe CLIENT PATTERN"),

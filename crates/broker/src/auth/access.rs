@@ -23,7 +23,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::http::{Extensions, HeaderMap, HeaderValue};
 
@@ -44,8 +44,6 @@ struct Inner {
     revision: watch::Sender<u64>,
     /// Each is incremented whenever one of its users changes.
     user_revisions: Vec<watch::Sender<u64>>,
-    /// When each of `user_revisions`, or the roles, last changed.
-    changed_at: RwLock<Vec<Instant>>,
     expressions: Expressions,
     password_logins: PasswordLogins,
     tokens: Option<TokenKeys>,
@@ -64,7 +62,6 @@ impl AccessControl {
             view: RwLock::new(None),
             revision: watch::Sender::new(0),
             user_revisions: (0..USER_REVISIONS).map(|_| watch::Sender::new(0)).collect(),
-            changed_at: RwLock::new(vec![Instant::now(); USER_REVISIONS]),
             expressions: Expressions::default(),
             password_logins: PasswordLogins::new(Arc::clone(&entropy)),
             tokens,
@@ -88,16 +85,14 @@ impl AccessControl {
 
     /// Changes the view, and wakes the callers that the changes may concern.
     pub(crate) fn update(&self, changes: &ViewChanges) {
-        // The lock makes a check that sees the new view also see the new time.
-        let mut changed_at = self.0.changed_at.write();
-        self.0.view.write().get_or_insert_default().apply(changes);
+        // The lock makes a check that sees the new view also see the new revisions.
+        let mut view = self.0.view.write();
+        view.get_or_insert_default().apply(changes);
 
         if changes.roles.is_some() {
-            changed_at.fill(Instant::now());
             self.0.revision.send_modify(|revision| *revision += 1);
         }
         for name in changes.user_names() {
-            changed_at[revision_index(name.as_str())] = Instant::now();
             self.0.user_revisions[revision_index(name.as_str())].send_modify(|revision| *revision += 1);
         }
     }
@@ -257,16 +252,6 @@ impl AccessControl {
         let proof =
             user.roles.as_deref().map_or(Proof::Certificate, |roles| Proof::FormerToken(roles.into()));
         self.caller_with_client_id(user.name.clone(), proof, None, Some(client_id.to_string()))
-    }
-
-    /// The time since which the permissions of a user, or of all users, have certainly not changed.
-    pub(crate) fn last_change(&self, user: Option<&str>) -> Instant {
-        let changed_at = self.0.changed_at.read();
-
-        user.map_or_else(
-            || changed_at.iter().copied().fold(changed_at[0], Instant::max),
-            |user| changed_at[revision_index(user)],
-        )
     }
 
     /// Whether the caller has exactly the permissions of a stored user. A token can name fewer roles than its user has.

@@ -234,10 +234,8 @@ impl<E> Rules<'_, E> {
             MqttOp::Configure { .. }
             | MqttOp::Unsubscribe { .. }
             | MqttOp::Handshake { .. }
-            | MqttOp::Reoffer { .. }
             | MqttOp::RequestFlush { .. }
             | MqttOp::ConfirmFlush { .. } => Ok(()),
-            MqttOp::Screen { .. } => self.need(Global(Administer)),
         }
     }
 

@@ -17,7 +17,6 @@ mod policies;
 mod rewrite;
 
 mod tasks;
-mod unauthorized;
 mod unfit;
 mod wills;
 

@@ -8,7 +8,7 @@ use super::block_work::LeaderTerm;
 use super::cooldown::Cooldown;
 use super::{
     Handover, RunLinks, backfill, dead_letters, links, machine_version, membership, node_sessions, policies,
-    rewrite, unauthorized, wills,
+    rewrite, wills,
 };
 use crate::cluster::leader_clock::SKEW_MAX;
 use crate::config::Config;
@@ -70,7 +70,7 @@ impl LeaderTasks {
             let term = LeaderTerm { gateway: self.gateway.clone(), group: group.clone(), number, messages };
             let background = join5(
                 join(self.hand_over_when_unfit(&group), node_sessions::run(&term, self.tick_schedule)),
-                join(backfill::run(&term), Box::pin(unauthorized::run(&term))),
+                backfill::run(&term),
                 join(dead_letters::run(&term), wills::run(&term)),
                 join(policies::run(&term), links::run(&term, &self.run_links)),
                 rewrite::run(&term, &self.config),

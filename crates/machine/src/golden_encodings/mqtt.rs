@@ -68,6 +68,7 @@ fn ops() -> Vec<MqttOp> {
         HandshakeStep::Skipped(303),
         HandshakeStep::Clearing,
         HandshakeStep::Cleared(304),
+        HandshakeStep::Denied(305),
     ];
 
     vec![
@@ -77,7 +78,6 @@ fn ops() -> Vec<MqttOp> {
             user: Some("ann".into()),
             replaces: Some(crate::MqttUser { name: "bob".into(), roles: Some(vec!["device".into()]) }),
             limits_due_wills: false,
-            is_restricted: true,
             clean_start: true,
             expiry_secs: 70_000,
             will: Some(will()),
@@ -92,12 +92,6 @@ fn ops() -> Vec<MqttOp> {
         MqttOp::DeleteRetained { filter: filter() },
         MqttOp::RequestFlush { former: consumer },
         MqttOp::ConfirmFlush { consumer },
-        MqttOp::Reoffer { consumer },
-        MqttOp::Screen {
-            queue: QueueId::new(7),
-            unauthorized: vec![300],
-            screened: Some(crate::Unscreened { messages: 3, bytes: 400 }),
-        },
     ]
 }
 
@@ -112,8 +106,6 @@ pub(super) fn examples() -> Vec<Example> {
         sent_below: 300,
         connection: 8,
         will_bytes: 600,
-        withheld_below: 301,
-        unscreened: Some(crate::Unscreened { messages: 3, bytes: 400 }),
         missed: 9,
         unknown_ids: crate::UnknownIds::ALL,
         published: [(1, 2), (300, 400)].into(),

@@ -438,6 +438,7 @@ fn nested_values() -> Vec<Example> {
         Verdict::Release,
         Verdict::Return,
         Verdict::Skip,
+        Verdict::Deny,
     ];
     let backoffs = [
         Backoff::None,

@@ -77,13 +77,13 @@ variants! {
     }
     "mqtt_op" MqttOp {
         Connect Configure Subscribe Unsubscribe Publish Handshake PublishWill DeleteRetained
-        RequestFlush ConfirmFlush Reoffer Screen
+        RequestFlush ConfirmFlush
     }
     "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck RequestFlush }
     "origin" Origin { Session Unnumbered }
     "start" Start { Latest Offset Time }
     "seek" SeekTo { Start Mark }
-    "verdict" Verdict { Ack Nack Reject NackAfter Extend Release Return Skip }
+    "verdict" Verdict { Ack Nack Reject NackAfter Extend Release Return Skip Deny }
     "dead_letter_source" DeadLetterSource { Retained Queued }
     "dead_letter_action" DeadLetterAction { Redrive Discard }
     "holding" Holding { One Isolated Several }

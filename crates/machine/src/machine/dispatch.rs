@@ -207,12 +207,6 @@ impl Machine {
                 Ok(Answer::Done)
             }
             MqttOp::ConfirmFlush { consumer } => self.require_vhost()?.confirm_flush(*consumer, ctx),
-            MqttOp::Reoffer { consumer } => self.require_vhost()?.reoffer(*consumer, ctx),
-            MqttOp::Screen { queue, unauthorized, screened } => {
-                require_leader(origin)?;
-                self.require_vhost()?.screen(*queue, unauthorized, *screened, ctx);
-                Ok(Answer::Done)
-            }
         }
     }
 

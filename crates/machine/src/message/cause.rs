@@ -45,7 +45,7 @@ pub enum Cause {
     Skipped,
     /// The retention of its topic or stream ended, or a newer message has its key.
     Retention,
-    /// It entered an MQTT session whose user was not allowed to read it.
+    /// The user of its MQTT session was not allowed to read it at its delivery.
     Unauthorized,
 }
 

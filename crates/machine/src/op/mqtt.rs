@@ -4,16 +4,15 @@ use super::publishes::Publishes;
 use super::{Op, VhostOp};
 use crate::message::options::MessageOptions;
 use bytes::Bytes;
+use quorate_types::ConsumerId;
 use quorate_types::mqtt::{ClientId, Subscription, TopicFilter, TopicPath};
-use quorate_types::{ConsumerId, QueueId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// An operation of MQTT.
 ///
 /// A connection is the only consumer of its session's queue. It acks with [`VhostOp::Settle`], and ends with
-/// [`VhostOp::Detach`]. It *withholds* a message that its user may not read with [`crate::Verdict::Release`]. That message keeps its
-/// position, and later messages pass it.
+/// [`VhostOp::Detach`].
 ///
 /// An operation that names a consumer is refused (`CONSUMER_NOT_FOUND`) after that connection has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,20 +91,6 @@ pub enum MqttOp {
         /// The connection.
         consumer: ConsumerId,
     },
-    /// Offers the withheld messages again, because the permissions have changed. A new connection does that too.
-    Reoffer {
-        /// The connection.
-        consumer: ConsumerId,
-    },
-    /// Reports that the leader has compared the new messages of a session with the permissions of its user.
-    Screen {
-        /// The queue of the session.
-        queue: QueueId,
-        /// The positions of the messages that arrived while the user was not allowed to read them. They are removed.
-        unauthorized: Vec<u64>,
-        /// The messages that count towards the session's limit from now on. `None` if the user may read all names.
-        screened: Option<Unscreened>,
-    },
 }
 
 /// The arguments of [`MqttOp::Connect`].
@@ -117,8 +102,6 @@ pub struct MqttConnect {
     pub client_id: ClientId,
     /// `None` if authentication is disabled.
     pub user: Option<MqttUser>,
-    /// Whether the user may read only some names, or none. See [`Unscreened`].
-    pub is_restricted: bool,
     /// The user of the existing session, if that has no claim to it. The session then passes to `user`.
     pub replaces: Option<MqttUser>,
     /// Whether wills wait for the end of a shortage. A client that keeps reconnecting then keeps only its latest ones.
@@ -131,16 +114,6 @@ pub struct MqttConnect {
     pub will: Option<MqttWill>,
     /// The credit of the consumer.
     pub credit: u32,
-}
-
-/// The new messages in the session of a restricted user. Some may be forbidden, and must not displace others. So they count towards
-/// the session's limit only after [`MqttOp::Screen`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unscreened {
-    /// Their number. Some may be settled already.
-    pub messages: u64,
-    /// The size of their payloads, if the session has a limit in bytes.
-    pub bytes: u64,
 }
 
 /// The user for which a session or a will acts, also while its client is absent.
@@ -186,6 +159,8 @@ pub enum HandshakeStep {
     Clearing,
     /// The client has answered the release of the block with this identifier.
     Cleared(u16),
+    /// Like `Skipped`, for a message that the user may no longer read.
+    Denied(u64),
 }
 
 impl MqttOp {
@@ -198,12 +173,8 @@ impl MqttOp {
             | Self::Unsubscribe { consumer, .. }
             | Self::Publish { consumer, .. }
             | Self::Handshake { consumer, .. }
-            | Self::Reoffer { consumer }
             | Self::ConfirmFlush { consumer } => Some(*consumer),
-            Self::PublishWill { .. }
-            | Self::DeleteRetained { .. }
-            | Self::Screen { .. }
-            | Self::RequestFlush { .. } => None,
+            Self::PublishWill { .. } | Self::DeleteRetained { .. } | Self::RequestFlush { .. } => None,
         }
     }
 }

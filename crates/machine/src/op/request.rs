@@ -1,7 +1,7 @@
 //! The removals for which a user asks with an operation. The gate allows them only during that operation.
 
 use crate::op::settlement::Verdict;
-use crate::op::{DeadLetterAction, MqttOp, Op, VhostOp};
+use crate::op::{DeadLetterAction, Op, VhostOp};
 
 /// The request that is being applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -16,7 +16,6 @@ pub(crate) enum Request {
     Discard,
     DeleteQueue,
     DeleteTopic,
-    Screen,
 }
 
 impl Request {
@@ -28,7 +27,6 @@ impl Request {
             Op::Vhost(VhostOp::ResolveDeadLetters { action: DeadLetterAction::Discard, .. }) => Self::Discard,
             Op::Vhost(VhostOp::DeleteQueue { .. }) => Self::DeleteQueue,
             Op::Vhost(VhostOp::DeleteTopic { .. }) => Self::DeleteTopic,
-            Op::Vhost(VhostOp::Mqtt(op)) if matches!(**op, MqttOp::Screen { .. }) => Self::Screen,
             _ => Self::None,
         }
     }

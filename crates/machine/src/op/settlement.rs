@@ -69,6 +69,7 @@ enum EncodedVerdict {
     Return,
     Skip,
     WithFailure(Verdict, FailureText),
+    Deny,
 }
 
 impl From<Settlement> for EncodedSettlement {
@@ -82,6 +83,7 @@ impl From<Settlement> for EncodedSettlement {
             (Verdict::Release, None) => EncodedVerdict::Release,
             (Verdict::Return, None) => EncodedVerdict::Return,
             (Verdict::Skip, None) => EncodedVerdict::Skip,
+            (Verdict::Deny, None) => EncodedVerdict::Deny,
             (verdict, Some(failure)) => EncodedVerdict::WithFailure(verdict, failure),
         };
 
@@ -100,6 +102,7 @@ impl From<EncodedSettlement> for Settlement {
             EncodedVerdict::Release => (Verdict::Release, None),
             EncodedVerdict::Return => (Verdict::Return, None),
             EncodedVerdict::Skip => (Verdict::Skip, None),
+            EncodedVerdict::Deny => (Verdict::Deny, None),
             EncodedVerdict::WithFailure(verdict, failure) => (verdict, Some(failure)),
         };
 
@@ -131,6 +134,8 @@ pub enum Verdict {
     Return,
     /// A rule of MQTT says that the message is not sent. Any other queue treats this like `Reject`.
     Skip,
+    /// The user of an MQTT session may not read the message, which ends as `unauthorized`. Any other queue treats this like `Reject`.
+    Deny,
 }
 
 impl Verdict {

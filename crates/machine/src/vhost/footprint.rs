@@ -190,8 +190,6 @@ impl VhostState {
 
             // The leader holds wills during a shortage.
             MqttOp::PublishWill { .. }
-            | MqttOp::Reoffer { .. }
-            | MqttOp::Screen { .. }
             | MqttOp::Configure { .. }
             | MqttOp::Unsubscribe { .. }
             | MqttOp::Handshake { .. }

@@ -167,7 +167,10 @@ impl VhostState {
             VhostOp::MakePassive { consumer } => self.session_queue_of(*consumer)?,
             VhostOp::Settle { consumer, settlements }
                 if settlements.iter().any(|settlement| {
-                    !matches!(settlement.verdict, Verdict::Ack | Verdict::Skip | Verdict::Release)
+                    !matches!(
+                        settlement.verdict,
+                        Verdict::Ack | Verdict::Skip | Verdict::Deny | Verdict::Release
+                    )
                 }) =>
             {
                 self.session_queue_of(*consumer)?

@@ -111,7 +111,6 @@ impl VhostState {
                 .map_or(STEPS_PER_BINDING, |queue| queue.steps_of_reconnecting(connect.credit)),
             MqttOp::Subscribe { .. } | MqttOp::Unsubscribe { .. } => 2 * STEPS_PER_BINDING,
             MqttOp::Handshake { steps, .. } => steps.len() as u64 * STEPS_PER_LEASE,
-            MqttOp::Screen { unauthorized, .. } => 4 * unauthorized.len() as u64 * STEPS_PER_LEASE,
             _ => 0,
         }
     }

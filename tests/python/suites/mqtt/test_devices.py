@@ -140,32 +140,45 @@ def test_full_session_is_reported_and_stops_no_publisher(site):
     site.connect().disconnect()
 
 
-def test_forbidden_names_do_not_pile_up(site):
+def test_forbidden_message_ends_at_its_delivery(site):
     site.restrict(site.add_user("panel"), "^(?!.*secret)")
-    site.backend.publish("~/secret", retain=True)
     device = site.connect(user="panel", **LASTING)
     device.subscribe("~/#")
     device.disconnect()
 
-    site.backend.publish_all([("~/secret", "")] * 50 + [("~/news", "public")])
-    site.wait_for_session(waiting=1)
-    assert payloads(site.connect(user="panel", **LASTING).messages(1)) == ["public"]
+    site.backend.publish_all([("~/secret", "")] * 300 + [("~/news", "public")])
+    site.wait_for_session(waiting=301)
+    assert payloads(site.connect(user="panel", receive_maximum=10, **LASTING).messages(1)) == ["public"]
+    site.wait_for_session(waiting=0, unacked=0)
+    assert "unauthorized" in site.cluster.run(f"mqtt session {site.root}device")
 
 
-def test_mistake_in_a_permission_withholds_messages_until_it_is_undone(site):
+def test_mistake_in_a_permission_costs_a_sleeping_device_no_message(site):
     device = site.connect(user=site.add_user("lamp"), **LASTING)
-    device.subscribe("~/a", "~/b")
+    device.subscribe("~/a")
     device.disconnect()
-    site.backend.publish_all([("~/a", number) for number in range(300)] + [("~/b", "other")])
 
-    site.restrict("lamp", r"\.b$")
-    device = site.connect(user="lamp", receive_maximum=10, **LASTING)
-    assert payloads(device.messages(1)) == ["other"]
-    site.wait_for_session(waiting=300)
+    site.restrict("lamp", "^mistake")
+    site.backend.publish_all([("~/a", number) for number in range(10)])
+    # A background task would need some time to remove the messages.
+    site.backend.listen(2)
 
     site.restrict("lamp", ".*")
-    site.backend.publish("~/a", 300)
-    assert payloads(device.messages(301)) == [str(number) for number in range(301)]
+    assert payloads(site.connect(user="lamp", **LASTING).messages(10)) == [str(number) for number in range(10)]
+
+
+def test_client_that_may_not_use_its_session_is_closed_and_keeps_its_messages(site):
+    device = site.connect(user=site.add_user("valve"), receive_maximum=1, **LASTING)
+    device.subscribe("~/a")
+    site.backend.publish_all([("~/a", number) for number in range(300)])
+
+    site.admin.put("permissions/%2F/valve", EVERYTHING | {"read": "^mistake$"})
+    assert device.wait_for_close() == "closed"
+    with pytest.raises(Refused, match="0x87"):
+        site.connect(user="valve", **LASTING)
+
+    site.admin.put("permissions/%2F/valve", EVERYTHING)
+    assert payloads(site.connect(user="valve", **LASTING).messages(300)) == [str(number) for number in range(300)]
 
 
 def test_only_workers_join_a_shared_subscription(site):
@@ -206,18 +219,6 @@ def test_used_up_quota_lets_a_session_resume(site):
     lamp.write(lamp.encode_publish("~/state"))
     lamp.listen(0.5)
     lamp.ping()
-
-
-def test_forbidden_messages_evict_no_permitted_one(site):
-    site.admin.put("policies/%2F/short", {"pattern": site.root, "definition": {"max-length": 3}})
-    site.restrict(site.add_user("sign"), "^(?!.*secret)")
-    device = site.connect(user="sign", **LASTING)
-    device.subscribe("~/#")
-    device.disconnect()
-
-    site.backend.publish_all([("~/news", number) for number in range(4)] + [("~/secret", "")] * 50)
-    site.wait_for_session(waiting=3, missed=1)
-    assert payloads(site.connect(user="sign", **LASTING).messages(3)) == ["1", "2", "3"]
 
 
 def test_mistake_in_a_permission_gives_no_session_away(site):

@@ -57,7 +57,10 @@ impl ActiveConsumers {
 impl ActiveConsumer {
     /// Records the time of an ack, and begins a span for each traced message.
     pub(crate) fn begin_settling(&self, settlements: &[Settlement], traces: &Traces, spans: &mut Spans) {
-        if settlements.iter().any(|settlement| matches!(settlement.verdict, Verdict::Ack | Verdict::Skip)) {
+        if settlements
+            .iter()
+            .any(|settlement| matches!(settlement.verdict, Verdict::Ack | Verdict::Skip | Verdict::Deny))
+        {
             self.last_ack.record();
         }
         self.traced.lock().settle(traces, settlements, spans);

@@ -1,8 +1,7 @@
-//! Applies changed permissions to an open MQTT connection. A lost permission removes neither a subscription nor a message.
+//! Applies changed permissions to an open MQTT connection. A lost permission removes no subscription.
 
 use super::session::{MqttSession, Share};
 use super::subscriptions::join_share;
-use quorate_machine::MqttOp;
 use quorate_types::Refusal;
 use std::sync::Arc;
 
@@ -18,11 +17,16 @@ impl MqttSession {
         if session.is_some_and(|session| session.subscriptions > 0) {
             self.vhost.authorize("consume", |rules| rules.session())?;
         }
-
-        if self.withheld_since.take().is_some() {
-            Box::pin(self.offer_withheld()).await?;
-        }
         Box::pin(self.follow_shares()).await
+    }
+
+    /// Must pass before a forbidden message is removed. The denial could come from an outdated copy of the users, or from the loss
+    /// of the whole session's permissions, which only closes the connection.
+    pub(super) async fn check_session_with_newest_users(&mut self) -> Result<(), Refusal> {
+        self.vhost.gateway.catch_up_with_users().await?;
+        self.vhost.check_access()?;
+
+        Ok(self.vhost.authorize("consume", |rules| rules.session())?)
     }
 
     /// Consumes from exactly those shared subscriptions of the session that the user may use.
@@ -39,19 +43,5 @@ impl MqttSession {
             }
         }
         Ok(())
-    }
-
-    /// The unsent messages return to the session first, so that they do not overtake the withheld ones.
-    async fn offer_withheld(&mut self) -> Result<(), Refusal> {
-        let Some(source) = self.sources.iter_mut().find(|source| source.share.is_none()) else {
-            return Ok(());
-        };
-
-        source.consumer.change_credit(0).await?.await?;
-        source.consumer.release_unsent().await?;
-        source.is_blocked = false;
-
-        drop(self.vhost.submit_mqtt(MqttOp::Reoffer { consumer: self.id }).await?);
-        source.consumer.change_credit(source.consumer.credit()).await.map(drop)
     }
 }

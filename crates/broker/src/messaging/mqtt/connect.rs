@@ -58,7 +58,6 @@ impl VhostClient {
             consumer: ConsumerId::default(),
             client_id: connect.client_id.clone(),
             user: self.client.caller.mqtt_user(),
-            is_restricted: self.evaluate(|rules| rules.receive(None)).is_err(),
             replaces: self.replaceable_owner(&connect.client_id).await?,
             limits_due_wills: self.gateway.pressure().check(self.group).is_err(),
             clean_start: connect.clean_start,
@@ -176,7 +175,6 @@ impl VhostClient {
             has_will: connect.will.is_some(),
             has_earlier_will,
             shares: BTreeMap::new(),
-            withheld_since: None,
             ack_timer: None,
             read_ahead: 0,
 

@@ -1,7 +1,7 @@
 //! Turns leased messages into deliveries.
 //!
 //! A binding can match more than its filter, and a message can become unwanted while it waits. Such a message is skipped. A message
-//! that the user may not read is withheld.
+//! that the user may not read ends as `unauthorized`, unless it belongs to a shared subscription.
 
 use super::in_flight::{Acknowledged, Leased};
 use super::session::{MqttSession, Share};
@@ -95,14 +95,14 @@ impl MqttSession {
         }
         drop(filters);
 
-        if self.withheld_since.is_none() && candidates.iter().any(|candidate| candidate.is_forbidden) {
-            self.withheld_since = Some(access_changed);
-        }
-        // With new permissions, the withheld messages must come first. `check_access` offers them again.
-        if self.withheld_since.as_mut().is_some_and(|changed| changed.now_or_never().is_some()) {
-            self.withheld_since = Some(Box::pin(std::future::pending()));
-            self.put_back(runs);
-            return Box::pin(self.check_access()).await.map(|()| Vec::new());
+        if source.share.is_none() && candidates.iter().any(|candidate| candidate.is_forbidden) {
+            let checked = Box::pin(self.check_session_with_newest_users()).await;
+
+            // With new permissions, the next read checks the messages again.
+            if checked.is_err() || access_changed.now_or_never().is_some() {
+                self.put_back(runs);
+                return checked.map(|()| Vec::new());
+            }
         }
 
         let mut batch = Batch { now: self.vhost.log_time(), ..Batch::default() };
@@ -126,7 +126,7 @@ impl MqttSession {
         }
     }
 
-    /// Begins the delivery of a message, withholds it or skips it. `None` if it must wait for an acknowledgement from the client.
+    /// Begins the delivery of a message, or settles it unsent. `None` if it must wait for an acknowledgement from the client.
     fn deliver(
         &mut self,
         candidate: Candidate,
@@ -135,22 +135,21 @@ impl MqttSession {
     ) -> Option<()> {
         let leased = candidate.leased;
         let is_own_queue = leased.consumer == self.id;
-        let has_qos_2 =
-            candidate.decoded.as_ref().is_some_and(|decoded| decoded.message.qos == Qos::ExactlyOnce);
-        if candidate.is_forbidden {
-            if is_own_queue && has_qos_2 && leased.attempt > 1 {
-                self.in_flight.withhold(leased.position);
-            }
-            batch.acknowledged.settle(leased, if is_own_queue { Verdict::Release } else { OTHER_MEMBER });
+        if candidate.is_forbidden && !is_own_queue {
+            batch.acknowledged.settle(leased, OTHER_MEMBER);
             return Some(());
         }
 
+        let has_qos_2 =
+            candidate.decoded.as_ref().is_some_and(|decoded| decoded.message.qos == Qos::ExactlyOnce);
         let has_free_id = is_own_queue && self.in_flight.is_free(leased.position);
+        let verdict_if_unsent = if candidate.is_forbidden { Verdict::Deny } else { Verdict::Skip };
+
         let Some(mut delivery) = candidate.into_delivery(is_own_queue, batch.now).filter(fits) else {
             if has_free_id && has_qos_2 && leased.attempt > 1 {
-                self.in_flight.skip_and_release(leased, &mut batch.acknowledged);
+                self.in_flight.settle_and_release(leased, verdict_if_unsent, &mut batch.acknowledged);
             } else {
-                batch.acknowledged.settle(leased, Verdict::Skip);
+                batch.acknowledged.settle(leased, verdict_if_unsent);
             }
             return Some(());
         };
@@ -161,7 +160,6 @@ impl MqttSession {
             qos if is_own_queue => {
                 if qos == Qos::ExactlyOnce {
                     self.in_flight.clear_id(leased.position, &mut batch.acknowledged)?;
-                    self.in_flight.reclaim_id(leased, &mut batch.acknowledged);
                 }
                 delivery.packet_id = self.in_flight.begin(leased, qos)?;
                 delivery.is_duplicate = leased.attempt > 1;
@@ -190,10 +188,10 @@ impl Candidate {
         };
     }
 
-    /// The delivery without its packet identifier.
+    /// The delivery without its packet identifier. `None` if the message is not sent.
     fn into_delivery(self, is_own_queue: bool, now: Millis) -> Option<Delivery> {
         let DecodedMessage { mut message, expires_at, .. } = self.decoded?;
-        let matched = self.matched?;
+        let matched = self.matched.filter(|_| !self.is_forbidden)?;
         let is_repeated = self.leased.attempt > 1;
 
         // QoS 0 forbids a repetition. But another member has had the earlier attempt of a shared message, and the copy of a retained

@@ -50,8 +50,6 @@ pub(super) struct InFlight {
     counts: BTreeMap<ConsumerId, u32>,
     /// The highest position of the session that was considered for a delivery.
     newest: u64,
-    /// The withheld messages with QoS 2 whose identifiers the client may remember from an earlier connection.
-    withheld: BTreeMap<u16, u64>,
     pub(super) unknown_ids: UnknownIds,
     /// The last identifier of the block that is being released.
     clearing: Option<u16>,
@@ -98,7 +96,6 @@ impl InFlight {
             last_qos: Qos::AtLeastOnce,
             counts: BTreeMap::new(),
             newest: 0,
-            withheld: BTreeMap::new(),
             unknown_ids: UnknownIds::default(),
             clearing: None,
         }
@@ -177,11 +174,6 @@ impl InFlight {
         self.add(session_packet_id(position), leased, Awaited::Completion);
     }
 
-    /// Records that a message with QoS 2 is withheld, which an earlier connection may have sent.
-    pub(super) fn withhold(&mut self, position: u64) {
-        self.withheld.insert(session_packet_id(position), position);
-    }
-
     /// `None` while the identifier of a position is one of the [`UnknownIds`]. The first call releases its block.
     pub(super) fn clear_id(&mut self, position: u64, out: &mut Acknowledged) -> Option<()> {
         let Some(block) = self.unknown_ids.block_of(session_packet_id(position)) else { return Some(()) };
@@ -196,26 +188,14 @@ impl InFlight {
         None
     }
 
-    /// Releases the identifier of a withheld message if `next` needs it. The client would take `next` for a repetition.
-    pub(super) fn reclaim_id(&mut self, next: Leased, out: &mut Acknowledged) {
-        let packet_id = session_packet_id(next.position);
-
-        if self.is_free(next.position)
-            && let Some(position) = self.withheld.remove(&packet_id)
-            && position != next.position
-        {
-            self.await_completion(next.consumer, position);
-            out.steps.push(HandshakeStep::Completed(position));
-            out.replies.push(AckReply::Release(packet_id));
-        }
-    }
-
-    /// Skips a message with QoS 2, and releases its identifier, which the client may remember from an earlier connection.
-    pub(super) fn skip_and_release(&mut self, leased: Leased, out: &mut Acknowledged) {
+    /// Skips or denies a message with QoS 2, and releases its identifier, which the client may remember from an earlier connection.
+    pub(super) fn settle_and_release(&mut self, leased: Leased, verdict: Verdict, out: &mut Acknowledged) {
         let packet_id = session_packet_id(leased.position);
+        let step = if verdict == Verdict::Deny { HandshakeStep::Denied } else { HandshakeStep::Skipped };
+
         self.add(packet_id, leased, Awaited::Completion);
-        out.steps.push(HandshakeStep::Skipped(leased.position));
-        out.receipts.push(leased.to_settlement(Verdict::Skip));
+        out.steps.push(step(leased.position));
+        out.receipts.push(leased.to_settlement(verdict));
         out.replies.push(AckReply::Release(packet_id));
     }
 
@@ -341,14 +321,14 @@ mod tests {
     }
 
     #[test]
-    fn identifier_of_a_withheld_message_is_released_before_its_next_use() {
+    fn identifier_of_a_denied_message_is_released_before_its_next_use() {
         let mut in_flight = InFlight::new(10, 10);
         let mut out = Acknowledged::default();
         let next =
             Leased { consumer: ConsumerId::default(), position: SESSION_PACKET_IDS.into(), attempt: 1 };
 
-        in_flight.withhold(0);
-        in_flight.reclaim_id(next, &mut out);
+        in_flight.settle_and_release(leased(0), Verdict::Deny, &mut out);
+        assert_eq!(out.steps, [HandshakeStep::Denied(0)]);
         assert_eq!(out.replies, [AckReply::Release(1)]);
         assert_eq!(in_flight.begin(next, Qos::ExactlyOnce), None);
 

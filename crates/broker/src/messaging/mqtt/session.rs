@@ -39,8 +39,6 @@ pub struct MqttSession {
 
     /// All shared subscriptions of the session, even if the user may not use them now.
     pub(super) shares: BTreeMap<TopicFilter, SubscriptionOptions>,
-    /// Set if the connection has withheld a message. Completes when the permissions have changed since.
-    pub(super) withheld_since: Option<BoxFuture<'static, ()>>,
     /// Runs while a delivery waits for its packet identifier, and starts again with each acknowledgement.
     pub(super) ack_timer: Option<Pin<Box<Sleep>>>,
     /// The session's own queue and its shared subscriptions, in the order in which they are read next.

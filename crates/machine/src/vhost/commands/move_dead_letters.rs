@@ -158,8 +158,7 @@ impl VhostState {
         self.router().reaches_retention(&plan.routing) || self.storing_queues(plan, read).next().is_some()
     }
 
-    /// The queues that would store the messages. A delay does not count. An MQTT subscription counts only if it acknowledges them,
-    /// and if its user can certainly read them.
+    /// The queues that would store the messages. A delay does not count. An MQTT subscription counts only if it acknowledges them.
     fn storing_queues<'a>(
         &'a self,
         plan: &'a Plan,
@@ -173,7 +172,7 @@ impl VhostState {
                 queue.config().queue_type != QueueType::Delay && !plan.block.is_cycle(queue.name())
             })
             .filter(move |queue| {
-                !queue.config().queue_type.is_mqtt() || self.mqtt.stores(queue, routing_key, options)
+                !queue.config().queue_type.is_mqtt() || self.mqtt.needs_ack(queue, routing_key, options)
             })
     }
 

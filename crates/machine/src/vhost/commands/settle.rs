@@ -32,7 +32,9 @@ impl VhostState {
 
         consumer.available_credit() > 0
             && is_unanswered
-            && settlements.iter().all(|settlement| matches!(settlement.verdict, Verdict::Ack | Verdict::Skip))
+            && settlements
+                .iter()
+                .all(|settlement| matches!(settlement.verdict, Verdict::Ack | Verdict::Skip | Verdict::Deny))
     }
 
     pub(crate) fn settle(

@@ -9,26 +9,15 @@ use crate::vhost::{Departure, Queue};
 use crate::{Answer, OpError, Reply, VhostState};
 use quorate_types::{Millis, simulation};
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 /// Offsets continue at the number of microseconds since 1970. So they also differ if one backup is restored twice, and JavaScript
 /// can still represent them.
 const OFFSETS_PER_MILLISECOND: u64 = 1_000;
 
-/// The time that an operator has for restoring the users of a restored virtual host.
-const USERS_DELAY_MAX: Duration = Duration::from_hours(24);
-
 impl VhostState {
     /// Whether the virtual host comes from a backup, and is not open to clients yet.
     pub(crate) fn awaits_timeline(&self) -> bool {
         self.restoring.is_some() && self.first_offset == 0
-    }
-
-    /// Whether the virtual host comes from a backup, and a missing user may only not have been restored yet.
-    pub fn awaits_users(&self, now: Millis) -> bool {
-        let opened_at = Millis::new(self.first_offset / OFFSETS_PER_MILLISECOND);
-
-        self.awaits_timeline() || (self.restoring.is_some() && now < opened_at.after(USERS_DELAY_MAX))
     }
 
     /// Applies [`crate::VhostOp::BeginTimeline`].

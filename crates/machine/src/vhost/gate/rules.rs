@@ -48,7 +48,7 @@ pub(super) fn allows(cause: Cause, holder: Holder<'_>, ctx: &Context) -> bool {
         Cause::OverLimit => matches!(holder, In(queue, _, removed) if is_over_limit(queue, removed)),
         Cause::Rejected => {
             matches!(holder, In(queue, _, Leased(..)) if !queue.makes_dead_letter(DeathReason::Rejected))
-                && matches!(request, Request::Settle(Verdict::Reject | Verdict::Skip))
+                && matches!(request, Request::Settle(Verdict::Reject | Verdict::Skip | Verdict::Deny))
         }
         Cause::DeliveryLimit => match holder {
             In(queue, _, Leased(_, lease)) => {
@@ -96,7 +96,8 @@ pub(super) fn allows(cause: Cause, holder: Holder<'_>, ctx: &Context) -> bool {
                 || matches!(holder, Holder::Topic(topic) if topic.deduplicates())
         }
         Cause::Unauthorized => {
-            matches!(holder, In(queue, ..) if queue.mqtt_session().is_some()) && request == Request::Screen
+            matches!(holder, In(queue, _, Leased(..)) if queue.mqtt_session().is_some())
+                && request == Request::Settle(Verdict::Deny)
         }
         Cause::Skipped => match holder {
             In(queue, ..) if queue.config().queue_type == QueueType::StreamReader => true,

@@ -167,9 +167,12 @@ fn request_allows_only_the_messages_that_it_names() {
     queue.begin_purge(None, ctx).unwrap();
     assert_eq!(bug.allowed(Removed::Unleased(0, run(0))), [Cause::Purged]);
 
-    for (verdict, allowed) in
-        [(Verdict::Ack, vec![Cause::Acked]), (Verdict::Nack, vec![]), (Verdict::Skip, vec![Cause::Rejected])]
-    {
+    for (verdict, allowed) in [
+        (Verdict::Ack, vec![Cause::Acked]),
+        (Verdict::Nack, vec![]),
+        (Verdict::Skip, vec![Cause::Rejected]),
+        (Verdict::Deny, vec![Cause::Rejected]),
+    ] {
         bug.ctx.request = Request::Settle(verdict);
         assert_eq!([bug.allowed(leased(1)), bug.allowed(Removed::Unleased(1, run(0)))], [allowed, vec![]]);
     }

@@ -18,7 +18,7 @@ pub use matching::{MqttFilters, MqttMatch};
 pub(crate) use retained_index::{Author, RETAINED_MAX, RetainedMessage};
 pub use usage::DeviceUsage;
 pub(crate) use usage::name_of;
-pub use view::{MqttSessionView, MqttStats, NewArrivals, RetainedView};
+pub use view::{MqttSessionView, MqttStats, RetainedView};
 pub use wills::DueWill;
 pub(crate) use wills::{StoredWill, Wills};
 
@@ -37,11 +37,6 @@ pub(crate) struct MqttState {
 }
 
 impl MqttState {
-    /// Whether a subscription would keep a new message until its ack. Its user must certainly be allowed to read it.
-    pub(crate) fn stores(&self, queue: &Queue, routing_key_list: &str, options: MessageOptions) -> bool {
-        queue.unscreened().is_none() && self.needs_ack(queue, routing_key_list, options)
-    }
-
     /// Whether a session or a shared subscription would send a new message with QoS 1 or 2.
     pub(crate) fn needs_ack(&self, queue: &Queue, routing_key_list: &str, options: MessageOptions) -> bool {
         if options.mqtt.is_some_and(|mqtt| mqtt.qos == Qos::AtMostOnce) {

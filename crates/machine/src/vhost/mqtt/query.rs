@@ -1,12 +1,10 @@
 //! Read-only queries on MQTT sessions, wills and retained messages, for connections and for operators.
 
-use super::{DueWill, MqttFilters, MqttSessionView, MqttStats, NewArrivals, RetainedView, UnknownIds};
+use super::{DueWill, MqttFilters, MqttSessionView, MqttStats, RetainedView, UnknownIds};
 use crate::vhost::{Queue, Session, VhostState};
-use crate::{MqttUser, PendingRun};
 use quorate_types::mqtt::{ClientId, SESSION_PREFIX, SubscriptionOptions, TopicFilter, TopicPath};
-use quorate_types::{ConsumerId, Millis, QueueId, QueueName, TopicId};
+use quorate_types::{ConsumerId, Millis, QueueName};
 use std::ops::Bound::{Excluded, Unbounded};
-use std::ops::Range;
 use std::sync::Arc;
 
 impl VhostState {
@@ -21,21 +19,6 @@ impl VhostState {
     /// The queues of the sessions that have missed messages, and are still full or far behind. Takes time for each queue.
     pub fn full_mqtt_sessions(&self) -> impl Iterator<Item = &QueueName> {
         self.live_queues().filter(|queue| queue.is_missing_messages()).map(Queue::name)
-    }
-
-    /// The sessions that need a check: for messages from the position `first_new` on, or because their user `has_changed`. Takes
-    /// time for each session.
-    pub fn mqtt_arrivals(
-        &self,
-        first_new: impl Fn(QueueId) -> u64,
-        has_changed: impl Fn(&MqttUser) -> bool,
-    ) -> Vec<NewArrivals> {
-        self.session_queues(None).filter_map(|queue| queue.new_arrivals(&first_new, &has_changed)).collect()
-    }
-
-    /// The first run of unsettled messages at these positions. Its number is its position.
-    pub fn first_unsettled(&self, id: QueueId, positions: &Range<u64>) -> Option<PendingRun> {
-        self.queues.get(&id)?.first_unsettled_in(positions)
     }
 
     /// Looks up a session.
@@ -82,11 +65,7 @@ impl VhostState {
 
     /// The filters of a connection's session. `None` if the connection has ended.
     pub fn mqtt_filters(&self, consumer: ConsumerId) -> Option<MqttFilters> {
-        self.mqtt_filters_of(self.consumers.get(&consumer)?.queue)
-    }
-
-    /// The filters of the session that has this queue.
-    pub fn mqtt_filters_of(&self, queue: QueueId) -> Option<MqttFilters> {
+        let queue = self.consumers.get(&consumer)?.queue;
         let session = self.queues.get(&queue)?.mqtt_session()?;
 
         Some(MqttFilters(Arc::clone(&session.filters)))
@@ -98,11 +77,6 @@ impl VhostState {
         after: Option<&TopicPath>,
     ) -> impl Iterator<Item = RetainedView> + use<'a> {
         self.mqtt.retained.sorted_after(after).filter_map(|offset| self.view_retained(offset))
-    }
-
-    /// Whether this topic stores the retained messages.
-    pub fn is_retained_topic(&self, topic: TopicId) -> bool {
-        self.mqtt.retained.topic == Some(topic)
     }
 
     /// The wills that are due at log time `now`, oldest first. A virtual host that is closed or being restored has none.

@@ -1,9 +1,8 @@
 //! The values that the queries of MQTT return.
 
-use crate::{MqttUser, Unscreened};
+use crate::MqttUser;
 use quorate_types::mqtt::{ClientId, TopicPath};
-use quorate_types::{Millis, NodeId, QueueId, TopicId};
-use std::ops::Range;
+use quorate_types::{Millis, NodeId, TopicId};
 use std::time::Duration;
 
 /// An MQTT session.
@@ -65,21 +64,4 @@ pub struct MqttStats {
     pub retained: u64,
     /// Number of wills that are not published.
     pub wills: u64,
-}
-
-/// The positions that a session has filled since the last check.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NewArrivals {
-    /// The queue of the session.
-    pub queue: QueueId,
-    /// The name of the session.
-    pub client_id: ClientId,
-    /// The user whose permissions apply.
-    pub user: MqttUser,
-    /// Some of these may be settled already.
-    pub positions: Range<u64>,
-    /// `None` if the user could read all names at the last check.
-    pub unscreened: Option<Unscreened>,
-    /// Whether the session would be at its limit if these messages counted.
-    pub may_be_full: bool,
 }

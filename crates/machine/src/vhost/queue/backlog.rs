@@ -105,28 +105,15 @@ impl Queue {
     /// Number of messages that count towards the limit.
     pub(crate) fn counted_messages(&self) -> u64 {
         let excluded = if self.config.backlog.excludes_leased { self.counters.leased } else { 0 };
-        let withheld = if self.only_withholds() { self.counters.ready } else { 0 };
-        [self.exempt_from_limit().0, self.unscreened().map_or(0, |new| new.messages)]
-            .into_iter()
-            .fold(self.backlog() - excluded - withheld, u64::saturating_sub)
+
+        (self.backlog() - excluded).saturating_sub(self.exempt_from_limit().0)
     }
 
     /// Size of the messages that count towards the limit, if it limits bytes.
     pub(crate) fn counted_bytes(&self) -> u64 {
         let excluded = if self.config.backlog.excludes_leased { self.leased_bytes } else { 0 };
-        let withheld = if self.only_withholds() { self.ready.total(BYTES) } else { 0 };
-        [excluded, withheld, self.exempt_from_limit().1, self.unscreened().map_or(0, |new| new.bytes)]
-            .into_iter()
-            .fold(self.backlog_bytes(), u64::saturating_sub)
-    }
 
-    /// Whether this is a session whose client waits for messages, and may read none of the ready ones. Those must not make it
-    /// refuse new messages.
-    fn only_withholds(&self) -> bool {
-        self.withheld_below() > 0
-            && self.config.backlog.rejects_publishes()
-            && !self.consumers.is_empty()
-            && self.front().is_none()
+        self.backlog_bytes().saturating_sub(excluded).saturating_sub(self.exempt_from_limit().1)
     }
 
     /// Size of the payloads of the unsettled messages that were measured.

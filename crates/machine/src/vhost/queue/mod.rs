@@ -419,10 +419,6 @@ impl Queue {
         self.next_position += run.count;
         self.counters.routed += run.count;
         self.report(&run, EventKind::Enqueued, ctx);
-        if let Some(unscreened) = self.mqtt.as_mut().and_then(|session| session.unscreened.as_mut()) {
-            unscreened.messages = unscreened.messages.saturating_add(run.count);
-            unscreened.bytes = unscreened.bytes.saturating_add(run.label.bytes_of(run.count));
-        }
 
         if due > ctx.now && self.config.queue_type != QueueType::StreamReader {
             simulation::reached("message scheduled");

@@ -38,12 +38,8 @@ impl From<Ranked> for Deadline {
 impl Queue {
     /// Position of the first ready run, by priority and then by position. `None` if no message is ready, or if a run in
     /// backoff holds it back. If only one consumer is active at a time, such a run holds back later messages of its
-    /// priority, and all messages of a lower priority. An MQTT session passes over its withheld messages.
+    /// priority, and all messages of a lower priority.
     pub(crate) fn front(&self) -> Option<u64> {
-        if let from @ 1.. = self.withheld_below() {
-            return self.ready_ending_after(from).next().map(|(start, _)| start.max(from));
-        }
-
         let front = match self.ready.first_by(BY_PRIORITY) {
             Some(front) if !self.is_turn_of_oldest(front.key) => front,
             _ => Ranked { rank: priority_rank(0), key: self.ready.first_key()? },

@@ -176,10 +176,7 @@ impl VhostState {
             }
 
             let mut room = if admission.is_move() { Room::of(queue) } else { Room::for_publishes(queue) };
-            let mut fitting = room.take(rest.count, rest.label.payload_bytes);
-            if fitting > 0 && queue.unscreened().is_some() {
-                fitting = rest.count;
-            }
+            let fitting = room.take(rest.count, rest.label.payload_bytes);
 
             let may_refuse = admission.may_be_refused_by(queue);
             if fitting > 0 {

@@ -93,7 +93,7 @@ impl Router<'_> {
                 !queue.config().backlog.rejects_publishes()
                     && runs
                         .in_range(route.messages)
-                        .all(|(_, run)| mqtt.stores(queue, run.routing_key, run.options))
+                        .all(|(_, run)| mqtt.needs_ack(queue, run.routing_key, run.options))
             },
         )
     }

@@ -106,13 +106,11 @@ impl Host {
         let consumer = self.new_consumer();
         let client_id = ClientId::parse(device).unwrap();
         let user = MqttUser { name: self.pick(&["ann", "bob"]).to_owned(), roles: None };
-        let is_restricted = self.below(3) == 0;
         self.run(MqttOp::Connect(MqttConnect {
             consumer,
             replaces: self.driver.state().mqtt_session(&client_id).and_then(|session| session.user),
             client_id,
             user: Some(user),
-            is_restricted,
             limits_due_wills: false,
             clean_start: false,
             expiry_secs: u32::MAX,
@@ -135,17 +133,6 @@ impl Host {
         self.request(VhostOp::Settle { consumer: consumer.consumer, settlements: vec![settlement] }, requests)
     }
 
-    /// Reports that the users of all sessions may read their new messages.
-    pub(super) fn screen(&mut self, stay_restricted: bool) {
-        for new in self.driver.state().mqtt_arrivals(|_| 0, |_| true) {
-            let screened = new.unscreened.filter(|_| stay_restricted);
-            self.propose(
-                MqttOp::Screen { queue: new.queue, unauthorized: Vec::new(), screened },
-                &Requests::default(),
-            );
-        }
-    }
-
     fn new_consumer(&self) -> ConsumerId {
         ConsumerId { session: self.session, number: self.driver.log.len() as u64 }
     }
@@ -153,7 +140,7 @@ impl Host {
     fn lead(&mut self) {
         let millis = self.pick(&[1, 60, 200, 600, 4_000]);
 
-        match self.below(11) {
+        match self.below(10) {
             0..3 => self.wait(millis),
             3..6 => {
                 self.driver.time += millis;
@@ -162,10 +149,6 @@ impl Host {
             6 => drop(self.move_messages(3)),
             7 => drop(self.measure() | self.scan()),
             8 => drop(self.rewrite()),
-            9 => {
-                let stay_restricted = self.below(2) == 0;
-                self.screen(stay_restricted);
-            }
             _ => {
                 if let Some(step) = common::move_proposal(&self.driver, 100) {
                     self.apply_for_leader(&step, &Requests::default());
@@ -349,7 +332,8 @@ impl Host {
         if consumer.mode.only_forwards() {
             self.publish(Some((consumer, ack)));
         } else if self.driver.state().queue_config(consumer.queue).unwrap().queue_type.is_mqtt() {
-            self.act_as_device(&consumer, ack);
+            let verdict = self.pick(&[Verdict::Ack, Verdict::Skip, Verdict::Deny, Verdict::Release]);
+            assert!(self.settle(&consumer, Settlement { verdict, ..ack }), "a device cannot settle");
         } else {
             let verdict = self.pick(&[
                 Verdict::Ack,
@@ -366,32 +350,6 @@ impl Host {
             for attempt in (ack.attempt..).take(repeats) {
                 self.settle(&consumer, Settlement { verdict, attempt, ..ack.clone() });
             }
-        }
-    }
-
-    /// The user of a device may also lose a permission, and get it back.
-    fn act_as_device(&mut self, consumer: &ConsumerView, ack: Settlement) {
-        let verdict = self.pick(&[Verdict::Ack, Verdict::Skip, Verdict::Release, Verdict::Release]);
-        let position = ack.last;
-        assert!(self.settle(consumer, Settlement { verdict, ..ack }), "a device cannot settle");
-
-        match self.below(3) {
-            0 => assert!(self.run(MqttOp::Reoffer { consumer: consumer.consumer })),
-            1 => {
-                let op = MqttOp::Screen {
-                    queue: consumer.queue,
-                    unauthorized: vec![position, position + 1],
-                    screened: None,
-                };
-                self.propose(
-                    op,
-                    &Requests {
-                        unauthorized: Some((consumer.queue, position..position + 2)),
-                        ..Requests::default()
-                    },
-                );
-            }
-            _ => {}
         }
     }
 

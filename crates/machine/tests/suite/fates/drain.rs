@@ -185,7 +185,6 @@ impl Host {
 
     fn attach_everywhere(&mut self) {
         DEVICES.into_iter().for_each(|device| self.connect(device, 1_000));
-        self.screen(false);
 
         for view in self.driver.state().queues() {
             self.run(VhostOp::SetPaused { queue: view.stats.name.clone(), paused: false, user: None });

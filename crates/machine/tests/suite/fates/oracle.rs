@@ -17,7 +17,6 @@ use std::time::Duration;
 pub(super) struct Requests {
     pub(super) published: Vec<Published>,
     pub(super) settled: Option<(QueueId, Range<u64>, Verdict)>,
-    pub(super) unauthorized: Option<(QueueId, Range<u64>)>,
     pub(super) sought: Option<QueueId>,
     pub(super) discarded: Option<QueueId>,
     pub(super) redriven: Option<QueueId>,
@@ -233,13 +232,8 @@ impl Change<'_> {
 
         let origin =
             copy.stored.deaths.first().and_then(|death| self.after.queue_named(death.queue.as_str()));
-        matches!(self.verdict_on(id, copy), Some(Verdict::Ack | Verdict::Skip))
+        matches!(self.verdict_on(id, copy), Some(Verdict::Ack | Verdict::Skip | Verdict::Deny))
             || sought == Some(id)
-            || self
-                .requests
-                .unauthorized
-                .as_ref()
-                .is_some_and(|(queue, positions)| *queue == id && positions.contains(&copy.position))
             || cancelled == Some(copy.stored.place())
             || self.ledger.purges.get(&id).is_some_and(|end| copy.position < *end)
             || (discarded == Some(id) && !copy.stored.deaths.is_empty())
@@ -515,10 +509,7 @@ pub(super) fn leads_nowhere(snapshot: &Snapshot, routes: &Routes, cycle: &[&str]
     topics.all(|topic| !topic.view.config.has_retention())
         && queues.all(|queue| {
             let is_dead_end = routes.is_dead_end && queue.view.config.queue_type == QueueType::Delay;
-            is_dead_end
-                || is_careless(queue)
-                || queue.is_restricted
-                || cycle.contains(&queue.view.stats.name.as_str())
+            is_dead_end || is_careless(queue) || cycle.contains(&queue.view.stats.name.as_str())
         })
 }
 

@@ -14,8 +14,6 @@ pub(super) struct Snapshot {
 pub(super) struct QueueContent {
     pub(super) view: QueueView,
     pub(super) copies: Vec<QueuedCopy>,
-    /// Whether this is an MQTT session whose user may not read all names.
-    pub(super) is_restricted: bool,
 }
 
 pub(super) struct TopicContent {
@@ -90,9 +88,7 @@ impl QueueContent {
                 }
             }
         }
-        let sessions = driver.state().mqtt_arrivals(|_| 0, |_| true);
-        let is_restricted = sessions.iter().any(|new| new.queue == view.id && new.unscreened.is_some());
-        Self { view, copies, is_restricted }
+        Self { view, copies }
     }
 }
 

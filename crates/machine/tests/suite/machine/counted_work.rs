@@ -173,7 +173,6 @@ impl LargeVhost {
         }
 
         let hub = self.consumer(100);
-        trials.push(Trial::new("hub", MqttOp::Reoffer { consumer: hub }.into(), Bytes::new()));
         for text in ["state/0", "state/#", "+/0", "other/0/+", "$share/group/new"] {
             let filter = TopicFilter::parse(text).unwrap();
             let unsubscribe = MqttOp::Unsubscribe { consumer: hub, filter: filter.clone() };
@@ -317,7 +316,6 @@ fn connect(consumer: ConsumerId, device: &str) -> MqttOp {
         client_id,
         user: None,
         replaces: None,
-        is_restricted: false,
         limits_due_wills: false,
         clean_start: false,
         expiry_secs: u32::MAX,

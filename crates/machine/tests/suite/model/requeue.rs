@@ -93,7 +93,7 @@ impl Model {
 
             match s.verdict {
                 Verdict::Ack => self.set_state(queue, position, MessageState::Acked),
-                Verdict::Reject | Verdict::Skip => {
+                Verdict::Reject | Verdict::Skip | Verdict::Deny => {
                     self.dead_letter_or_drop(queue, position, s.attempt, DeathReason::Rejected)
                 }
                 Verdict::Return if self.queues[queue].config.retry_type.is_some() => {

@@ -1,14 +1,12 @@
-//! The operations on the deliveries of an MQTT session: exchanges with QoS 2, and messages that its user may not read.
+//! Advances the exchanges with QoS 2 of an MQTT session.
 
-use crate::Unscreened;
 use crate::context::Context;
-use crate::message::cause::Cause;
 use crate::op::HandshakeStep;
 use crate::op::applied::{Answer, Reply};
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op_error::{Limit, refuse_if};
 use crate::vhost::VhostState;
-use quorate_types::{ConsumerId, QueueId, mqtt};
+use quorate_types::{ConsumerId, QueueId};
 
 impl VhostState {
     /// Applies [`crate::MqttOp::Handshake`].
@@ -30,6 +28,9 @@ impl VhostState {
                 HandshakeStep::Skipped(position) => {
                     self.settle_position(consumer, id, position, Verdict::Skip, ctx)
                 }
+                HandshakeStep::Denied(position) => {
+                    self.settle_position(consumer, id, position, Verdict::Deny, ctx)
+                }
                 HandshakeStep::Completed(_)
                 | HandshakeStep::Clearing
                 | HandshakeStep::Cleared(_)
@@ -43,36 +44,6 @@ impl VhostState {
 
         ctx.touch_queue(id);
         Ok(Answer::Done)
-    }
-
-    /// Applies [`crate::MqttOp::Reoffer`].
-    pub(crate) fn reoffer(&mut self, consumer: ConsumerId, ctx: &mut Context) -> Reply {
-        self.connected_queue_mut(consumer)?.reoffer_withheld(ctx);
-        Ok(Answer::Done)
-    }
-
-    /// Applies [`crate::MqttOp::Screen`].
-    pub(crate) fn screen(
-        &mut self,
-        id: QueueId,
-        unauthorized: &[u64],
-        screened: Option<Unscreened>,
-        ctx: &mut Context,
-    ) {
-        let found = self.queue_with_tables(id).filter(|(queue, _)| queue.mqtt_session().is_some());
-        let Some((queue, mut tables)) = found else { return };
-
-        for position in unauthorized {
-            if let Some(removed) = queue.take_unless_repeated(*position, tables.consumers, ctx) {
-                queue.remove(removed, Cause::Unauthorized, &mut tables, ctx);
-            }
-        }
-        queue.record_screening(screened, ctx);
-
-        // The session can now be the route of waiting dead letters.
-        if screened.is_none() {
-            ctx.rerouted_topics.extend(self.topic_names.get(mqtt::TOPIC).map(|topic| (topic, Some(id))));
-        }
     }
 
     /// Returns whether the consumer held the message.

@@ -262,9 +262,7 @@ fn create_lease(
     ctx: &mut Context,
 ) -> Option<LeaseRun> {
     let max = queue.take_turns(position, max, ctx);
-    // The run can begin with withheld messages.
-    let start = if queue.withheld_below() > 0 { queue.ready.containing(position)?.0 } else { position };
-    let run = queue.take_from_run(start, (position - start, max), ctx)?;
+    let run = queue.take_from_run(position, (0, max), ctx)?;
     queue.mark_sent(position + run.count, ctx);
     queue.counters.delivered += run.count;
     ctx.touch(RowKey::Queue(queue.id));

@@ -102,6 +102,7 @@ impl Queue {
             Verdict::Skip if self.config.queue_type.is_mqtt() => {
                 self.remove(removed, Cause::Skipped, tables, ctx)
             }
+            Verdict::Deny if self.mqtt.is_some() => self.remove(removed, Cause::Unauthorized, tables, ctx),
             // The messages stay in their stream, and the consumer reads on.
             Verdict::Nack | Verdict::Return if self.config.queue_type == QueueType::StreamReader => {
                 self.remove(removed, Cause::Skipped, tables, ctx)
@@ -119,10 +120,9 @@ impl Queue {
             }
             Verdict::Release => {
                 simulation::reached("message released");
-                self.withhold_below(part.position + count);
                 self.requeue(&part, 0, LeaseEndReason::Detached, tables, ctx);
             }
-            Verdict::Reject | Verdict::Skip => {
+            Verdict::Reject | Verdict::Skip | Verdict::Deny => {
                 let cause = DeathCause { reason: DeathReason::Rejected, failure: failure.cloned() };
                 self.dead_letter_or_drop(removed, cause, tables, ctx);
             }

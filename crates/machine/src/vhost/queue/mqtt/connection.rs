@@ -1,11 +1,10 @@
 //! The changes that the connection of a client makes to its session.
 
 use super::UnknownIds;
-use crate::Unscreened;
 use crate::context::Context;
 use crate::op::{ConsumerMode, HandshakeStep, MqttConnect, MqttWill};
 use crate::rows::RowKey;
-use crate::vhost::{Consumers, Queue, Removed};
+use crate::vhost::Queue;
 use quorate_types::{ConsumerId, Millis};
 
 impl Queue {
@@ -32,12 +31,6 @@ impl Queue {
         session.user = connect.user.clone().or(session.user.take());
         session.since = now;
         session.connection = number;
-        session.withheld_below = 0;
-        // While authentication is on, only the leader ends the screening.
-        session.unscreened = session
-            .unscreened
-            .filter(|_| connect.user.is_some())
-            .or(connect.is_restricted.then(Default::default));
         session.will_bytes = session.will_bytes.max(connect.will.as_ref().map_or(0, MqttWill::memory_bytes));
         session.is_flush_requested = false;
 
@@ -78,49 +71,6 @@ impl Queue {
         }
     }
 
-    /// Offers the withheld messages to the connection again.
-    pub(crate) fn reoffer_withheld(&mut self, ctx: &mut Context) {
-        if let Some(session) = &mut self.mqtt {
-            session.withheld_below = 0;
-            ctx.touch_queue(self.id);
-        }
-    }
-
-    /// Takes one message out of a session, unless an earlier connection may have sent it.
-    pub(crate) fn take_unless_repeated(
-        &mut self,
-        position: u64,
-        consumers: &mut Consumers,
-        ctx: &mut Context,
-    ) -> Option<Removed<'static>> {
-        let (start, queued) =
-            self.runs_ending_after(position).next().filter(|(start, _)| *start <= position)?;
-        if queued.messages().attempts > u32::from(queued.is_leased()) {
-            return None;
-        }
-
-        if !queued.is_leased() {
-            let run = self.take_from_run(start, (position - start, 1), ctx)?;
-            return Some(Removed::Unleased(position, run));
-        }
-
-        let part = self.take_lease_part(start, (position, position), ctx)?;
-        self.restore_credit(&part, consumers, ctx);
-        Some(Removed::Leased(position, part.lease))
-    }
-
-    /// Records that the leader has checked some new messages. `None` ends the screening.
-    pub(crate) fn record_screening(&mut self, screened: Option<Unscreened>, ctx: &mut Context) {
-        let Some(session) = &mut self.mqtt else { return };
-        let Unscreened { messages, bytes } = session.unscreened.unwrap_or_default();
-
-        session.unscreened = screened.map(|screened| Unscreened {
-            messages: messages.saturating_sub(screened.messages),
-            bytes: bytes.saturating_sub(screened.bytes),
-        });
-        ctx.touch_queue(self.id);
-    }
-
     /// Records that a message of the client with QoS 2 is stored, so that a repetition is recognized.
     pub(crate) fn remember_packet_id(&mut self, packet_id: u16, checksum: u16, ctx: &mut Context) {
         if let Some(session) = &mut self.mqtt {
@@ -139,7 +89,9 @@ impl Queue {
         let Some(session) = &mut self.mqtt else { return };
 
         match *step {
-            HandshakeStep::Received(position) | HandshakeStep::Skipped(position) => {
+            HandshakeStep::Received(position)
+            | HandshakeStep::Skipped(position)
+            | HandshakeStep::Denied(position) => {
                 session.received.insert(position);
             }
             HandshakeStep::Completed(position) => _ = session.received.remove(&position),

@@ -35,14 +35,14 @@ impl Queue {
         }
     }
 
-    /// Withheld messages, and the retained messages of a new subscription, are no sign of a slow client.
+    /// The retained messages of a new subscription are no sign of a slow client.
     fn is_far_behind(&self) -> bool {
-        let first = self.withheld_below().max(self.last_rewind_position);
+        let first = self.last_rewind_position;
         let count =
             (self.counters.ready + self.counters.leased).min(self.next_position.saturating_sub(first));
 
         let [older, newer] = self.milestones.ends;
-        let is_waiting = |end: u64| end > self.withheld_below() && self.has_unsettled_in(end - 1..end);
+        let is_waiting = |end: u64| end > 0 && self.has_unsettled_in(end - 1..end);
         count >= BEHIND_MESSAGES
             || (self.backlog() > 1 && [older, newer, self.next_position].into_iter().all(is_waiting))
     }

@@ -7,7 +7,6 @@
 use super::UnknownIds;
 use super::filters::Filters;
 use super::retained_copies::Exempt;
-use crate::Unscreened;
 use crate::context::Context;
 use crate::rows::RowKey;
 use crate::vhost::{Queue, ReadyRun, Removed};
@@ -44,10 +43,6 @@ pub(crate) struct Session {
     pub(crate) is_flush_requested: bool,
     /// All ready messages below this position may have been sent. Such messages do not expire, and are neither evicted nor purged.
     pub(crate) sent_below: u64,
-    /// The connection has [withheld](crate::MqttOp) the ready messages below this position.
-    pub(crate) withheld_below: u64,
-    /// `None` if the user may read all names.
-    pub(crate) unscreened: Option<Unscreened>,
     /// Number of messages that were lost because the session was full, or far behind.
     pub(crate) missed: u64,
     /// The identifiers of the client's messages with QoS 2 that are stored, and that the client has not released.
@@ -98,26 +93,9 @@ impl Queue {
         self.mqtt.as_ref().map_or(0, |session| session.sent_below)
     }
 
-    /// See [`Session::withheld_below`]. 0 in other queues.
-    pub(crate) fn withheld_below(&self) -> u64 {
-        self.mqtt.as_ref().map_or(0, |session| session.withheld_below)
-    }
-
-    /// See [`Session::unscreened`]. `None` in other queues.
-    pub(crate) fn unscreened(&self) -> Option<Unscreened> {
-        self.mqtt.as_ref()?.unscreened
-    }
-
-    /// Records that a consumer has released the message before `end`.
-    pub(crate) fn withhold_below(&mut self, end: u64) {
-        if let Some(session) = &mut self.mqtt {
-            session.withheld_below = session.withheld_below.max(end);
-        }
-    }
-
     /// Records that the messages before `end` are leased, and so may be sent.
     pub(crate) fn mark_sent(&mut self, end: u64, ctx: &mut Context) {
-        if let Some(session) = self.mqtt.as_mut().filter(|session| session.withheld_below == 0) {
+        if let Some(session) = &mut self.mqtt {
             session.sent_below = session.sent_below.max(end);
             ctx.touch(RowKey::Queue(self.id));
         }

@@ -133,12 +133,3 @@ fn a_full_session_misses_a_dead_letter_only_if_another_stores_it() {
         assert_eq!((waiting, vhost.receive(other).len()), if has_other { (0, 3) } else { (2, 0) });
     }
 }
-
-#[test]
-fn the_session_of_a_restricted_user_takes_no_last_copy_of_a_dead_letter() {
-    let mut vhost = Fixture::new();
-    let (device, _) = vhost.open("a", |request| request.is_restricted = true);
-    vhost.subscribe(device, "t", Qos::AtLeastOnce, RetainHandling::Never);
-
-    assert_eq!(expire_in_a_queue(&mut vhost, &[1]), 1);
-}

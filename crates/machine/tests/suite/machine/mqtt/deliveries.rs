@@ -3,8 +3,9 @@
 use super::fixture::{Fixture, client_id, limit, with_qos};
 use crate::common::{self, Step, reason};
 use quorate_machine::{
-    Answer, HandshakeStep, MessageOptions, MqttOp, Op, SESSION_PACKET_IDS, Verdict, VhostOp,
+    Answer, Cause, HandshakeStep, MessageOptions, Op, SESSION_PACKET_IDS, Verdict, VhostOp,
 };
+use quorate_topology::Settings;
 use quorate_types::mqtt::{Qos, RetainHandling, TOPIC};
 use quorate_types::{ConsumerId, Reason};
 use std::time::Duration;
@@ -122,35 +123,24 @@ fn a_session_that_is_far_behind_skips_only_messages_with_qos_0() {
 }
 
 #[test]
-fn withheld_messages_block_no_others_and_keep_their_order() {
+fn a_denied_message_ends_as_unauthorized_and_is_no_dead_letter() {
     let mut vhost = Fixture::new();
     let consumer = vhost.subscriber("a", "t");
-    for number in 0..4 {
-        vhost.send(consumer, "t", number);
-        vhost.withhold(consumer, &vhost.held(consumer)[0]);
-    }
+    vhost.set_policy("a", Settings::new().dead_letter_exchange(TOPIC));
+    (0..3).for_each(|number| vhost.send(consumer, "t", number));
+
+    let held = vhost.held(consumer);
+    vhost.settle(consumer, &held[0], Verdict::Deny);
+    vhost.handshake(consumer, HandshakeStep::Denied(held[1].position));
     vhost.restart();
-    vhost.send(consumer, "t", 4);
-    assert_eq!(vhost.receive(consumer), [4]);
 
-    let queue = vhost.driver.queue(client_id("a").queue_name().as_str());
-    let unauthorized = vec![queue.next_position - 3];
-    vhost.driver.run_leader(MqttOp::Screen { queue: queue.id, unauthorized, screened: None }).0.unwrap();
-    vhost.run(MqttOp::Reoffer { consumer }).unwrap();
-    assert_eq!(vhost.receive(consumer), [0, 1, 3]);
-}
-
-#[test]
-fn a_purge_removes_withheld_messages_but_no_later_one_that_may_have_been_sent() {
-    let mut vhost = Fixture::new();
-    let consumer = vhost.subscriber("a", "t");
-    vhost.send(consumer, "t", 1);
-    vhost.send(consumer, "t", 2);
-    vhost.withhold(consumer, &vhost.held(consumer)[0]);
-    vhost.disconnect(consumer);
-
-    vhost.purge("a").unwrap();
-    assert_eq!(resume_and_receive(&mut vhost, "a"), [2]);
+    let losses = vhost.session("a").unwrap().losses;
+    assert_eq!(
+        Vec::from_iter(losses.iter().map(|loss| (loss.cause, loss.count))),
+        [(Cause::Unauthorized, 2)]
+    );
+    assert_eq!(vhost.driver.state().mqtt_incomplete(&client_id("a")), [held[1].position]);
+    assert_eq!(vhost.receive(consumer), [2]);
 }
 
 #[test]
@@ -221,48 +211,6 @@ fn a_restored_session_takes_no_new_message_for_a_repetition() {
     let unknown = vhost.driver.state().mqtt_unknown_ids(&client_id("a"));
     assert_eq!([unknown.block_of(1), unknown.block_of(300)], [None, Some(257..=512)]);
     assert_eq!(vhost.receive(consumer), [1, 2]);
-}
-
-#[test]
-fn forbidden_messages_displace_no_others() {
-    for (overflow, expected) in [("drop-head", [4, 5]), ("reject-publish", [0, 4])] {
-        let mut vhost = Fixture::new();
-        let publisher = vhost.connect("publisher");
-        let (device, _) = vhost.open("a", |request| request.is_restricted = true);
-        vhost.subscribe(device, "t", Qos::AtLeastOnce, RetainHandling::Never);
-        vhost.disconnect(device);
-        vhost.set_policy("a", limit(2, overflow));
-
-        (0..5).for_each(|number| vhost.send(publisher, "t", number));
-        let new = vhost.driver.state().mqtt_arrivals(|_| 0, |_| false).remove(0);
-        let unauthorized = Vec::from_iter(new.positions.end - 4..new.positions.end - 1);
-        vhost
-            .driver
-            .run_leader(MqttOp::Screen { queue: new.queue, unauthorized, screened: new.unscreened })
-            .0
-            .unwrap();
-        assert_eq!(vhost.session("a").unwrap().missed, 0);
-
-        vhost.send(publisher, "t", 5);
-        vhost
-            .driver
-            .run_leader(MqttOp::Screen { queue: new.queue, unauthorized: Vec::new(), screened: None })
-            .0
-            .unwrap();
-        assert_eq!(resume_and_receive(&mut vhost, "a"), expected);
-    }
-}
-
-#[test]
-fn withheld_messages_do_not_fill_the_session_of_a_waiting_client() {
-    let mut vhost = Fixture::new();
-    let consumer = vhost.subscriber("a", "t");
-    vhost.set_policy("a", limit(1, "reject-publish"));
-    vhost.send(consumer, "t", 1);
-    vhost.withhold(consumer, &vhost.held(consumer)[0]);
-
-    vhost.send(consumer, "t", 2);
-    assert_eq!(vhost.receive(consumer), [2]);
 }
 
 #[test]

@@ -69,7 +69,6 @@ impl Fixture {
             client_id: client_id(client),
             user: Some("ada".into()),
             replaces: None,
-            is_restricted: false,
             limits_due_wills: false,
             clean_start: false,
             expiry_secs: FOREVER,
@@ -195,13 +194,12 @@ impl Fixture {
     }
 
     pub(super) fn ack(&mut self, consumer: ConsumerId, held: &Held) {
-        let (result, _) =
-            self.driver.settle(consumer, held.position, held.position, held.attempt, Verdict::Ack);
-        assert_eq!(result.settled, 1);
+        self.settle(consumer, held, Verdict::Ack);
     }
 
-    pub(super) fn withhold(&mut self, consumer: ConsumerId, held: &Held) {
-        self.driver.settle(consumer, held.position, held.position, held.attempt, Verdict::Release);
+    pub(super) fn settle(&mut self, consumer: ConsumerId, held: &Held, verdict: Verdict) {
+        let (result, _) = self.driver.settle(consumer, held.position, held.position, held.attempt, verdict);
+        assert_eq!(result.settled, 1);
     }
 
     /// Acks messages until no more arrive, and returns their numbers.
