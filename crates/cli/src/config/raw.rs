@@ -297,6 +297,11 @@ section! {
         /// It applies from a client's next connection on, unless the client asks for less. 0 means no limit.
         #[arg(id = "mqtt.session_expiry_max_ms", long = "mqtt-session-expiry-max-ms", value_name = "DURATION", env = "QUORATE_MQTT_SESSION_EXPIRY_MAX_MS")]
         session_expiry_max_ms: Milliseconds,
+        /// Stop a session's growth when its client is absent for this long.
+        ///
+        /// The session then misses new messages while it is far behind, unless a policy limits its length. It applies from a client's next connection on. 0 means never.
+        #[arg(id = "mqtt.absence_max_ms", long = "mqtt-absence-max-ms", value_name = "DURATION", env = "QUORATE_MQTT_ABSENCE_MAX_MS")]
+        absence_max_ms: Milliseconds,
     }
 }
 

@@ -115,6 +115,7 @@ fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
     apply(&mut amqp.version, &mut config.amqp.version);
     apply(&mut mqtt.allow_plaintext, &mut config.mqtt.allow_plaintext);
     apply_ms(&mut mqtt.session_expiry_max_ms, &mut config.mqtt.session_expiry_max);
+    apply_ms(&mut mqtt.absence_max_ms, &mut config.mqtt.absence_max);
 
     apply(&mut links.allow, &mut config.links.allow);
     apply_buffer_size(&mut links.memory_bytes_max, &mut config.links.memory_bytes_max);

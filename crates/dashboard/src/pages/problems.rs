@@ -89,13 +89,17 @@ fn text_for<'a>(viewer: &Viewer, problem: &'a v1::Problem, status: &v1::StatusRe
             .iter()
             .chain(&group.paused_links)
             .map(|backlog| &backlog.queue)
-            .chain(&group.full_sessions);
+            .chain(&group.full_sessions)
+            .chain(&group.absent_subscribers);
         queues.map(move |queue| viewer.sees(&group.vhost, queue))
     });
     let sees_backlogs = backlogs.all(|is_visible| is_visible);
 
     match problem.code.as_str() {
         "SESSIONS_FULL" if !sees_backlogs => "an MQTT session is full or far behind, and misses messages",
+        "SUBSCRIBERS_ABSENT" if !sees_backlogs => {
+            "an MQTT session or shared subscription has no client, and is far behind"
+        }
         "LINK_BACKLOG" if !sees_backlogs => "a paused link collects messages",
         "LARGEST_BACKLOG" if !sees_backlogs => "an administrator can see which backlog is the largest",
         "DEAD_LETTERS_FULL" if hides_a_name => {

@@ -6,7 +6,7 @@ use crate::message::mqtt_options::{MqttOptions, RetainedChange};
 use crate::op::{HandshakeStep, MqttConnect, MqttOp, MqttWill};
 use crate::rows::RowKey;
 use crate::vhost::mqtt::Author;
-use crate::vhost::{RetainedMessage, Session, SessionFilter, StoredWill};
+use crate::vhost::{Absence, RetainedMessage, Session, SessionFilter, StoredWill};
 use crate::{Answer, MessageOptions, Publish, PublishRun, Publishes, VhostOp};
 use bytes::Bytes;
 use quorate_types::mqtt::{
@@ -80,6 +80,7 @@ fn ops() -> Vec<MqttOp> {
             limits_due_wills: false,
             clean_start: true,
             expiry_secs: 70_000,
+            absence_max: Some(Duration::from_secs(300)),
             will: Some(will()),
             credit: 300,
         }),
@@ -101,6 +102,8 @@ pub(super) fn examples() -> Vec<Example> {
     let session = Session {
         user: Some("ann".into()),
         since: at,
+        absence_max: Some(Duration::from_secs(300)),
+        absence: Absence::Until(at),
         will: Some(7),
         is_flush_requested: true,
         sent_below: 300,

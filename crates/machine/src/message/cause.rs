@@ -35,7 +35,8 @@ pub enum Cause {
     QueueDeleted,
     /// It matched no binding of a topic that does not retain it.
     Unrouted,
-    /// A full queue did not take it. Its publisher received a refusal, unless it was a dead letter or the queue is an MQTT session.
+    /// A full queue or a forgotten MQTT session did not take it. Its publisher received a refusal, unless it was a dead letter
+    /// or the queue is an MQTT session.
     Refused,
     /// It was a dead letter that would have returned to a queue without a rejection or a delay in between.
     Cycle,

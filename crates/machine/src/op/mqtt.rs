@@ -110,6 +110,9 @@ pub struct MqttConnect {
     pub clean_start: bool,
     /// How long the session outlives the connection. `u32::MAX` means forever.
     pub expiry_secs: u32,
+    /// How long the client may be absent after the connection, before its session misses new messages while it is far behind.
+    /// `None` means forever.
+    pub absence_max: Option<Duration>,
     /// The will of this connection.
     pub will: Option<MqttWill>,
     /// The credit of the consumer.

@@ -5,11 +5,11 @@
 //!
 //! Consumers cannot attach during an outage, so it must not count towards an expiry for lack of use. While such an expiry is
 //! pending, the virtual host asks for ticks at shrinking intervals. An entry that comes much later than the next tick reveals
-//! an outage.
+//! an outage. The same holds for the time after which an MQTT session is forgotten.
 
 use super::sets::set_member;
 use super::{ObjectId, Queue, VhostState};
-use crate::context::Context;
+use crate::context::{Context, STEPS_PER_LEASE};
 use crate::rows::RowKey;
 use crate::timer_queue::TimerQueue;
 use quorate_types::{Millis, QueueId, SessionId};
@@ -25,6 +25,10 @@ const TICK_INTERVAL_MS_MIN: u64 = 250;
 
 /// A running leader proposes a tick within this time after it is due.
 const TICK_DELAY_MAX: Duration = Duration::from_millis(500);
+
+/// A shorter outage counts towards the absence of MQTT clients. Postponing their deadlines rewrites the row of each absent
+/// session, which can take longer than [`TICK_DELAY_MAX`] and must not look like the next outage.
+const ABSENCE_OUTAGE_MIN: Duration = Duration::from_secs(10);
 
 /// Why a consumer is no longer attached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,12 +46,15 @@ pub(crate) struct LifetimeIndex {
     owned: BTreeSet<(SessionId, QueueId)>,
     /// When each queue is due to be deleted.
     deletions: TimerQueue<QueueId>,
+    /// When each absent MQTT session is due to be forgotten.
+    absences: TimerQueue<QueueId>,
 }
 
 impl LifetimeIndex {
-    /// Must be called whenever a queue is created or deleted, or its abandonment or expiry time changes.
+    /// Must be called whenever a queue is created or deleted, or its abandonment, expiry time or absence changes.
     pub(crate) fn update(&mut self, queue: &Queue) {
         self.deletions.set(queue.id(), queue.deletion_time());
+        self.absences.set(queue.id(), queue.absence_deadline());
 
         if let Some(owner) = queue.config().lifetime.owner {
             let is_owned = queue.owning_session().is_some();
@@ -57,10 +64,7 @@ impl LifetimeIndex {
 
     /// When the next tick is due, if the last entry has the time `now`.
     pub(super) fn next_due(&self, now: Millis) -> Option<Millis> {
-        let remaining_ms = self.deletions.next_deadline()?.get().saturating_sub(now.get());
-        let interval_ms = (remaining_ms / TICKS_PER_REMAINING_TIME).max(TICK_INTERVAL_MS_MIN);
-
-        Some(now.after(Duration::from_millis(interval_ms.min(remaining_ms))))
+        next_tick(&self.deletions, now).into_iter().chain(next_tick(&self.absences, now)).min()
     }
 
     fn owned_by(&self, session: SessionId) -> Vec<QueueId> {
@@ -68,6 +72,13 @@ impl LifetimeIndex {
         let last = (session, QueueId::new(u64::MAX));
         self.owned.range(first..=last).map(|(_, id)| *id).collect()
     }
+}
+
+fn next_tick(deadlines: &TimerQueue<QueueId>, now: Millis) -> Option<Millis> {
+    let remaining_ms = deadlines.next_deadline()?.get().saturating_sub(now.get());
+    let interval_ms = (remaining_ms / TICKS_PER_REMAINING_TIME).max(TICK_INTERVAL_MS_MIN);
+
+    Some(now.after(Duration::from_millis(interval_ms.min(remaining_ms))))
 }
 
 impl VhostState {
@@ -80,7 +91,7 @@ impl VhostState {
         }
     }
 
-    /// Postpones all expiries by the delay of a missed tick. The time until that tick still counts, because otherwise
+    /// Postpones all expiries and absences by the delay of a missed tick. The time until that tick still counts, because otherwise
     /// nothing would expire on a slow disk.
     pub(crate) fn discount_outage(&mut self, previous_time: Millis, ctx: &mut Context) {
         let Some(due) = self.lifetimes.next_due(previous_time) else { return };
@@ -96,6 +107,15 @@ impl VhostState {
             if let Some(queue) = self.queues.get_mut(&id)
                 && queue.postpone_expiry(outage, ctx)
             {
+                self.lifetimes.update(queue);
+            }
+        }
+
+        // The new timeline of a restored virtual host starts each absence again.
+        if outage >= ABSENCE_OUTAGE_MIN && !self.awaits_timeline() {
+            for id in Vec::from_iter(self.lifetimes.absences.keys()) {
+                let Some(queue) = self.queues.get_mut(&id) else { continue };
+                queue.postpone_absence(outage, ctx);
                 self.lifetimes.update(queue);
             }
         }
@@ -157,6 +177,20 @@ impl VhostState {
 
             steps += queue.deletion_steps();
             self.start_queue_deletion(id, ctx);
+        }
+    }
+
+    /// Marks the MQTT sessions whose clients have been absent for too long. This takes about as many steps as one operation may.
+    pub(super) fn mark_forgotten_sessions(&mut self, ctx: &mut Context) {
+        let mut steps = 0;
+
+        while let Some(id) = self.lifetimes.absences.first_due(ctx.now)
+            && let Some(queue) = self.queues.get_mut(&id)
+            && steps <= u64::from(ctx.limits.steps_max)
+        {
+            queue.mark_forgotten(ctx);
+            self.lifetimes.update(queue);
+            steps += STEPS_PER_LEASE;
         }
     }
 

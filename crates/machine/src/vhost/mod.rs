@@ -89,7 +89,7 @@ pub(crate) use queue::mark::{Mark, MarkedOffset};
 pub use queue::measure::Unmeasured;
 use queue::moves::MoveIndex;
 pub use queue::moves::{PendingDeadLetters, PendingRun, Stall};
-pub(crate) use queue::mqtt::{Session, SessionFilter};
+pub(crate) use queue::mqtt::{Absence, Session, SessionFilter};
 use queue::purge::PurgeProgress;
 pub use queue::purpose::QueuePurpose;
 pub(crate) use queue::run::{DelayedRun, Lease, QueuedRun, ReadyRun};
@@ -274,6 +274,7 @@ impl VhostState {
     /// that changed, and releases log entries that are no longer needed. `has_block` is set if this entry has payloads.
     pub(crate) fn finish_entry(&mut self, has_block: bool, ctx: &mut Context) {
         self.delete_due_queues(ctx);
+        self.mark_forgotten_sessions(ctx);
         self.delete_drained_topics(ctx);
         self.retry_rerouted(ctx);
 

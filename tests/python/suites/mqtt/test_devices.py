@@ -15,7 +15,7 @@ LASTING = {"clean": False, "session_expiry": 600}
 
 @pytest.fixture(scope="module")
 def cluster(start_cluster):
-    with start_cluster(has_tls=True) as cluster:
+    with start_cluster("--mqtt-absence-max-ms=1s", has_tls=True) as cluster:
         yield cluster
 
 
@@ -136,6 +136,23 @@ def test_full_session_is_reported_and_stops_no_publisher(site):
         site.backend.publish("~/a")
         assert f"miss messages: {site.root}device" in str(site.cluster.status()["problems"])
 
+    eventually(check)
+    site.connect().disconnect()
+
+
+def test_forgotten_session_is_reported_and_stops_growing(site):
+    device = site.connect(**LASTING)
+    device.subscribe("~/a")
+    device.disconnect()
+
+    def check():
+        site.backend.publish("~/a", bytes(8 << 20))
+        problems = str(site.cluster.status()["problems"])
+        assert f"are far behind: {site.root}device" in problems
+        assert f"miss messages: {site.root}device" in problems
+
+    for _ in range(8):
+        site.backend.publish("~/a", bytes(8 << 20))
     eventually(check)
     site.connect().disconnect()
 

@@ -3,6 +3,7 @@
 
 pub(crate) mod connections;
 pub(crate) mod drain;
+mod mqtt_problems;
 mod problems;
 mod recover;
 pub(crate) mod reports;

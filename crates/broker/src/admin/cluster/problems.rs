@@ -1,10 +1,10 @@
 //! Derives the problems that `Cluster.Status` reports, with advice for each, from the status of nodes and groups.
 
+use super::mqtt_problems::mqtt_problems;
 use super::standby_problems::standby_problems;
 use crate::cluster::drain_wait::WAITING_TO_DRAIN;
 use crate::cluster::health::Fault;
 use crate::cluster::leader_clock::SLOWDOWN_DIVISOR;
-use quorate_types::mqtt::ClientId;
 use quorate_types::units::{format_rounded_ms, format_rounded_size};
 use quorate_types::{LAG_MAX, Millis};
 use quorate_wire::v1::{Group, Node, Problem, Replica, Role, Severity, StatusResponse};
@@ -239,7 +239,7 @@ fn group_problems(status: &StatusResponse, group: &Group, nodes: &BTreeMap<u64, 
         problems.push(problem(Severity::Warning, "DEAD_LETTERS_FULL", text, advice));
     }
     problems.extend(group.stalls.iter().map(|stall| stalled(stall, &name)));
-    problems.extend(full_sessions(group, &name));
+    problems.extend(mqtt_problems(group, &name));
     problems.extend(group.paused_links.iter().map(|link| paused_link(link, &name)));
     problems.extend(group.near_limits.iter().map(|limit| near_limit(limit, &name)));
     problems.extend(state_mismatch(group, &name));
@@ -263,22 +263,6 @@ fn paused_link(link: &quorate_wire::v1::Backlog, name: &str) -> Problem {
         text,
         "its queue grows until you run `quorate link resume` or `quorate link delete`",
     )
-}
-
-fn full_sessions(group: &Group, name: &str) -> Option<Problem> {
-    let clients = Vec::from_iter(
-        group
-            .full_sessions
-            .iter()
-            .map(|queue| ClientId::of_queue(queue).map_or_else(|| queue.clone(), String::from)),
-    );
-    let text = format!(
-        "{name}: these MQTT sessions are full or far behind, and miss messages: {}",
-        clients.join(", ")
-    );
-    let advice = "check the devices with `quorate mqtt sessions`. Delete the sessions of retired ones, or raise their limits";
-
-    (!clients.is_empty()).then(|| problem(Severity::Notice, "SESSIONS_FULL", text, advice))
 }
 
 fn stalled(stall: &Stall, group: &str) -> Problem {

@@ -168,6 +168,9 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
             dead_letters_full: group.read(queues_full_of_dead_letters),
             stalls: group.read(stalls),
             full_sessions: group.read(full_sessions),
+            absent_subscribers: group.read(absent_subscribers),
+            // A standby serves no devices.
+            holds_devices: replica.role != Role::Learner && pressure.holds_devices(replica.group),
             largest_backlog: group.read(largest_backlog),
             near_limits: group.read(near_limits),
             paused_links: paused_links(status.gateway.links().reports_of(replica.group)),
@@ -210,6 +213,12 @@ fn full_sessions(machine: &Machine) -> Vec<String> {
     let full = machine.vhost().into_iter().flat_map(|state| state.full_mqtt_sessions());
 
     full.take(FULL_QUEUES_LISTED_MAX).map(ToString::to_string).collect()
+}
+
+fn absent_subscribers(machine: &Machine) -> Vec<String> {
+    let absent = machine.vhost().into_iter().flat_map(|state| state.absent_mqtt_subscribers());
+
+    absent.take(FULL_QUEUES_LISTED_MAX).map(ToString::to_string).collect()
 }
 
 fn near_limits(machine: &Machine) -> Vec<v1::LimitUse> {

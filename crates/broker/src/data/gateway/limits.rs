@@ -21,6 +21,8 @@ pub struct RequestLimits {
     pub machine: Limits,
     /// Whether a publish creates its topic if the topic does not exist.
     pub auto_create_topics: bool,
+    /// See [`quorate_machine::MqttConnect::absence_max`].
+    pub(crate) mqtt_absence_max: Option<Duration>,
 }
 
 impl RequestLimits {
@@ -32,6 +34,7 @@ impl RequestLimits {
             node_bytes_max: config.node_bytes_max,
             machine: Limits::default(),
             auto_create_topics: config.auto_create_topics,
+            mqtt_absence_max: Some(config.mqtt.absence_max).filter(|time| !time.is_zero()),
         }
     }
 }

@@ -92,6 +92,11 @@ impl Budgets {
         Ok(())
     }
 
+    /// Whether any user fails [`Self::check_overdraft`].
+    pub(super) fn has_overdraft(&self, room: DeviceUsage) -> bool {
+        self.used.keys().any(|user| self.check_overdraft(user, room).is_err())
+    }
+
     fn count(&mut self, user: String, demand: DeviceUsage, alive: Weak<()>) {
         *self.used.entry(user.clone()).or_default() += demand;
         self.admitted += demand;
@@ -135,6 +140,7 @@ mod tests {
             ["ann", "bob", "cy"].map(|user| budgets.check_overdraft(user, disk(10)).is_ok()),
             [false, true, true]
         );
+        assert_eq!([10, 20].map(|free| budgets.has_overdraft(disk(free))), [true, false]);
     }
 
     #[test]

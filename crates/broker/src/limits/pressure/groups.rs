@@ -126,6 +126,11 @@ impl Pressure {
         self.with_budgets(group, |budgets, room| budgets.check_overdraft(user.unwrap_or_default(), room))
     }
 
+    /// Whether the devices of any user fail [`Self::check_devices`].
+    pub(crate) fn holds_devices(&self, group: GroupId) -> bool {
+        self.with_budgets(group, |budgets, room| Ok(budgets.has_overdraft(room))).unwrap_or_default()
+    }
+
     /// `check` also receives the current room. Everything passes before the first measurement.
     fn with_budgets<T: Default>(
         &self,

@@ -62,6 +62,7 @@ impl VhostClient {
             limits_due_wills: self.gateway.pressure().check(self.group).is_err(),
             clean_start: connect.clean_start,
             expiry_secs: connect.expiry_secs,
+            absence_max: self.limits().mqtt_absence_max,
             will: connect.will.as_ref().map(|will| stored_will(will, &connect.client_id)).transpose()?,
             credit: 0,
         };

@@ -158,7 +158,8 @@ impl VhostState {
         self.router().reaches_retention(&plan.routing) || self.storing_queues(plan, read).next().is_some()
     }
 
-    /// The queues that would store the messages. A delay does not count. An MQTT subscription counts only if it acknowledges them.
+    /// The queues that would store the messages. A delay does not count. An MQTT subscription counts only if it would take
+    /// and acknowledge them.
     fn storing_queues<'a>(
         &'a self,
         plan: &'a Plan,
@@ -171,6 +172,7 @@ impl VhostState {
             .filter(|queue| {
                 queue.config().queue_type != QueueType::Delay && !plan.block.is_cycle(queue.name())
             })
+            .filter(|queue| !queue.misses_new_messages())
             .filter(move |queue| {
                 !queue.config().queue_type.is_mqtt() || self.mqtt.needs_ack(queue, routing_key, options)
             })

@@ -28,7 +28,11 @@ impl VhostState {
         ctx.count_steps((self.topics.len() + self.queues.len() + self.consumers.len()) as u64);
 
         self.forget_consumers(ctx);
-        self.queues.values_mut().for_each(|queue| queue.forget_packet_ids(ctx));
+        for queue in self.queues.values_mut() {
+            queue.forget_packet_ids(ctx);
+            queue.restart_absence(ctx.now);
+            self.lifetimes.update(queue);
+        }
 
         self.first_offset = at.get().saturating_mul(OFFSETS_PER_MILLISECOND).min(1 << 53);
         for topic in self.topics.values_mut() {

@@ -83,7 +83,7 @@ pub(super) fn allows(cause: Cause, holder: Holder<'_>, ctx: &Context) -> bool {
         // A message that arrives.
         Cause::Unrouted => matches!(holder, Holder::Topic(topic) if !topic.has_retention()),
         Cause::Refused => {
-            matches!(holder, In(queue, _, Arriving(_, admission)) if admission.may_be_refused_by(queue))
+            matches!(holder, In(queue, _, Arriving(_, admission)) if admission.may_be_refused_by(queue) || queue.misses_new_messages())
         }
         Cause::Cycle => match holder {
             In(queue, topic, Arriving(run, Admission::Move(_))) => {

@@ -21,6 +21,11 @@ impl VhostState {
         self.live_queues().filter(|queue| queue.is_missing_messages()).map(Queue::name)
     }
 
+    /// The queues of the sessions and shared subscriptions that have no client, and are far behind. Takes time for each queue.
+    pub fn absent_mqtt_subscribers(&self) -> impl Iterator<Item = &QueueName> {
+        self.live_queues().filter(|queue| queue.is_absent_and_far_behind()).map(Queue::name)
+    }
+
     /// Looks up a session.
     pub fn mqtt_session(&self, client_id: &ClientId) -> Option<MqttSessionView> {
         self.find_queue(client_id.queue_name().as_str())?.view_session(&self.consumers, &self.mqtt.wills)

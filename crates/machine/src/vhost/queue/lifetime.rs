@@ -97,6 +97,7 @@ impl Queue {
     /// application has used it.
     pub(super) fn mark_unused(&mut self, mode: ConsumerMode, now: Millis) {
         self.restart_expiry(now);
+        self.restart_absence(now);
         if let Some(session) = &mut self.mqtt {
             session.since = now;
         }

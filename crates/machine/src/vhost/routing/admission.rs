@@ -97,7 +97,8 @@ impl VhostState {
                 let Arrival { messages, label, due, id, .. } = *arrival;
                 let offset = offset + (messages.start - route.messages.start);
                 let run = ReadyRun { topic, offset, count: messages.count, attempts: 0, label };
-                let queue = arrival.may_be_skipped().then(|| self.queues.get(&queue_id)).flatten();
+                let queue =
+                    (is_session || arrival.may_be_skipped()).then(|| self.queues.get(&queue_id)).flatten();
                 let cause = is_cycle.then_some(Cause::Cycle).or_else(|| queue?.skips(arrival, ctx.now));
 
                 let skipped =

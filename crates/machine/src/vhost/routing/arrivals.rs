@@ -27,7 +27,7 @@ pub(super) struct Arrival {
 }
 
 impl Arrival {
-    /// False for most messages, which then need no call of [`Queue::skips`].
+    /// False for most messages. Outside an MQTT session, they then need no call of [`Queue::skips`].
     pub(super) fn may_be_skipped(&self) -> bool {
         self.id.is_some() || !self.is_wanted
     }
@@ -79,6 +79,9 @@ impl Queue {
     pub(super) fn skips(&self, arrival: &Arrival, now: Millis) -> Option<Cause> {
         if !arrival.is_wanted && self.skips_qos_0() {
             return Some(Cause::Skipped);
+        }
+        if self.misses_new_messages() {
+            return Some(Cause::Refused);
         }
 
         let window = self.config().message_id_window.filter(|_| arrival.id.is_some())?;

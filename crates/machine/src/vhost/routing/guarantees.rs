@@ -91,6 +91,7 @@ impl Router<'_> {
         self.queues.get(&route.queue).filter(|queue| queue.config().queue_type.is_mqtt()).is_none_or(
             |queue| {
                 !queue.config().backlog.rejects_publishes()
+                    && !queue.misses_when_far_behind()
                     && runs
                         .in_range(route.messages)
                         .all(|(_, run)| mqtt.needs_ack(queue, run.routing_key, run.options))

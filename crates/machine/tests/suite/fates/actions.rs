@@ -21,6 +21,7 @@ use quorate_types::mqtt::{
     self, ClientId, Qos, RetainHandling, Subscription, SubscriptionOptions, TopicFilter,
 };
 use quorate_types::{ConsumerId, QueueName};
+use std::time::Duration;
 
 /// The topic that routes by the names of queues.
 pub(super) const BY_NAME: &str = "names";
@@ -114,6 +115,7 @@ impl Host {
             limits_due_wills: false,
             clean_start: false,
             expiry_secs: u32::MAX,
+            absence_max: Some(Duration::from_secs(1)),
             will: None,
             credit,
         }));

@@ -319,6 +319,7 @@ fn connect(consumer: ConsumerId, device: &str) -> MqttOp {
         limits_due_wills: false,
         clean_start: false,
         expiry_secs: u32::MAX,
+        absence_max: None,
         will: None,
         credit: 1,
     })

@@ -7,7 +7,7 @@ use crate::op::applied::{Answer, Effect, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::vhost::{Consumer, NewConsumer, ObjectId, Queue, Session, VhostState};
 use quorate_topology::{Declaration, QueueType, Settings};
-use quorate_types::{ConsumerId, QueueId, simulation};
+use quorate_types::{ConsumerId, QueueId, mqtt, simulation};
 use std::time::Duration;
 
 impl VhostState {
@@ -48,6 +48,11 @@ impl VhostState {
         self.set_session_expiry(id, connect.expiry_secs, ctx);
         self.attach(new, &name, ctx)?;
         self.resume_filters(id, ctx);
+
+        // A session that was forgotten can be the route of waiting dead letters again.
+        ctx.rerouted_topics.extend(
+            self.topic_names.get(mqtt::TOPIC).filter(|_| resumed.is_some()).map(|topic| (topic, Some(id))),
+        );
 
         Ok(Answer::Connected {
             is_resumed: resumed.is_some(),

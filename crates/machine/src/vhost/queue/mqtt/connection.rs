@@ -1,6 +1,6 @@
 //! The changes that the connection of a client makes to its session.
 
-use super::UnknownIds;
+use super::{Absence, UnknownIds};
 use crate::context::Context;
 use crate::op::{ConsumerMode, HandshakeStep, MqttConnect, MqttWill};
 use crate::rows::RowKey;
@@ -30,6 +30,8 @@ impl Queue {
 
         session.user = connect.user.clone().or(session.user.take());
         session.since = now;
+        session.absence_max = connect.absence_max;
+        session.absence = Absence::NotTimed;
         session.connection = number;
         session.will_bytes = session.will_bytes.max(connect.will.as_ref().map_or(0, MqttWill::memory_bytes));
         session.is_flush_requested = false;

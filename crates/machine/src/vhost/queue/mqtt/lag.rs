@@ -24,6 +24,11 @@ impl Queue {
         self.config.queue_type.is_mqtt() && (self.consumers.is_empty() || self.is_far_behind())
     }
 
+    /// Whether this is a session or a shared subscription that has no connected client, and is far behind.
+    pub(crate) fn is_absent_and_far_behind(&self) -> bool {
+        self.config.queue_type.is_mqtt() && self.consumers.is_empty() && self.is_far_behind()
+    }
+
     /// Records the stored size of the messages that have just arrived.
     pub(crate) fn record_arrival(&mut self, bytes: u64) {
         let Milestones { ends, bytes_since } = &mut self.milestones;
@@ -36,7 +41,7 @@ impl Queue {
     }
 
     /// The retained messages of a new subscription are no sign of a slow client.
-    fn is_far_behind(&self) -> bool {
+    pub(super) fn is_far_behind(&self) -> bool {
         let first = self.last_rewind_position;
         let count =
             (self.counters.ready + self.counters.leased).min(self.next_position.saturating_sub(first));

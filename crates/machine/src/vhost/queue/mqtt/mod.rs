@@ -1,5 +1,6 @@
 //! The part of a queue that makes it an MQTT session. `vhost/mqtt` has the state that sessions share.
 
+mod absence;
 mod connection;
 mod filters;
 mod lag;
@@ -9,6 +10,7 @@ mod subscriptions;
 mod unknown_ids;
 mod view;
 
+pub(crate) use absence::Absence;
 pub(crate) use filters::{Filters, SessionFilter};
 pub(super) use lag::Milestones;
 pub(crate) use session::Session;

@@ -9,7 +9,7 @@ use super::filters::Filters;
 use super::retained_copies::Exempt;
 use crate::context::Context;
 use crate::rows::RowKey;
-use crate::vhost::{Queue, ReadyRun, Removed};
+use crate::vhost::{Absence, Queue, ReadyRun, Removed};
 use crate::{Cause, MqttUser};
 use quorate_topology::QueueType;
 use quorate_types::mqtt::{ClientId, TopicPath};
@@ -17,6 +17,7 @@ use quorate_types::{Millis, routing_keys};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The messages of a session use the packet identifiers from 1 to this one. A connection chooses freely among the others.
 pub const SESSION_PACKET_IDS: u16 = 1 << 15;
@@ -35,6 +36,9 @@ pub(crate) struct Session {
     pub(crate) connection: u64,
     /// When the last connection began or ended.
     pub(crate) since: Millis,
+    /// See [`crate::MqttConnect::absence_max`].
+    pub(crate) absence_max: Option<Duration>,
+    pub(crate) absence: Absence,
     /// The number of the last connection's will, which may already have been published.
     pub(crate) will: Option<u64>,
     /// The size of the largest will so far. It stays in the budget of the user, so that the client can always return with it.

@@ -46,6 +46,6 @@ impl Queue {
             .backlog
             .exceeded_by(self.counted_messages() + 1, self.counted_bytes().saturating_mul(2));
 
-        excess.is_some() || (!self.consumers.is_empty() && self.skips_qos_0())
+        excess.is_some() || self.misses_new_messages() || (!self.consumers.is_empty() && self.skips_qos_0())
     }
 }

@@ -101,7 +101,7 @@ fn the_copy_of_a_replaced_retained_message_can_be_redriven() {
 }
 
 /// Lets messages expire in a queue whose dead letters must arrive under the name `t`. Returns how many still wait there.
-fn expire_in_a_queue(vhost: &mut Fixture, numbers: &[u64]) -> u64 {
+pub(super) fn expire_in_a_queue(vhost: &mut Fixture, numbers: &[u64]) -> u64 {
     let publisher = vhost.connect("publisher");
     let source = vhost.subscriber("source", "in");
     vhost.disconnect(source);

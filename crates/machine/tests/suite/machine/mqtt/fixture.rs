@@ -18,6 +18,9 @@ use std::time::Duration;
 
 pub(super) const FOREVER: u32 = u32::MAX;
 
+/// The backlog with which a session is far behind.
+pub(super) const FAR_BEHIND: u32 = 50_000;
+
 /// The tag and the length of a payload with one number.
 const PAYLOAD_PREFIX: &[u8] = b"\x22\x08";
 
@@ -72,6 +75,7 @@ impl Fixture {
             limits_due_wills: false,
             clean_start: false,
             expiry_secs: FOREVER,
+            absence_max: None,
             will: None,
             credit: 100,
         }
@@ -151,6 +155,23 @@ impl Fixture {
 
         let op = MqttOp::Publish { consumer, publishes: Publishes::new(&[publish]), closes_on_refusal };
         Step { fragment, ..self.driver.step(self.node, op) }
+    }
+
+    /// Publishes [`FAR_BEHIND`] messages without numbers, as another protocol does.
+    pub(super) fn flood(&mut self, name: &str) {
+        for _ in 0..5 {
+            self.driver.publish(self.node, TOPIC, &[(name, FAR_BEHIND / 5)]);
+        }
+    }
+
+    /// Lets time pass, with a tick whenever the virtual host asks for one.
+    pub(super) fn run_for(&mut self, time: Duration) {
+        let end = self.driver.time + u64::try_from(time.as_millis()).unwrap();
+
+        while self.driver.time < end {
+            let next = self.driver.machine.next_due().map_or(end, |due| due.get().min(end));
+            self.driver.advance(next.saturating_sub(self.driver.time));
+        }
     }
 
     pub(super) fn handshake(&mut self, consumer: ConsumerId, step: HandshakeStep) {

@@ -1,5 +1,6 @@
 //! MQTT sessions, shared subscriptions, wills and retained messages.
 
+mod absence;
 mod dead_letters;
 mod deliveries;
 mod fixture;

@@ -1,6 +1,6 @@
 //! A plain model of MQTT sessions, wills and retained messages. Times are in seconds.
 
-use super::fixture::{FOREVER, filter, path};
+use super::fixture::{FAR_BEHIND, FOREVER, filter, path};
 use quorate_machine::RetainedChange;
 use quorate_types::mqtt::{Qos, RetainHandling};
 use std::collections::BTreeMap;
@@ -10,6 +10,9 @@ pub(super) const CREDIT: u32 = 2;
 
 /// How many messages may wait in a session that has a limit.
 pub(super) const WAITING_MAX: u64 = 2;
+
+/// The absence after which a session is forgotten.
+pub(super) const ABSENCE_MAX: u64 = 1;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Message {
@@ -35,6 +38,8 @@ pub(super) struct Delivery {
 pub(super) struct Session {
     pub(super) filters: BTreeMap<&'static str, Qos>,
     pub(super) deliveries: Vec<Delivery>,
+    /// Number of further messages, from floods. With any, the session is far behind.
+    pub(super) flooded: u64,
     /// The packet identifiers of the client's messages with QoS 2.
     pub(super) published: BTreeMap<u16, &'static str>,
     /// The positions that wait for `PUBCOMP`.
@@ -70,8 +75,11 @@ impl Session {
             .count() as u64
     }
 
-    fn refuses(&self) -> bool {
-        self.when_full == Some("reject-publish") && self.counted() >= WAITING_MAX
+    fn refuses(&self, now: u64) -> bool {
+        let is_forgotten = self.absent_since.is_some_and(|since| now >= since + ABSENCE_MAX);
+
+        (is_forgotten && self.flooded > 0)
+            || (self.when_full == Some("reject-publish") && self.counted() >= WAITING_MAX)
     }
 
     fn evict(&mut self) {
@@ -164,7 +172,7 @@ impl Model {
         let expires_at = ttl.map(|ttl| self.now + ttl);
 
         for session in self.sessions.values_mut() {
-            if let Some(granted) = session.granted(message).filter(|_| !session.refuses()) {
+            if let Some(granted) = session.granted(message).filter(|_| !session.refuses(self.now)) {
                 session.deliveries.push(Delivery {
                     number,
                     granted,
@@ -183,6 +191,18 @@ impl Model {
         }
     }
 
+    /// Publishes many messages with QoS 1. No session may be connected or have a limit.
+    pub(super) fn flood(&mut self, name: &'static str) {
+        let message =
+            Message { number: 0, name, qos: Qos::AtLeastOnce, retained: RetainedChange::None, ttl: None };
+
+        for session in self.sessions.values_mut() {
+            if session.granted(message).is_some() && !session.refuses(self.now) {
+                session.flooded += u64::from(FAR_BEHIND);
+            }
+        }
+    }
+
     pub(super) fn delete_retained(&mut self, text: &str) {
         self.retained.retain(|(message, _)| !matches(text, message.name));
     }
@@ -190,6 +210,7 @@ impl Model {
     pub(super) fn purge(&mut self, client: &str) {
         if let Some(session) = self.sessions.get_mut(client) {
             session.deliveries.retain(|delivery| delivery.is_sent);
+            session.flooded = 0;
         }
     }
 

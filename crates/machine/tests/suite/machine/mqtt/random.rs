@@ -1,7 +1,7 @@
 //! Compares the virtual host with the [model](super::model) after each of many random actions.
 
 use super::fixture::{FOREVER, Fixture, client_id, filter, limit};
-use super::model::{CREDIT, Message, Model, WAITING_MAX};
+use super::model::{ABSENCE_MAX, CREDIT, Message, Model, WAITING_MAX};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -10,6 +10,7 @@ use quorate_machine::{HandshakeStep, MessageOptions, MqttOp, MqttOptions, Retain
 use quorate_types::ConsumerId;
 use quorate_types::mqtt::{Qos, RetainHandling};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 const CLIENTS: &[&str] = &["a", "b", "c"];
 const NAMES: &[&str] = &["x", "x/y", "x/", "z.z"];
@@ -29,6 +30,10 @@ enum Action {
     /// Is preceded by a connection if the client has none.
     Send(Packet),
     Limit(&'static str),
+    /// All clients leave, and the sessions that match the first name fall far behind.
+    Flood {
+        waits_first: bool,
+    },
     Purge,
     Delete,
     DeleteRetained(&'static str),
@@ -73,10 +78,14 @@ impl Pair {
                 self.send(client, &packet, number);
             }
             Action::Limit(when_full) => {
-                let Some(session) = model.sessions.get_mut(client) else { return };
+                let Some(session) = model.sessions.get_mut(client).filter(|session| session.flooded == 0)
+                else {
+                    return;
+                };
                 session.when_full = Some(when_full);
                 vhost.set_policy(client, limit(WAITING_MAX, when_full));
             }
+            Action::Flood { waits_first } => self.flood(NAMES[0], waits_first),
             Action::Purge => {
                 assert_eq!(vhost.purge(client).is_ok(), model.sessions.contains_key(client));
                 model.purge(client);
@@ -91,7 +100,7 @@ impl Pair {
                 model.delete_retained(text);
             }
             Action::Wait => {
-                vhost.driver.advance(WAIT_SECS * 1_000);
+                vhost.run_for(Duration::from_secs(WAIT_SECS));
                 model.now += WAIT_SECS;
             }
             Action::Compact => vhost.compact(),
@@ -112,15 +121,36 @@ impl Pair {
         expiry: u32,
         will: Option<(Message, u64)>,
     ) {
+        // The model cannot deliver the messages of a flood.
+        if self.model.sessions.get(client).is_some_and(|session| session.flooded > 0) {
+            self.apply(client, Action::Purge, 0);
+        }
+
         let stored =
             will.map(|(will, delay)| self.vhost.will(will.name, will.number, options(will, 0), delay));
         let (consumer, is_resumed) = self.vhost.open(client, |request| {
             (request.clean_start, request.expiry_secs) = (clean_start, expiry);
             (request.will, request.credit) = (stored, CREDIT);
+            request.absence_max = Some(Duration::from_secs(ABSENCE_MAX));
         });
 
         assert_eq!(is_resumed, self.model.connect(client, clean_start, expiry, will));
         self.connections.insert(client, consumer);
+    }
+
+    fn flood(&mut self, name: &'static str, waits_first: bool) {
+        for client in Vec::from_iter(self.connections.keys().copied()) {
+            self.apply(client, Action::Send(Packet::Disconnect { discards_will: true }), 0);
+        }
+
+        if waits_first {
+            self.apply(CLIENTS[0], Action::Wait, 0);
+        }
+
+        if self.model.sessions.values().all(|session| session.when_full.is_none()) {
+            self.vhost.flood(name);
+            self.model.flood(name);
+        }
     }
 
     fn send(&mut self, client: &'static str, packet: &Packet, number: u64) {
@@ -207,11 +237,19 @@ impl Pair {
         let retained = model.retained.iter().map(|(message, _)| (message.name.to_owned(), message.number));
         assert_eq!(vhost.retained(), BTreeMap::from_iter(retained));
         assert_eq!(vhost.driver.state().mqtt_sessions(None).count(), model.sessions.len());
+        assert_eq!(
+            vhost.driver.state().absent_mqtt_subscribers().count(),
+            model.sessions.values().filter(|session| session.flooded > 0).count()
+        );
 
         for (client, session) in &model.sessions {
             let state = vhost.driver.state();
             let view = vhost.session(client).unwrap();
-            assert_eq!(view.waiting + view.unacked, session.deliveries.len() as u64, "{client}");
+            assert_eq!(
+                view.waiting + view.unacked,
+                session.deliveries.len() as u64 + session.flooded,
+                "{client}"
+            );
             assert_eq!(state.mqtt_incomplete(&client_id(client)), session.incomplete);
 
             let filters = state.mqtt_subscriptions(&client_id(client)).into_iter();
@@ -280,6 +318,7 @@ fn actions() -> impl Strategy<Value = Action> {
             .prop_map(|(clean_start, expiry, will)| Action::Connect { clean_start, expiry, will }),
         30 => packets().prop_map(Action::Send),
         3 => select(vec!["reject-publish", "drop-head"]).prop_map(Action::Limit),
+        2 => prop::bool::weighted(0.7).prop_map(|waits_first| Action::Flood { waits_first }),
         1 => Just(Action::Purge),
         1 => Just(Action::Delete),
         1 => select(FILTERS).prop_map(Action::DeleteRetained),
