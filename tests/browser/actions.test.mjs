@@ -168,19 +168,15 @@ test("paused queue delivers nothing until it is resumed", async (t) => {
   await eventually(async () => assert.equal((await shop.counters("shipping")).acked, 1));
 });
 
-test("seek returns to a mark", async (t) => {
+test("seek returns to an offset", async (t) => {
   await createTopic(shop, "prices", "catalogue");
   await shop.publish("prices", "before", "after");
-  await shop.consume("catalogue", 1);
+  await shop.consume("catalogue", 2);
   const tab = await newTab(t, shop);
   await tab.open("/queue?name=catalogue");
-  await tab.press("Mark");
-  await tab.fill({ "Name of the mark": "release" });
-  await tab.press("Mark");
-  await shop.consume("catalogue", 1);
 
   await tab.press("Seek");
-  await tab.fill({ "Continue at": "mark:release" });
+  await tab.fill({ "Continue at": "offset:", "Time or offset": "1" });
   await tab.press("Continue");
   await tab.confirm("catalogue", "Move the queue");
   await eventually(async () => assert.deepEqual(await shop.peek("catalogue"), ["after"]));

@@ -85,7 +85,7 @@ test("page of a plain queue states only what applies to it", async (t) => {
 
   await tab.open("/queue?name=payments");
   assert.match(await tab.text("#about"), /only the default exchange.*Dead lettersdropped/s);
-  assert.doesNotMatch(await tab.text("#changes"), /Seek|Mark/);
+  assert.doesNotMatch(await tab.text("#changes"), /Seek/);
   await assert.rejects(cli.run("queue seek payments earliest --yes"), /can only delete/);
 });
 

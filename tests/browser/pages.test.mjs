@@ -60,7 +60,6 @@ const PAGES = {
 const ACTIONS = {
   pause: ["name=billing"],
   resume: ["name=paused"],
-  mark: ["name=billing", "mark=here"],
   seek: ["name=billing&to=latest", "confirm=billing"],
   purge: ["name=billing", "confirm=billing&before=3&counted=3"],
   "delete-queue": ["name=billing", "confirm=billing"],
@@ -69,7 +68,7 @@ const ACTIONS = {
   discard: ["name=mailer&range=0-0", "confirm=mailer"],
   "create-queue": ["", "name=added&topic=orders"],
   "create-topic": ["", "name=added"],
-  "configure-topic": ["name=orders", "ttl=1d"],
+  "configure-topic": ["name=orders", "retention-age=30d"],
   bind: ["name=orders", "target=billing&filter=added"],
   unbind: ["name=orders&target=billing", "confirm=orders"],
   "delete-topic": ["name=orders", "confirm=orders"],

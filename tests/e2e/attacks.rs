@@ -12,7 +12,7 @@ use quorate_client::v1::publish_response::Outcome;
 use quorate_client::v1::publisher_client::PublisherClient;
 use quorate_client::v1::reader_client::ReaderClient;
 use quorate_client::v1::{self, backup_client::BackupClient};
-use quorate_client::{ConsumerOptions, Message, PublisherOptions, Reason, SeekTo, Settings};
+use quorate_client::{ConsumerOptions, Message, PublisherOptions, Reason, Settings, Start};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -310,7 +310,7 @@ async fn seek_reads_no_forbidden_topic() -> Result<()> {
     cluster.client(0)?.create_topic("pay", Settings::new()).await?;
     cluster.client(0)?.create_queue("inbox", Settings::new(), &[("pay", "#")]).await?;
 
-    expect_refusal(Reason::PermissionDenied, clerk.seek_queue("inbox", SeekTo::Earliest).await)?;
-    clerk.seek_queue("inbox", SeekTo::Latest).await?;
+    expect_refusal(Reason::PermissionDenied, clerk.seek_queue("inbox", Start::Earliest).await)?;
+    clerk.seek_queue("inbox", Start::Latest).await?;
     cluster.finish().await
 }

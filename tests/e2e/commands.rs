@@ -215,15 +215,17 @@ async fn configure_keeps_other_settings_and_asks_before_it_deletes(cluster: &Clu
     let topic = async || client.describe_topic("prices").await?.topic.context("no topic");
     succeed(cluster, &["topic", "create", "prices", "--compact"]).await?;
     succeed(cluster, &["publish", "prices", "7", "--key", "tea"]).await?;
-    succeed(cluster, &["topic", "configure", "prices", "--ttl", "5m"]).await?;
+    succeed(cluster, &["topic", "configure", "prices", "--deduplication-window", "5m"]).await?;
     let (code, json) = run_json(cluster, &["topic", "configure", "prices", "--compact=false"]).await?;
     assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("WOULD_DELETE_MESSAGES")));
     let plain = Settings::new();
-    let both = plain.clone().compact(true).ttl(Duration::from_secs(300));
+    let both = plain.clone().compact(true).with("deduplication-window", Duration::from_secs(300));
     assert_eq!((topic().await?.settings().current, topic().await?.messages), (both, 1));
-    let (_, json) =
-        run_json(cluster, &["topic", "configure", "prices", "--compact=false", "--ttl", "none", "--yes"])
-            .await?;
+    let (_, json) = run_json(
+        cluster,
+        &["topic", "configure", "prices", "--compact=false", "--deduplication-window", "none", "--yes"],
+    )
+    .await?;
     assert_eq!(json[0]["deleted"]["messages"], 1);
     assert_eq!((topic().await?.settings().current, topic().await?.messages), (plain.compact(false), 0));
     Ok(())

@@ -4,7 +4,7 @@ use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use anyhow::{Context, Result, bail, ensure};
 use quorate_client::v1::publisher_client::PublisherClient;
 use quorate_client::{
-    Client, Consumer, ConsumerOptions, Message, PublisherOptions, ReadOptions, Reason, SeekTo, Settings, v1,
+    Client, Consumer, ConsumerOptions, Message, PublisherOptions, ReadOptions, Reason, Settings, Start, v1,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -181,7 +181,6 @@ async fn used_vhost_is_deleted_only_after_its_topics_and_queues() -> Result<()> 
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?.vhost("shop");
     prepare(&client, "shop").await?;
-    client.mark_queue("shared", "begin").await?;
 
     let publisher = client.publisher(PublisherOptions::default());
     for key in 0..KEYS {
@@ -189,7 +188,7 @@ async fn used_vhost_is_deleted_only_after_its_topics_and_queues() -> Result<()> 
     }
     assert_eq!(client.purge_queue("shared").await?, KEYS);
 
-    client.seek_queue("shared", SeekTo::Mark("begin".to_owned())).await?;
+    client.seek_queue("shared", Start::Earliest).await?;
     let mut consumer = client.consume("shared", ConsumerOptions::default()).await?;
     for _ in 0..KEYS {
         let delivery = timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??;

@@ -81,7 +81,7 @@ pub(crate) struct Workload {
     pub(crate) purges: bool,
     /// Queues may limit attempts and have a dead-letter topic.
     pub(crate) dead_letters: bool,
-    /// Queues may be exclusive, failover or key-ordered, and consumers have priorities.
+    /// Queues may be failover or key-ordered, and consumers have priorities.
     pub(crate) queue_kinds: bool,
     /// Queues may start at the earliest retained message.
     pub(crate) earliest_starts: bool,

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use quorate_client::{
     Client, ConsumerOptions, Message, ProducerOptions, PublisherOptions, ReadFrom, ReadOptions, Receipt,
-    SeekTo, Settings,
+    Settings, Start,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -60,7 +60,6 @@ impl Fixture {
             publisher.publish("newest", Message::new(number.to_string()).key(key)).await?;
         }
         let settled = Self::settle_some(&shop).await?;
-        shop.mark_queue("packing", "noon").await?;
         let later = Message::new("later").routing_key("order.later").delay(HOUR);
         let scheduled = publisher.publish("orders", later).await?.offset;
         let producer = shop.producer("ingest", ProducerOptions::default()).await?;
@@ -104,7 +103,7 @@ impl Fixture {
         ensure!(receipt.duplicate && receipt.offset == 7, "a message id was forgotten: {receipt:?}");
         let cancelled = shop.cancel_scheduled("orders", self.scheduled).await?;
         ensure!(cancelled == 1, "the scheduled message was cancelled in {cancelled} queues");
-        shop.seek_queue("packing", SeekTo::Mark("noon".to_owned())).await.context("seeking to the mark")?;
+        shop.seek_queue("packing", Start::Earliest).await.context("seeking")?;
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::error::{CallError, is_refused};
-use crate::options::{SeekTo, Start};
+use crate::options::Start;
 use quorate_topology::Settings;
 use quorate_types::Reason;
 use quorate_wire::v1;
@@ -348,15 +348,15 @@ impl Client {
         Ok(self.change(request, async |node, r| node.admin().cancel_scheduled(r).await).await?.queues)
     }
 
-    /// Moves a queue to an offset, a time or a mark. All unsettled messages are removed, including leased ones.
+    /// Moves a queue to another start in its topics. All unsettled messages are removed, including leased ones.
     /// The queue then receives the retained messages from the new start, in order, even if it had acked them.
-    /// Returns the number of messages removed.
+    /// [`Start::Offset`] needs exactly one bound topic. Returns the number of messages removed.
     ///
     /// # Errors
-    /// [`CallError`]: `QUEUE_NOT_FOUND`, `MARK_NOT_FOUND`, `OFFSET_OUT_OF_RANGE`, `INVALID_ARGUMENT`, or no answer.
-    pub async fn seek_queue(&self, queue: &str, to: SeekTo) -> Result<u64, CallError> {
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, `OFFSET_OUT_OF_RANGE`, `INVALID_ARGUMENT`, or no answer.
+    pub async fn seek_queue(&self, queue: &str, to: Start) -> Result<u64, CallError> {
         let (vhost, queue) = self.full_name(queue);
-        let to = to.into_proto();
+        let to = to.to_seek_target();
         let request = v1::SeekQueueRequest { vhost, queue, to, ..Default::default() };
         Ok(self.change(request, async |node, r| node.admin().seek_queue(r).await).await?.messages)
     }
@@ -365,34 +365,11 @@ impl Client {
     ///
     /// # Errors
     /// As for [`Self::seek_queue`].
-    pub async fn preview_seek(&self, queue: &str, to: SeekTo) -> Result<u64, CallError> {
+    pub async fn preview_seek(&self, queue: &str, to: Start) -> Result<u64, CallError> {
         let (vhost, queue) = self.full_name(queue);
-        let to = to.into_proto();
+        let to = to.to_seek_target();
         let request = v1::SeekQueueRequest { vhost, queue, to, dry_run: true, ..Default::default() };
         Ok(self.change(request, async |node, r| node.admin().seek_queue(r).await).await?.messages)
-    }
-
-    /// Saves a queue's progress for [`SeekTo::Mark`], replacing a mark with the same name. A mark does not
-    /// retain messages.
-    ///
-    /// # Errors
-    /// [`CallError`]: `QUEUE_NOT_FOUND`, `LIMIT_REACHED`, `INVALID_ARGUMENT`, or no answer.
-    pub async fn mark_queue(&self, queue: &str, mark: &str) -> Result<(), CallError> {
-        let (vhost, queue) = self.full_name(queue);
-        let mark = mark.to_owned();
-        let request = v1::MarkQueueRequest { vhost, queue, mark, ..Default::default() };
-        self.change(request, async |node, r| node.admin().mark_queue(r).await).await.map(drop)
-    }
-
-    /// Deletes a mark.
-    ///
-    /// # Errors
-    /// [`CallError`]: `QUEUE_NOT_FOUND`, `MARK_NOT_FOUND`, or no answer.
-    pub async fn delete_mark(&self, queue: &str, mark: &str) -> Result<(), CallError> {
-        let (vhost, queue) = self.full_name(queue);
-        let mark = mark.to_owned();
-        let request = v1::DeleteMarkRequest { vhost, queue, mark, ..Default::default() };
-        self.change(request, async |node, r| node.admin().delete_mark(r).await).await.map(drop)
     }
 
     /// Binds a queue to the matching messages that are published from now on. Succeeds if the binding already

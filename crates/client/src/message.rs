@@ -20,7 +20,7 @@ pub struct Message {
     pub payload: Bytes,
     /// Optional ID. A topic with a message ID window uses it to detect duplicates.
     pub message_id: String,
-    /// Time to live, counted from when the message is due. Zero: only the topic's TTL applies.
+    /// Time to live, counted from when the message is due. Zero: only the queue's TTL applies.
     pub ttl: Duration,
     /// Earliest delivery time. 0: not scheduled.
     pub deliver_at: Millis,
@@ -107,6 +107,14 @@ impl Message {
             return self;
         }
         Self { deliver_at: stored_at.after(self.delay).max(self.deliver_at), delay: Duration::ZERO, ..self }
+    }
+
+    /// Removes a time to live that has ended from a message that is still in a queue. Such a message is a dead letter
+    /// or was redriven, so it no longer expires, and neither must its copy.
+    #[must_use]
+    pub fn without_ended_ttl(self, stored_at: Millis, now: Millis) -> Self {
+        let due = self.clone().copy_of_stored(stored_at).deliver_at;
+        if due.after(self.ttl) <= now { self.ttl(Duration::ZERO) } else { self }
     }
 
     /// Sets the priority, from 0 to 255.
@@ -214,6 +222,20 @@ impl From<v1::Receipt> for Receipt {
 mod tests {
     use super::*;
     use prost::Message as _;
+
+    #[test]
+    fn copy_keeps_the_times_of_its_original_and_never_expires_on_arrival() {
+        let seconds = Duration::from_secs;
+        let stored_at = Millis::new(1_000);
+        let copy_at = |now| {
+            let message = Message::new("x").delay(seconds(3)).ttl(seconds(5));
+            let copy = message.copy_of_stored(stored_at).without_ended_ttl(stored_at, Millis::new(now));
+            (copy.deliver_at.get(), copy.delay, copy.ttl)
+        };
+
+        assert_eq!(copy_at(8_999), (4_000, Duration::ZERO, seconds(5)));
+        assert_eq!(copy_at(9_000), (4_000, Duration::ZERO, Duration::ZERO));
+    }
 
     #[test]
     fn message_round_trips_through_protobuf() {

@@ -73,8 +73,8 @@ impl fmt::Debug for ClientOptions {
     }
 }
 
-/// Where a new binding starts. If the queue is already bound to the topic, a different binding to that topic
-/// must use `Latest`, or it fails with `BINDING_EXISTS`.
+/// Where a new binding starts, or where a queue continues after a seek. If the queue is already bound to the topic, a
+/// different binding to that topic must use `Latest`, or it fails with `BINDING_EXISTS`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
     /// Start with messages that are published from now on.
@@ -99,33 +99,15 @@ impl Start {
         };
         Some(v1::Start { from: Some(from) })
     }
-}
 
-/// The target of [`crate::Client::seek_queue`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum SeekTo {
-    /// The end of each topic: the queue receives only new messages.
-    #[default]
-    Latest,
-    /// The oldest retained message of each topic.
-    Earliest,
-    /// The first retained message at or after this offset. The queue must be bound to exactly one topic.
-    Offset(u64),
-    /// The first retained message of each topic that was stored at or after this time.
-    Time(Millis),
-    /// The progress that was saved under this name by [`crate::Client::mark_queue`].
-    Mark(String),
-}
-
-impl SeekTo {
-    pub(crate) fn into_proto(self) -> Option<v1::seek_queue_request::To> {
+    /// The field `to` of a request to seek.
+    pub(crate) fn to_seek_target(self) -> Option<v1::seek_queue_request::To> {
         use v1::seek_queue_request::To;
         Some(match self {
             Self::Latest => return None,
             Self::Earliest => To::TimeMs(0),
             Self::Offset(offset) => To::Offset(offset),
             Self::Time(time) => To::TimeMs(time.get()),
-            Self::Mark(name) => To::Mark(name),
         })
     }
 }

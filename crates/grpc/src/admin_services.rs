@@ -57,8 +57,6 @@ service! {
     discard_dead_letters(DiscardDeadLettersRequest) -> DiscardDeadLettersResponse;
     cancel_scheduled(CancelScheduledRequest) -> CancelScheduledResponse;
     seek_queue(SeekQueueRequest) -> SeekQueueResponse;
-    mark_queue(MarkQueueRequest) -> MarkQueueResponse;
-    delete_mark(DeleteMarkRequest) -> DeleteMarkResponse;
     list_producers(ListProducersRequest) -> ListProducersResponse;
     describe_producer(DescribeProducerRequest) -> DescribeProducerResponse | ProducerNotFound;
     delete_producer(DeleteProducerRequest) -> DeleteProducerResponse;

@@ -2,7 +2,7 @@
 //!
 //! Two main limits keep an entry from stalling the state machine. The *budget* counts *transitions*, each a
 //! visit to one run, lease or block; work that exceeds it continues in a later entry. Steps measure the cost
-//! of operations that cannot be split, such as routing a publish. Grants, evictions and marks have separate
+//! of operations that cannot be split, such as routing a publish. Grants and evictions have separate
 //! budgets.
 
 use crate::message::cause::{Cause, Removals};
@@ -78,9 +78,6 @@ pub(crate) struct Context {
     pub(crate) eviction_budget: Budget,
     /// Leases that this entry may still create. Ticks grant the rest.
     pub(crate) grant_budget: Budget,
-    /// Runs that this entry may still visit to compute marks. When it runs out, a mark gets the oldest retained offset
-    /// of each remaining topic.
-    pub(crate) mark_budget: Budget,
     /// Steps of work that the operations of this entry have taken ([`Limits::steps_max`]).
     steps: u64,
     /// The value of `steps` when the current operation began.
@@ -122,7 +119,6 @@ impl Context {
             grant_budget: Budget::new(
                 limits.credit_max.saturating_mul(FULL_CONSUMERS_PER_ENTRY).clamp(1, GRANTS_MAX),
             ),
-            mark_budget: budget,
             has_step_limit: true,
             id,
             now,
@@ -197,7 +193,7 @@ impl Context {
 
     /// The steps so far, and the used parts of all budgets. A unit of a budget costs about as much as a lease.
     pub(crate) fn counted_work(&self) -> u64 {
-        let budgets = [self.budget, self.eviction_budget, self.grant_budget, self.mark_budget];
+        let budgets = [self.budget, self.eviction_budget, self.grant_budget];
 
         self.steps.saturating_add(
             budgets.iter().map(|budget| u64::from(budget.max - budget.left) * STEPS_PER_LEASE).sum(),

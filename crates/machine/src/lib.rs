@@ -70,7 +70,7 @@ pub use op::{
     Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, ConsumerToken, DeadLetterAction,
     DeadLetterRange, DeadLetterRun, DeadLetterSource, DeleteConditions, Match, MeasuredRun, MovedBlock,
     MovedFragments, NodeFailure, NodeRecord, Op, ProducerInstance, Publish, PublishRun, RetainedRun, Rewrite,
-    RunLocation, RunRef, SeekTo, SessionOp, Start, SystemOp, VhostOp,
+    RunLocation, RunRef, SessionOp, Start, SystemOp, VhostOp,
 };
 pub use op_error::{Entity, Invalid, InvalidMessage, Limit, OpError, RestoreError, UnsupportedVersion};
 pub use rows::{LoadError, is_page_row};
@@ -91,7 +91,7 @@ pub use vhost::mqtt::{
 };
 pub use vhost::{
     BackfillView, Backlog, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView,
-    EventCounts, Footprint, Growth, Loss, MarkView, Pause, PeekPage, PeekStates, PeekedRun, PeekedState,
+    EventCounts, Footprint, Growth, Loss, Pause, PeekPage, PeekStates, PeekedRun, PeekedState,
     PendingDeadLetters, PendingRun, QueueActivity, QueueBytes, QueueHealth, QueueLength, QueuePurpose,
     QueueStats, QueueView, Scan, SparseSearch, Stall, TopicBindingView, TopicStats, TopicView, TraceRoute,
     Unmeasured, UnroutedKey, VhostState, VhostStats, Violation, entries_in_row,

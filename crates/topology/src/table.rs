@@ -158,6 +158,7 @@ settings! {
         summary: "Maximum number of messages",
         reach: Object,
         kind: Count(0, i64::MAX),
+        details: "Unacked messages do not count.",
         policy: Some(Combine::Lower),
         policy_skips: &[Stream],
         compare: Compare::Always,
@@ -183,15 +184,6 @@ settings! {
         policy: Some(Combine::Own),
         policy_skips: &[Stream],
         compare: Compare::Always,
-    }
-    COUNT_UNACKED, count_unacked(bool) {
-        key: "count-unacked",
-        summary: "Count unacked messages towards the length too",
-        reach: Object,
-        kind: Flag,
-        details: "drop-head can then remove them. Needs max-length or max-length-bytes.",
-        default: "false",
-        default_of: &[(Standard, "true")],
     }
     MAX_AGE, max_age(&str) {
         key: "max-age",
@@ -221,14 +213,6 @@ settings! {
         kind: Flag,
         default: "false",
         compare: Compare::Always,
-        is_fixed: true,
-    }
-    EXCLUSIVE_CONSUMER, exclusive_consumer(bool) {
-        key: "exclusive-consumer",
-        summary: "Refuse a second consumer",
-        reach: Object,
-        kind: Flag,
-        default: "false",
         is_fixed: true,
     }
     KEY_ORDERED, key_ordered(bool) {
@@ -267,16 +251,6 @@ settings! {
         policy: Some(Combine::Lower),
         policy_skips: &[Classic, Stream],
         compare: Compare::Always,
-    }
-    ISOLATE_LAST_ATTEMPT, isolate_last_attempt(bool) {
-        key: "isolate-last-attempt",
-        summary: "After a crash in the last attempt, retry each message alone",
-        reach: Object,
-        kind: Flag,
-        details: "The queue waits until a consumer holds no other message. Otherwise, the crash counts against \
-            every message that the consumer held. Needs delivery-limit.",
-        default: "false",
-        default_of: &[(Standard, "true")],
     }
     BACKOFF, backoff(Backoff) {
         key: "backoff",
@@ -409,14 +383,6 @@ settings! {
         details: "An empty message deletes its key.",
         types: &[Topic],
         default: "false",
-    }
-    TTL, ttl(Duration) {
-        key: "ttl",
-        summary: "Expire the topic's messages that wait longer in a queue",
-        reach: AllMessages,
-        kind: Time(1, TIME_MS_MAX),
-        types: &[Topic],
-        form: Form::ArgumentNamed("x-topic-ttl"),
     }
     ALTERNATE_EXCHANGE, alternate_exchange(&str) {
         key: "alternate-exchange",

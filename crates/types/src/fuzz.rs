@@ -1,8 +1,8 @@
 //! Fuzz targets of this crate's decoders: see docs/development/fuzzing.md.
 
 use crate::{
-    ClusterId, FailureText, Filter, FilterKind, HeaderMatch, MarkName, Permission, ProducerName, QueueName,
-    Reason, RoleName, RoutingKey, Selector, TopicName, TraceParent, UserName, VhostName,
+    ClusterId, FailureText, Filter, FilterKind, HeaderMatch, Permission, ProducerName, QueueName, Reason,
+    RoleName, RoutingKey, Selector, TopicName, TraceParent, UserName, VhostName,
 };
 use quorate_fuzz::{InputStats, Source, run};
 use std::fmt::{Debug, Display};
@@ -29,16 +29,15 @@ fn fuzz_names() {
             source.damage(&mut bytes);
         }
         let text = &String::from_utf8_lossy(&bytes);
-        match source.byte() % 10 {
+        match source.byte() % 9 {
             0 => assert_round_trip(text, stats, VhostName::parse),
             1 => assert_round_trip(text, stats, TopicName::parse),
             2 => assert_round_trip(text, stats, QueueName::parse),
-            3 => assert_round_trip(text, stats, MarkName::parse),
-            4 => assert_round_trip(text, stats, ProducerName::parse),
-            5 => assert_round_trip(text, stats, RoleName::parse),
-            6 => assert_round_trip(text, stats, UserName::parse),
-            7 => assert_round_trip(text, stats, RoutingKey::parse),
-            8 => assert_round_trip(text, stats, FailureText::parse),
+            3 => assert_round_trip(text, stats, ProducerName::parse),
+            4 => assert_round_trip(text, stats, RoleName::parse),
+            5 => assert_round_trip(text, stats, UserName::parse),
+            6 => assert_round_trip(text, stats, RoutingKey::parse),
+            7 => assert_round_trip(text, stats, FailureText::parse),
             _ => assert_round_trip(text, stats, Filter::parse),
         }
         let (reason, permission) = (Reason::from_code(text), Permission::from_text(text));

@@ -41,8 +41,8 @@ pub use id::{
 pub use limits::{LAG_MAX, Limits};
 pub use memory::{Memory, MemoryUse};
 pub use name::{
-    DEFAULT_EXCHANGE, DIRECT_REPLY_TO, HIDDEN_NAME, MarkName, NAME_BYTES_MAX, NameError, ProducerName,
-    QueueName, RoleName, STREAM_PREFIX, TopicName, VhostName,
+    DEFAULT_EXCHANGE, DIRECT_REPLY_TO, HIDDEN_NAME, NAME_BYTES_MAX, NameError, ProducerName, QueueName,
+    RoleName, STREAM_PREFIX, TopicName, VhostName,
 };
 pub use name_pattern::NamePattern;
 pub use parts::Parts;

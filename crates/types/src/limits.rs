@@ -26,8 +26,6 @@ pub struct Limits {
     /// Maximum bindings that one operation adds. Also limits the filters of an MQTT session.
     /// Default 10,000.
     pub bindings_max: u32,
-    /// Maximum marks (saved points to seek to) of a queue. Default 100.
-    pub marks_max: u32,
     /// Maximum size of the annotations of all topics and queues in a virtual host. Default 64 MiB.
     pub annotation_bytes_max: u32,
     /// Maximum message ids that a topic remembers in its deduplication window. Default 1,000,000. Each takes about 110
@@ -109,7 +107,6 @@ impl Default for Limits {
             queues_max: 250_000,
             fan_out_max: 100_000,
             bindings_max: 10_000,
-            marks_max: 100,
             annotation_bytes_max: 64 << 20,
             message_ids_max: 1_000_000,
             keys_max: 1_000_000,

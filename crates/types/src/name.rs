@@ -1,4 +1,4 @@
-//! Validated names of virtual hosts, topics, queues, marks, producers and roles.
+//! Validated names of virtual hosts, topics, queues, producers and roles.
 
 use crate::text;
 use smol_str::SmolStr;
@@ -36,7 +36,7 @@ pub enum NameError {
         "a virtual host cannot be named \"*\", which means all virtual hosts in a grant: choose another name"
     )]
     EveryVhost,
-    /// The name of a mark, producer or role contains a character that is not allowed.
+    /// The name of a producer or role contains a character that is not allowed.
     #[error(
         "the {kind} name {name:?} contains {character:?}; use letters, digits, '.', '_' and '-', and do not start with '.' or '-'"
     )]
@@ -149,10 +149,6 @@ names! {
     ///
     /// Any text without control characters.
     QueueName = check_text("queue"),
-    /// The name of a mark: a saved point in a queue, to which a user can seek later.
-    ///
-    /// ASCII letters, digits, `.`, `_` and `-`. Must not start with `.` or `-`.
-    MarkName = check_identifier("mark"),
     /// The name of a producer: a publisher whose sequence numbers survive its restarts.
     ///
     /// ASCII letters, digits, `.`, `_` and `-`. Must not start with `.` or `-`.
@@ -186,7 +182,7 @@ mod tests {
         assert!(matches!(TopicName::parse("a\nb"), Err(NameError::ControlCharacter { .. })));
         assert!(matches!(TopicName::parse(&"é".repeat(128)), Err(NameError::TooLong { bytes: 256, .. })));
         assert!(matches!(RoleName::parse("a b"), Err(NameError::Character { character: ' ', .. })));
-        assert!(matches!(MarkName::parse(".a"), Err(NameError::Character { character: '.', .. })));
+        assert!(matches!(ProducerName::parse(".a"), Err(NameError::Character { character: '.', .. })));
         assert_eq!(VhostName::parse("*"), Err(NameError::EveryVhost));
     }
 

@@ -70,8 +70,6 @@ reasons! {
     QueueNotFound = "QUEUE_NOT_FOUND", Refused;
     /// No such binding.
     BindingNotFound = "BINDING_NOT_FOUND", Refused;
-    /// The queue has no mark of that name.
-    MarkNotFound = "MARK_NOT_FOUND", Refused;
     /// No such link in the virtual host.
     LinkNotFound = "LINK_NOT_FOUND", Refused;
     /// No such consumer: never attached, detached, or its node expired.

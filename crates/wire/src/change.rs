@@ -53,8 +53,6 @@ change_requests! {
     SeekQueueRequest -> SeekQueueResponse;
     RedriveDeadLettersRequest -> RedriveDeadLettersResponse;
     DiscardDeadLettersRequest -> DiscardDeadLettersResponse;
-    MarkQueueRequest -> MarkQueueResponse;
-    DeleteMarkRequest -> DeleteMarkResponse;
     CancelScheduledRequest -> CancelScheduledResponse;
     DeleteProducerRequest -> DeleteProducerResponse;
 

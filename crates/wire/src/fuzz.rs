@@ -145,7 +145,6 @@ fn fuzz_texts() {
         let all = [
             parse::vhost(text).map(drop),
             parse::queue(text).map(drop),
-            parse::mark(text).map(drop),
             parse::producer(text).map(drop),
             parse::filter(text, i32::from(source.byte() % 5)).map(drop),
             parse::routing_key(text).map(drop),

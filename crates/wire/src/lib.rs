@@ -62,7 +62,7 @@ pub use net::{
     Listen, Listener, PeerUse, RELAY_MARKER, ReadMeter, Socket, Traffic, channel, open, server,
 };
 pub use parse::{
-    check_routing_key, filter, mark, message_view, producer, queue, routing_key, topic, topic_of_bytes, vhost,
+    check_routing_key, filter, message_view, producer, queue, routing_key, topic, topic_of_bytes, vhost,
 };
 pub use peer_convert::{forward_error, member, refusal_of_forward, voter};
 pub use ping::ping;

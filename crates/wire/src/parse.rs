@@ -2,7 +2,7 @@
 
 use crate::v1;
 use crate::view::MessageView;
-use quorate_types::{Filter, MarkName, ProducerName, QueueName, Refusal, RoutingKey, TopicName, VhostName};
+use quorate_types::{Filter, ProducerName, QueueName, Refusal, RoutingKey, TopicName, VhostName};
 
 /// Parses a virtual host name. Empty means `/`.
 ///
@@ -37,14 +37,6 @@ pub fn topic_of_bytes(name: &[u8]) -> Result<&str, Refusal> {
 /// `INVALID_ARGUMENT`, stating the naming rule that is violated.
 pub fn queue(name: &str) -> Result<QueueName, Refusal> {
     QueueName::parse(name).map_err(Refusal::invalid)
-}
-
-/// Parses the name of a mark (a saved position of a queue).
-///
-/// # Errors
-/// `INVALID_ARGUMENT`, stating the naming rule that is violated.
-pub fn mark(name: &str) -> Result<MarkName, Refusal> {
-    MarkName::parse(name).map_err(Refusal::invalid)
 }
 
 /// Parses a producer name.

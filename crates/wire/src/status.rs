@@ -36,7 +36,6 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::QueueNotFound
         | Reason::BindingNotFound
         | Reason::ConsumerNotFound
-        | Reason::MarkNotFound
         | Reason::LinkNotFound
         | Reason::ProducerNotFound
         | Reason::OwnerNotFound

@@ -37,7 +37,7 @@ pub struct MessageView<'a> {
     pub message_id: &'a str,
     /// Number of headers.
     pub header_count: usize,
-    /// Time to live in milliseconds. 0 means that only the topic's time to live applies.
+    /// Time to live in milliseconds. 0 means that only the queue's time to live applies.
     pub ttl_ms: u64,
     /// Scheduled delivery time in milliseconds since the Unix epoch. 0 means immediately.
     pub deliver_at_ms: u64,

@@ -42,7 +42,7 @@ attempts! {
             Http(r#"PUT /api/exchanges/HOST/NEW {"type": "direct", "arguments": {"alternate-exchange": "TOPIC"}}"#),
         ],
         VhostOp::Configure { .. } => [
-            Command("topic configure TOPIC --ttl=1ms --yes"),
+            Command("topic configure TOPIC --retention-age=1ms --yes"),
             Command("topic configure TOPIC T_SETTINGS --yes"),
             Command("queue configure QUEUE Q_SETTINGS --yes"),
         ],
@@ -91,8 +91,6 @@ attempts! {
             Command("redrive QUEUE --to-origin --yes"),
             Command("discard QUEUE --queued --yes"),
         ],
-        VhostOp::Mark { .. } => [Command("queue mark QUEUE here")],
-        VhostOp::DeleteMark { .. } => [Command("queue unmark QUEUE here")],
         VhostOp::Seek { .. } | VhostOp::PreviewSeek { .. } => [Command("queue seek QUEUE earliest --yes")],
         VhostOp::SetPaused { .. } => [Command("queue pause QUEUE"), Command("queue resume eve.inbox")],
         VhostOp::Cancel { .. } => [Command("topic cancel TOPIC 0")],

@@ -1,4 +1,4 @@
-//! Invariant: the backlog of a queue never exceeds its limit, on any replica at any time.
+//! Invariant: no publish makes the waiting messages of a queue exceed its limit, on any replica at any time.
 //!
 //! A full queue either refuses publishes or *evicts* its oldest messages, by dropping or dead-lettering them.
 //! Evicted messages are recorded individually, so that [`super::lost`] does not report them.
@@ -28,18 +28,23 @@ pub(super) fn record_eviction(
 pub(super) fn check_limits(history: &History, node: &str, group: &Group) -> Result<(), Violation> {
     for queue in history.queues.values().filter(|s| s.has_strict_limit) {
         let Ok(name) = QueueName::parse(&queue.name) else { continue };
-        let Some(view) = group.read(|m| m.vhost().and_then(|vhost| vhost.queue(&name))) else {
+        let read = |vhost: &VhostState| vhost.queue(&name).zip(vhost.queue_bytes(name.as_str(), 1));
+        let Some((QueueView { stats, config, .. }, bytes)) = group.read(|m| m.vhost().and_then(read)) else {
             continue;
         };
-        let QueueView { stats, config, .. } = view;
-        let messages = stats.counters.unsettled();
-        let bytes = stats.backlog_bytes.unwrap_or(0);
+        let counters = stats.counters;
         let limit = config.backlog;
-        if limit.messages_max.is_some_and(|max| messages > max)
-            || limit.bytes_max.is_some_and(|max| bytes > max)
-        {
+
+        // A queue that refuses publishes must take back every message whose lease ends without an ack.
+        let unacked_ends = counters.delivered - counters.leased - counters.acked;
+        let requeued = if limit.rejects_publishes() { unacked_ends } else { 0 };
+        let messages = (counters.ready + counters.delayed).saturating_sub(requeued);
+        let bytes =
+            stats.backlog_bytes.filter(|_| requeued == 0).map_or(0, |all| all.saturating_sub(bytes.leased));
+
+        if limit.exceeded_by(messages, bytes).is_some() {
             let detail =
-                format!("{node}: {name} has {messages} unsettled messages ({bytes} bytes), above {limit:?}");
+                format!("{node}: {name} has {messages} waiting messages ({bytes} bytes), above {limit:?}");
             return Err(Violation::new(NAME, detail));
         }
     }

@@ -178,7 +178,7 @@ impl Ledger {
         number: usize,
     ) -> Vec<DeathReason> {
         let (messages, bytes) = self.offered(queue);
-        let has_ttl = self.messages[number].has_ttl || self.topics[queue.topic].config.ttl.is_some();
+        let has_ttl = self.messages[number].has_ttl;
 
         // An attempt counts as soon as the message may have been sent.
         let reasons = [

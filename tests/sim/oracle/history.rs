@@ -120,7 +120,7 @@ pub(crate) struct Queue {
     pub(crate) key_ordered: bool,
     /// Key → highest delivered position, ignoring scheduled messages.
     pub(crate) last_position_by_key: BTreeMap<u64, u64>,
-    /// The backlog can never exceed its limit. False if a backfill can exceed it.
+    /// Only a requeue can exceed the backlog limit. False if a backfill can exceed it.
     pub(crate) has_strict_limit: bool,
     /// The queue evicts its oldest messages when it is full.
     pub(crate) evicts: bool,

@@ -35,9 +35,9 @@ pub(super) fn check_key_order(history: &mut History, arrival: &ObservedDelivery)
     let message = uid_of(&arrival.payload).and_then(|uid| history.messages.get(&uid));
     let Some(key) = message.filter(|m| !m.sent.scheduled).and_then(|m| m.sent.key) else { return Ok(()) };
     let Some(queue) = history.queues.get_mut(&arrival.queue) else { return Ok(()) };
-    // A message that was evicted, or dead-lettered when its lease expired, can still be in flight while another
+    // A message that was evicted or dead-lettered when its lease expired can still be in flight while another
     // consumer receives a later message of the key.
-    let can_finish_in_flight = queue.evicts || (queue.limits_attempts && queue.consumer_timeout < LONG_LEASE);
+    let can_finish_in_flight = (queue.evicts || queue.limits_attempts) && queue.consumer_timeout < LONG_LEASE;
     if !queue.key_ordered || can_finish_in_flight || queue.delivered.contains_key(&arrival.position) {
         return Ok(());
     }

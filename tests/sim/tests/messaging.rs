@@ -6,7 +6,7 @@ use futures::future::join_all;
 use quorate_client::{
     CallError, Client, Commit, ConsumeError, ConsumerOptions, Message, PeekOptions, PeekedState,
     ProducerOptions, PublishError, PublisherOptions, ReadFrom, ReadOptions, Reason, Receipt, RequestError,
-    SeekTo, Settings, Start, v1,
+    Settings, Start, v1,
 };
 use quorate_sim::Scenario;
 use quorate_types::GroupId;
@@ -286,8 +286,7 @@ fn seek_delivers_once_and_in_order_across_failover() {
                 for delivery in held.drain(..HELD / 2) {
                     delivery.ack().await.unwrap();
                 }
-                client.mark_queue("s", "half").await.unwrap();
-                purged.set(client.seek_queue("s", SeekTo::Offset(BEGIN)).await.unwrap());
+                purged.set(client.seek_queue("s", Start::Offset(BEGIN)).await.unwrap());
                 let described = client.describe_queue("s").await.unwrap();
                 assert!(!described.backfills.is_empty(), "the seek must still be in progress");
                 seek_done.set(true);
@@ -312,9 +311,6 @@ fn seek_delivers_once_and_in_order_across_failover() {
             let (got, described) = scenario.finish(&consuming);
             assert_eq!(got, (BEGIN..ALL).filter(|offset| offset.is_multiple_of(2)).collect::<Vec<_>>());
             assert_eq!(purged_count.get(), ALL / 2 - HELD as u64 / 2, "all unacked messages are purged");
-            let marks: Vec<_> =
-                described.marks.iter().map(|mark| (mark.name.as_str(), mark.topics[0].offset)).collect();
-            assert_eq!(marks, [("half", HELD as u64)], "the queue gets every second message");
             let counters = described.counters();
             assert_eq!(counters.routed, ALL / 2 + (ALL - BEGIN) / 2);
             assert_eq!(counters.purged, purged_count.get());
@@ -429,7 +425,7 @@ fn peek_and_trace_work_through_every_node() {
 }
 
 #[test]
-fn second_consumer_takes_over_if_failover_and_is_refused_if_exclusive() {
+fn second_consumer_takes_over_from_a_single_active_consumer() {
     let _core = one_core();
     Scenario::run(
         2,
@@ -438,14 +434,13 @@ fn second_consumer_takes_over_if_failover_and_is_refused_if_exclusive() {
             scenario
                 .run_client(async |client: Client| {
                     client.create_topic("t", Settings::new()).await?;
-                    for (name, kind) in [("f", "single-active-consumer"), ("x", "exclusive-consumer")] {
-                        let config = Settings::new().with(kind, true);
-                        client.create_queue(name, config, &[("t", "#")]).await?;
-                    }
+                    client
+                        .create_queue("f", Settings::new().single_active_consumer(true), &[("t", "#")])
+                        .await?;
                     Ok::<_, CallError>(())
                 })
                 .unwrap();
-            let line = scenario.run_client(async |client: Client| {
+            scenario.run_client(async |client: Client| {
                 let options = |priority| ConsumerOptions { priority, ..ConsumerOptions::default() };
                 let mut first = client.consume("f", options(0)).await.unwrap();
                 let mut second = client.consume("f", options(0)).await.unwrap();
@@ -467,19 +462,7 @@ fn second_consumer_takes_over_if_failover_and_is_refused_if_exclusive() {
                 publisher.publish("t", Message::new("two")).await.unwrap();
                 let two = second.next().await.unwrap().unwrap();
                 assert_eq!((two.position, two.attempt), (1, 1));
-
-                let only = client.consume("x", options(0)).await.unwrap();
-                let refused = client.consume("x", options(9)).await.err();
-                only.close().await;
-                let mut next = client.consume("x", options(0)).await.unwrap();
-                assert_eq!(next.next().await.unwrap().unwrap().position, 0);
-                refused
             });
-            let refused = line.and_then(|error| match error {
-                ConsumeError::Refused(refusal) => Some(refusal.reason),
-                _ => None,
-            });
-            assert_eq!(refused, Some(Reason::QueueExclusive));
         },
     );
 }
@@ -733,10 +716,7 @@ fn messages_beyond_messages_max_use_no_attempt() {
         scenario.finish(&taking);
         let left = scenario.run_client(async |client: Client| {
             let mut consumer = client.consume("s", ConsumerOptions::default()).await.unwrap();
-            // Its lease expired while the consumer held another message, so the third is delivered once more, alone.
-            let forgotten = consumer.next().await.unwrap().unwrap();
-            assert_eq!((forgotten.offset, forgotten.attempt), (2, 2));
-            forgotten.ack().await.unwrap();
+            // The lease of the third has expired, so it is a dead letter.
             let delivery = consumer.next().await.unwrap().unwrap();
             (delivery.offset, delivery.attempt)
         });

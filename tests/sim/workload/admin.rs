@@ -19,11 +19,10 @@ const FILTERS: [&str; 4] = ["#", "a.#", "*.a", "b.*.d"];
 const DEAD_LETTER_TOPIC: &str = "d0";
 /// The cluster's default consumer timeout.
 pub(super) const DEFAULT_LEASE: Duration = Duration::from_secs(30 * 60);
-const KINDS: [QueueKind; 6] = [
+const KINDS: [QueueKind; 5] = [
     QueueKind::Shared,
     QueueKind::KeyOrdered,
     QueueKind::KeyOrdered,
-    QueueKind::Exclusive,
     QueueKind::Failover,
     QueueKind::Failover,
 ];
@@ -117,7 +116,6 @@ async fn subscribe(shared: &Shared, client: &Client, rng: &mut Rng) {
         shared.workload.delays_and_priorities && kind != QueueKind::KeyOrdered && settings_rng.percent(40);
     let settings = choose_redelivery(shared.workload.dead_letters, consumer_timeout_ms, &mut settings_rng)
         .key_ordered(kind == QueueKind::KeyOrdered)
-        .exclusive_consumer(kind == QueueKind::Exclusive)
         .single_active_consumer(kind == QueueKind::Failover)
         .max_priority(if has_priorities { 9 } else { 0 })
         .changed_by(&choose_backlog_limit(shared, &name));

@@ -5,7 +5,7 @@ use super::Shared;
 use super::rounds::{RoundResult, Rounds, next_delivery};
 use crate::rng::Rng;
 use quorate_client::{
-    Client, Consumer, ConsumerOptions, Delivery, Message, PublisherOptions, SeekTo, Settings,
+    Client, Consumer, ConsumerOptions, Delivery, Message, PublisherOptions, Settings, Start,
 };
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -39,14 +39,8 @@ async fn seek(client: &Client, name: &str, rng: &mut Rng) -> RoundResult {
     for delivery in held.drain(..acked) {
         delivery.ack().await.ok()?;
     }
-    let (to, begin) = if rng.percent(50) {
-        client.mark_queue(name, "m").await.ok()?;
-        (SeekTo::Mark("m".to_owned()), acked as u64)
-    } else {
-        let offset = rng.below(count);
-        (SeekTo::Offset(offset), offset)
-    };
-    client.seek_queue(name, to).await.ok()?;
+    let begin = rng.below(count);
+    client.seek_queue(name, Start::Offset(begin)).await.ok()?;
     for delivery in held {
         let (position, attempt) = (delivery.position, delivery.attempt);
         if delivery.ack().await.is_ok() {

@@ -10,7 +10,6 @@ use quorate_topology::{Declaration, Family, Settings};
 use quorate_types::Refusal;
 use quorate_wire::v1;
 use quorate_wire::v1::backup_part::Part;
-use quorate_wire::v1::seek_queue_request::To;
 
 /// Generates a message of type `T` with arbitrary fields.
 fn any<T: Message + Default>(source: &mut Source<'_>) -> T {
@@ -56,8 +55,7 @@ fn fuzz_admin_request() {
             1 => fuzz_settings(Family::Queue, source, seen),
             2 => record_result(seen, &parse_selector(&any::<v1::Binding>(source))),
             3 => {
-                let to = any::<v1::SeekQueueRequest>(source).to.unwrap_or(To::Mark(source.text()));
-                record_result(seen, &parse_seek(Some(&to)));
+                parse_seek(any::<v1::SeekQueueRequest>(source).to);
                 parse_start(Some(any(source)));
             }
             4 => {

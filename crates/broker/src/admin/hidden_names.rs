@@ -85,9 +85,6 @@ impl HideNames for v1::Queue {
         for backfill in &mut self.backfills {
             backfill.topic.hide_names(visible);
         }
-        for marked in self.marks.iter_mut().flat_map(|mark| &mut mark.topics) {
-            marked.topic.hide_names(visible);
-        }
     }
 }
 

@@ -123,8 +123,6 @@ impl<E> Rules<'_, E> {
             | VhostOp::SetPaused { queue, .. }
             | VhostOp::Seek { queue, .. }
             | VhostOp::PreviewSeek { queue, .. }
-            | VhostOp::Mark { queue, .. }
-            | VhostOp::DeleteMark { queue, .. }
             | VhostOp::ResolveDeadLetters { queue, .. } => self.on(Configure, queue.as_str()),
 
             VhostOp::Mqtt(op) => self.mqtt(op),

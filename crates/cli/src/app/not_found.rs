@@ -49,7 +49,6 @@ const KINDS: &[Kind] = &[
     Kind::new(Reason::TopicNotFound, "topic", TOPIC_ARGUMENTS, Some("topic create")),
     Kind::new(Reason::QueueNotFound, "queue", &["queue", "to", "topic"], Some("queue create")),
     Kind::new(Reason::ProducerNotFound, "producer", &["producer"], None),
-    Kind::new(Reason::MarkNotFound, "mark", &["mark", "to"], None),
     Kind::new(Reason::VhostNotFound, "virtual host", &["vhost", "vhosts", "name"], Some("vhost add")),
     Kind::new(Reason::UserNotFound, "user", &["name"], None),
     Kind::new(Reason::RoleNotFound, "role", &["roles", "name"], Some("role put")),
@@ -59,7 +58,7 @@ const KINDS: &[Kind] = &[
 pub(crate) async fn explain(failure: Failure, invocation: &Invocation) -> Failure {
     let (Failure::Refused(refusal), Some(client)) = (&failure, &invocation.client) else { return failure };
     let Some(kind) = KINDS.iter().find(|kind| kind.reason == refusal.reason) else { return failure };
-    let listing = list_existing_names(kind.reason, client, invocation);
+    let listing = list_existing_names(kind.reason, client);
     let existing = tokio::time::timeout(LIST_TIMEOUT, listing).await.ok().and_then(Result::ok);
     let typed = kind.arguments.iter().flat_map(|id| invocation.values(id));
     let Some(name) = missing_name(typed, &refusal.message, existing.as_deref()) else {
@@ -90,16 +89,14 @@ async fn is_stream(reason: Reason, args: &ClientArgs, name: &str) -> bool {
 /// Returns the first typed name that is not in `existing` and appears as a word in the node's error `message`. The
 /// message is checked because one command can name several objects.
 fn missing_name<'a>(
-    typed: impl Iterator<Item = &'a str>,
+    mut typed: impl Iterator<Item = &'a str>,
     message: &str,
     existing: Option<&[String]>,
 ) -> Option<&'a str> {
     let is_separator = |c: char| c.is_whitespace() || ":;,`\"".contains(c);
     let is_mentioned = |name: &str| message.split(is_separator).any(|word| word == name);
     let exists = |name: &str| existing.unwrap_or_default().iter().any(|known| known == name);
-    // A seek target names a mark as `mark:NAME`.
-    let mut names = typed.map(|value| value.strip_prefix("mark:").unwrap_or(value));
-    names.find(|name| is_mentioned(name) && !exists(name))
+    typed.find(|name| is_mentioned(name) && !exists(name))
 }
 
 impl Kind {
@@ -140,11 +137,7 @@ impl Kind {
     }
 }
 
-async fn list_existing_names(
-    reason: Reason,
-    args: &ClientArgs,
-    invocation: &Invocation,
-) -> Result<Vec<String>, Failure> {
+async fn list_existing_names(reason: Reason, args: &ClientArgs) -> Result<Vec<String>, Failure> {
     let client = args.lazy_client()?;
     Ok(match reason {
         Reason::TopicNotFound => client.topics().await?.into_iter().map(|topic| topic.name).collect(),
@@ -160,10 +153,6 @@ async fn list_existing_names(
             // The built-in role is not part of the list.
             let created = client.roles().await?.into_iter().map(|role| role.name);
             std::iter::once("admin".to_owned()).chain(created).collect()
-        }
-        Reason::MarkNotFound => {
-            let queue = invocation.values("queue").next().unwrap_or_default();
-            client.describe_queue(queue).await?.marks.into_iter().map(|m| m.name).collect()
         }
         _ => Vec::new(),
     })

@@ -10,7 +10,6 @@ fn missing_object_is_reported_with_existing_names_and_fitting_advice() {
     let dev = Dev::start(&["--nodes=1", "--auth"]);
     for setup in [
         "queue create packing orders",
-        "queue mark packing release",
         "publish orders x --producer ingest",
         "vhost add shop",
         "role put clerk consume",
@@ -24,7 +23,6 @@ fn missing_object_is_reported_with_existing_names_and_fitting_advice() {
         ("consume pakcing", "queue `pakcing` does not exist; did you mean `packing`?"),
         ("consume nope", "`packing`; create it with `quorate queue create nope TOPIC`"),
         ("queue delete nope", "existing queues: `packing`"),
-        ("queue seek packing mark:relaese", "mark `relaese` does not exist; did you mean `release`?"),
         ("producer show ingets", "producer `ingets` does not exist; did you mean `ingest`?"),
         ("topic list --vhost shpo", "virtual host `shpo` does not exist; did you mean `shop`?"),
         ("vhost delete nope", "existing virtual hosts: `/`, `shop`"),

@@ -63,13 +63,12 @@ fn seek_asks_before_its_replay_overflows_the_backlog() {
 #[expect(clippy::disallowed_methods, reason = "the node runs on the real clock")]
 fn time_to_live_follows_the_original_in_a_replay_and_an_export() {
     let dev = Dev::prepare(&[
-        "topic create t --ttl 2s",
         "queue create s t",
-        "publish t failed",
+        "publish t failed --ttl 2s",
         "consume s --reject --count 1",
         "queue create other u",
         "publish u waiting",
-        "topic configure u --ttl 2s",
+        "queue configure other --message-ttl 2s",
     ]);
     assert!(dev.run("export t").contains(r#""ttl_ms":2000"#));
     sleep(AFTER_EXPIRY);

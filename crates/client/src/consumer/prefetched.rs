@@ -14,7 +14,7 @@ use tokio::time::Instant;
 /// When the application polls, all queued leases are extended if the oldest has used a quarter of its timeout. The
 /// application therefore has about three quarters of the timeout to process the message that it takes.
 const EXTENSIONS_PER_TIMEOUT: u32 = 4;
-/// The cluster leases at most the credit, but a timeout or a backlog limit can end leases whose messages are still
+/// The cluster leases at most the credit, but a timeout or a seek can end leases whose messages are still
 /// queued here. The prefetch queue therefore has room for twice the credit.
 const CAPACITY_PER_CREDIT: usize = 2;
 

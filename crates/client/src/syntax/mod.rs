@@ -17,7 +17,7 @@ pub use arguments::{format_arguments, parse_arguments};
 pub use command::{Command, is_invisible};
 pub use metadata::Metadata;
 pub use object_kind::format_object_kind;
-pub use position::{parse_seek_target, parse_start};
+pub use position::parse_start;
 pub use quorate_topology::{parse_duration, parse_size as parse_size_or_zero};
 pub use quorate_types::units::{
     format_duration, format_duration_ms, format_rounded_ms, format_rounded_size, format_size,

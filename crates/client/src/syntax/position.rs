@@ -1,7 +1,7 @@
 //! Parses the start position of a binding, and the target of a seek.
 
 use super::parse_time;
-use crate::options::{SeekTo, Start};
+use crate::options::Start;
 
 /// Parses `latest`, `earliest`, `offset:N` or `time:T`.
 pub fn parse_start(text: &str) -> Result<Start, String> {
@@ -17,34 +17,10 @@ pub fn parse_start(text: &str) -> Result<Start, String> {
     }
 }
 
-/// Parses a start position or `mark:NAME`.
-pub fn parse_seek_target(text: &str) -> Result<SeekTo, String> {
-    if let Some(("mark", name)) = text.split_once(':') {
-        return Ok(SeekTo::Mark(name.to_owned()));
-    }
-    let to = parse_start(text).map_err(|error| format!("{error}, mark:NAME"))?;
-    Ok(match to {
-        Start::Latest => SeekTo::Latest,
-        Start::Earliest => SeekTo::Earliest,
-        Start::Offset(offset) => SeekTo::Offset(offset),
-        Start::Time(time) => SeekTo::Time(time),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use quorate_types::Millis;
-
-    #[test]
-    fn seek_target_is_a_start_or_a_mark() {
-        assert_eq!(parse_seek_target("latest"), Ok(SeekTo::Latest));
-        assert_eq!(parse_seek_target("earliest"), Ok(SeekTo::Earliest));
-        assert_eq!(parse_seek_target("offset:17"), Ok(SeekTo::Offset(17)));
-        assert_eq!(parse_seek_target("time:1500000000000"), Ok(SeekTo::Time(Millis::new(1_500_000_000_000))));
-        assert_eq!(parse_seek_target("mark:before-release"), Ok(SeekTo::Mark("before-release".to_owned())));
-        assert!(parse_seek_target("mark").is_err());
-    }
 
     #[test]
     fn start_is_a_keyword_an_offset_or_a_time() {

@@ -42,11 +42,6 @@ pub(super) enum Input {
     Password,
     /// The options, each as its value and its text.
     Choice(Vec<(String, String)>),
-    /// Sends `value` if it is checked. It starts checked if the field has a value.
-    Checkbox {
-        value: String,
-        text: String,
-    },
 }
 
 #[derive(Template)]

@@ -52,7 +52,6 @@ macro_rules! actions {
 pub(crate) const ACTIONS: &[Action] = actions! {
     "pause": queue::pause_dialog, queue::pause;
     "resume": queue::resume_dialog, queue::resume;
-    "mark": queue::mark_dialog, queue::mark;
     "delete-queue": queue::delete_dialog, queue::delete;
     "seek": seek::dialog, seek::seek;
     "purge": purge::dialog, purge::purge;

@@ -1,12 +1,12 @@
 //! Purges the ready and delayed messages of a queue. Messages that arrive after the dialog was shown are kept.
 
-use super::dialog::{Dialog, Field, Input};
+use super::dialog::Dialog;
 use super::{Done, queue_to_change, require_typed_name};
 use crate::diagnosis::describe_retention;
 use crate::view::{Count, shorten};
 use crate::visit::{Failure, Visit};
 use futures::future::join_all;
-use quorate_client::{PeekOptions, SeekTo, v1};
+use quorate_client::{PeekOptions, Start, v1};
 use std::collections::BTreeSet;
 
 /// The dialog checks the retention of this many topics. It does not promise that messages of further topics can be restored.
@@ -53,37 +53,35 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
             .fact("Still to come", "It is still catching up with a topic, so more old messages will arrive.");
     }
     let age_ms = visit.now().0.saturating_sub(oldest_ms.unwrap_or(u64::MAX));
+    let mut undo_time_ms = None;
     dialog = match undo(&bound_topics(visit, &queue).await, age_ms) {
         Undo::Impossible(why) => dialog.fact("Undo", format!("This cannot be undone: {why}.")),
         Undo::Possible(how) => {
+            undo_time_ms = queue.oldest_stored_ms;
             let how = how + &beyond_replay(visit).await;
-            // Each purge gets its own mark, so that the first purge can still be undone after a second one.
-            let mark = format!("before-purge-{}", visit.now().stamp());
-            let checkbox =
-                Input::Checkbox { text: format!("Set the mark {mark} first"), value: mark.clone() };
-            let hint = format!(
-                "Seek to this mark to bring the messages back. {how}. The seek also repeats later messages that were acknowledged."
+            let text = format!(
+                "Seek to the time of the oldest message. {how}. The seek also repeats later messages that were acknowledged."
             );
-            let command = visit.command("queue mark", name).argument(&mark);
-            dialog.field(Field::with_value("mark", "Undo", &mark).input(checkbox).hint(hint)).command(command)
+            dialog.fact("Undo", text)
         }
     };
 
     // The purge stops at the current end position, so messages that arrive later are kept.
     let end = queue.next_position;
-    // The target omits the dialog's other query parameters, so that a crafted link cannot choose the mark.
+    // The target omits the dialog's other query parameters, so that a crafted link cannot choose the time of the undo.
     dialog.target = visit
         .link_to("/actions/purge", name)
         .with("counted", count)
         .with("held", leased)
         .with("returned", counters.redelivered)
-        .with("before", end);
+        .with("before", end)
+        .with("undo", undo_time_ms.map(|ms| ms.to_string()).unwrap_or_default());
     Ok(dialog.command(visit.command("queue purge", name).option("before-position", end).flag("yes", true)))
 }
 
 pub(super) async fn purge(visit: &Visit) -> Result<Done, Failure> {
     require_typed_name(visit)?;
-    let (name, mark) = (visit.name(), visit.params.get("mark"));
+    let name = visit.name();
     let end = visit.params.number("before").ok_or(Failure::Unconfirmed)?;
 
     let queue = visit.client.describe_queue(name).await?;
@@ -96,10 +94,6 @@ pub(super) async fn purge(visit: &Visit) -> Result<Done, Failure> {
         ));
     }
 
-    // If the form is sent twice, the mark must stay in front of the messages that the first purge has deleted.
-    if !mark.is_empty() && !queue.marks.iter().any(|set| set.name == mark) {
-        visit.client.mark_queue(name, mark).await?;
-    }
     let count = visit.client.purge_queue_before(name, end).await?;
 
     let text = format!(
@@ -109,16 +103,16 @@ pub(super) async fn purge(visit: &Visit) -> Result<Done, Failure> {
         shorten(name)
     );
     let mut done = Done::new(visit.link_to("/queue", name), text);
-    if !mark.is_empty() {
+    if let Some(time_ms) = visit.params.number::<u64>("undo") {
         done.notice.undo =
-            visit.link_to("/actions/seek", name).with("to", format!("mark:{mark}")).to_string();
+            visit.link_to("/actions/seek", name).with("to", format!("time:{time_ms}")).to_string();
     }
     Ok(done)
 }
 
 /// Warns of messages that no bound topic has, for example because they were sent to the name of the queue.
 async fn beyond_replay(visit: &Visit) -> String {
-    match visit.client.preview_seek(visit.name(), SeekTo::Earliest).await {
+    match visit.client.preview_seek(visit.name(), Start::Earliest).await {
         Ok(0) => String::new(),
         Ok(count) => format!(". Only some can be restored: up to {} are deleted for good", count.grouped()),
         Err(_) => ". Only some can be restored, if any".to_owned(),

@@ -1,6 +1,6 @@
-//! Pauses, resumes, marks and deletes a queue.
+//! Pauses, resumes and deletes a queue.
 
-use super::dialog::{Dialog, Field};
+use super::dialog::Dialog;
 use super::{Done, queue_to_change, require_typed_name};
 use crate::view::{Count, shorten};
 use crate::visit::{Failure, Visit};
@@ -45,26 +45,6 @@ pub(super) async fn resume(visit: &Visit) -> Result<Done, Failure> {
     Ok(done(visit, format!("{} delivers messages again.", shorten(visit.name()))).with_command(&command))
 }
 
-pub(super) async fn mark_dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    queue_to_change(visit).await?;
-    let consequence = "You can return to the mark with Seek, while the topics retain the messages. A mark itself retains nothing.";
-    let suggestion = format!("mark-{}", visit.now().stamp());
-    Ok(Dialog::of_queue(visit, "Mark")
-        .asking(format!("Mark the position of {}?", shorten(visit.name())), consequence)
-        .field(
-            Field::new(visit, "mark", "Name of the mark", &suggestion)
-                .hint("It replaces a mark with the same name."),
-        )
-        .command(visit.command("queue mark", visit.name()).argument(suggestion)))
-}
-
-pub(super) async fn mark(visit: &Visit) -> Result<Done, Failure> {
-    let mark = visit.params.get("mark").trim();
-    visit.client.mark_queue(visit.name(), mark).await?;
-    let command = visit.command("queue mark", visit.name()).argument(mark);
-    Ok(done(visit, format!("The mark {} is set.", shorten(mark))).with_command(&command))
-}
-
 pub(super) async fn delete_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let queue = queue_to_change(visit).await?;
     let counters = queue.counters();
@@ -76,7 +56,7 @@ pub(super) async fn delete_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let question = format!("Delete {} and its {unsettled}{also}?", shorten(visit.name()));
     Ok(Dialog::of_queue(visit, "Delete")
         .asking(question, "It will never process them, and receives no more. Other queues keep their copies.")
-        .fact("Deleted", format!("{unsettled}{}; {dead_letters}; its settings, bindings and marks", oldest))
+        .fact("Deleted", format!("{unsettled}{}; {dead_letters}; its settings and bindings", oldest))
         .fact("Disconnected", u64::from(queue.stats().consumers).counted_exactly("consumer"))
         .fact("Undo", "This cannot be undone.")
         .dangerous(visit, "name of the queue", "Delete the queue")

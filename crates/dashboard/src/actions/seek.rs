@@ -6,8 +6,8 @@ use super::{Done, queue_to_change, require_typed_name};
 use crate::diagnosis::describe_retention;
 use crate::view::{Count, shorten};
 use crate::visit::{Failure, Visit};
-use quorate_client::syntax::parse_seek_target;
-use quorate_client::{SeekTo, v1};
+use quorate_client::syntax::parse_start;
+use quorate_client::{Start, v1};
 
 /// The dialog describes the retention of this many topics.
 const TOPICS_DESCRIBED_MAX: usize = 10;
@@ -27,14 +27,13 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
     }
 
     let (name, position) = (visit.name(), position(visit));
-    let destination = match parse_seek_target(&position) {
-        Ok(SeekTo::Latest) => "the end".to_owned(),
-        Ok(SeekTo::Earliest) => "the oldest retained message".to_owned(),
-        Ok(SeekTo::Offset(offset)) => format!("offset {}", offset.grouped()),
-        Ok(SeekTo::Time(time)) => format!("{} UTC", visit.now().time(time.get())),
-        Ok(SeekTo::Mark(mark)) => format!("the mark {}", shorten(&mark)),
+    let destination = match parse_start(&position) {
+        Ok(Start::Latest) => "the end".to_owned(),
+        Ok(Start::Earliest) => "the oldest retained message".to_owned(),
+        Ok(Start::Offset(offset)) => format!("offset {}", offset.grouped()),
+        Ok(Start::Time(time)) => format!("{} UTC", visit.now().time(time.get())),
         Err(error) => {
-            return Ok(ask_for_position(visit, &queue, Some(error).filter(|_| !position.is_empty())));
+            return Ok(ask_for_position(visit, Some(error).filter(|_| !position.is_empty())));
         }
     };
     let unsettled = queue.counters().unsettled().counted_exactly("unsettled message");
@@ -44,7 +43,7 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
     } else {
         "It then receives the retained messages from there on, even if it has already acknowledged them."
     };
-    let target = parse_seek_target(&position).map_err(Failure::invalid)?;
+    let target = parse_start(&position).map_err(Failure::invalid)?;
     let lost = match visit.client.preview_seek(name, target).await? {
         0 => "none of them".to_owned(),
         count => format!("up to {} of them", count.grouped()),
@@ -69,28 +68,25 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
             "Not delivered again",
             "older messages, including older dead letters that were retried and are still unsettled",
         )
-        .fact("Undo", "Set a mark first if you may want to return.")
         .dangerous(visit, "name of the queue", "Move the queue")
         .command(visit.command("queue seek", name).argument(position).flag("yes", true)))
 }
 
-fn ask_for_position(visit: &Visit, queue: &v1::Queue, error: Option<String>) -> Dialog {
-    let mark = |mark: &v1::Mark| (format!("mark:{}", mark.name), format!("the mark {}", shorten(&mark.name)));
-    let others = [
+fn ask_for_position(visit: &Visit, error: Option<String>) -> Dialog {
+    let targets = [
         ("time:", "a time"),
         ("offset:", "an offset"),
         ("earliest", "the oldest retained message"),
         ("latest", "the end"),
     ];
-    let choices =
-        queue.marks.iter().map(mark).chain(others.map(|(value, text)| (value.to_owned(), text.to_owned())));
+    let choices = targets.map(|(value, text)| (value.to_owned(), text.to_owned()));
     let hint = error.unwrap_or_else(|| "A time is in UTC, such as 2026-01-31 12:00:00.".to_owned());
     let mut dialog = Dialog::of_queue(visit, "Seek")
         .asking(
             format!("Where should {} continue?", shorten(visit.name())),
             "The next page says what will happen, and asks you to confirm.",
         )
-        .field(Field::new(visit, "to", "Continue at", "").input(Input::Choice(choices.collect())))
+        .field(Field::new(visit, "to", "Continue at", "").input(Input::Choice(choices.into())))
         .field(Field::new(visit, "at", "Time or offset", "").hint(hint))
         .command(visit.command("queue seek", visit.name()).argument("WHERE"));
     (dialog.is_first_step, dialog.button) = (true, "Continue".to_owned());
@@ -100,7 +96,7 @@ fn ask_for_position(visit: &Visit, queue: &v1::Queue, error: Option<String>) -> 
 
 pub(super) async fn seek(visit: &Visit) -> Result<Done, Failure> {
     require_typed_name(visit)?;
-    let to = parse_seek_target(&position(visit)).map_err(Failure::invalid)?;
+    let to = parse_start(&position(visit)).map_err(Failure::invalid)?;
     let removed = visit.client.seek_queue(visit.name(), to).await?.counted_exactly("unsettled message");
     let text = format!("{} was moved. The seek removed {removed}.", shorten(visit.name()));
     Ok(Done::new(visit.link_to("/queue", visit.name()), text))

@@ -216,17 +216,12 @@ fn changes(visit: &Visit, backlog: &Backlog, can_replay: bool) -> Vec<(Button, S
             None => ("Pause", "/actions/pause", "Consumers receive no messages until you resume.".to_owned()),
             Some(_) => ("Resume", "/actions/resume", "Consumers receive messages again.".to_owned()),
         },
-        ("Mark", "/actions/mark", "Remember this position, to return to it later with Seek.".to_owned()),
-        (
-            "Seek",
-            "/actions/seek",
-            "Deliver retained messages again, from a mark, a time or an offset.".to_owned(),
-        ),
+        ("Seek", "/actions/seek", "Deliver retained messages again, from a time or an offset.".to_owned()),
         ("Purge", "/actions/purge", format!("Delete its {waiting}.")),
         ("Delete", "/actions/delete-queue", "Delete the queue with all of its messages.".to_owned()),
     ];
     let offer = |(label, path, text)| Some((visit.configure_button(label, path, visit.name())?, text));
-    let is_useful = |(label, ..): &(&str, &str, String)| can_replay || !["Mark", "Seek"].contains(label);
+    let is_useful = |(label, ..): &(&str, &str, String)| can_replay || *label != "Seek";
 
     changes.into_iter().filter(is_useful).filter_map(offer).collect()
 }
@@ -275,12 +270,6 @@ fn facts(visit: &Visit, queue: &v1::Queue) -> Vec<Fact> {
         Fact::new("Deleted", format!("when its owner, connection {connection} of node {node}, closes"))
     }));
     facts.extend(Fact::settings(&queue.settings(), Family::Queue, &queue.policies));
-    facts.extend(
-        queue
-            .marks
-            .iter()
-            .map(|mark| Fact::new("Mark", mark.name.clone()).note(visit.now().time(mark.at_ms))),
-    );
     facts
 }
 

@@ -40,13 +40,6 @@ impl Now {
     pub(crate) fn age(self, ms: u64) -> String {
         format_rounded_ms(self.0.saturating_sub(ms))
     }
-
-    /// Formats the current time for use in a name: `20260310-143207`.
-    pub(crate) fn stamp(self) -> String {
-        let now = date_time(self.0).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-        let ((year, month, day), (hour, minute, second)) = (now.to_calendar_date(), now.to_hms());
-        format!("{year}{:02}{day:02}-{hour:02}{minute:02}{second:02}", u8::from(month))
-    }
 }
 
 /// Returns `None` after the year 9999. A publisher chooses the delivery time of a message, so it can be any number.
@@ -71,6 +64,5 @@ mod tests {
         assert_eq!(now.time(now.0 + 7 * DAY_MS), "17 March 14:32:07");
         assert_eq!(now.time(now.0 - 365 * DAY_MS), "10 March 2025 14:32:07");
         assert_eq!(now.time(u64::MAX), format!("{} ms", u64::MAX));
-        assert_eq!(now.stamp(), "20260310-143207");
     }
 }

@@ -128,8 +128,7 @@ impl Machine {
             | RowKey::Link(_)
             | RowKey::MqttFilter(..)
             | RowKey::Will(_)
-            | RowKey::Retained(_)
-            | RowKey::Mark(..) => self.restore_row_verbatim(key, &row.value)?,
+            | RowKey::Retained(_) => self.restore_row_verbatim(key, &row.value)?,
             _ => return Err(unreadable_row(row.key.clone())),
         };
         ctx.touch(local_key);

@@ -32,7 +32,6 @@ macro_rules! with_row_type {
             RowKey::Placement(_) => $function::<crate::Placement>($($argument),*),
             RowKey::Backfill(..) => $function::<crate::vhost::Backfill>($($argument),*),
             RowKey::VhostStatus => $function::<crate::vhost::Closing>($($argument),*),
-            RowKey::Mark(..) => $function::<rows::queue::MarkRow>($($argument),*),
             RowKey::ExpiredProducers => {
                 $function::<std::collections::BTreeSet<quorate_types::SessionId>>($($argument),*)
             }

@@ -2,14 +2,14 @@
 
 use crate::{
     Answer, Batch, ConsumerMode, Declare, DeleteConditions, Envelope, Machine, MessageOptions, NodeRecord,
-    Op, Origin, Publish, PublishRun, Reply, SeekTo, SessionOp, SessionOwner, Settlement, Start, SystemOp,
-    Verdict, VhostOp, block,
+    Op, Origin, Publish, PublishRun, Reply, SessionOp, SessionOwner, Settlement, Start, SystemOp, Verdict,
+    VhostOp, block,
 };
 use bytes::Bytes;
 use quorate_topology::{Declaration, Settings};
 use quorate_types::{
-    BootId, ConsumerId, Filter, GroupId, Incarnation, LogId, MarkName, Millis, NodeId, ProducerName,
-    QueueName, RoutingKey, Selector, SessionId, TopicName, VhostName,
+    BootId, ConsumerId, Filter, GroupId, Incarnation, LogId, Millis, NodeId, ProducerName, QueueName,
+    RoutingKey, Selector, SessionId, TopicName, VhostName,
 };
 use std::time::Duration;
 
@@ -114,7 +114,7 @@ impl Driver {
     }
 }
 
-/// A virtual host with topics, queues, bindings, blocks, leases, marks and a producer.
+/// A virtual host with topics, queues, bindings, blocks, leases and a producer.
 pub(super) fn vhost() -> Driver {
     let mut driver = Driver::new(Machine::new(GROUP));
     driver.open_node_session(1);
@@ -163,7 +163,6 @@ pub(super) fn vhost() -> Driver {
     let settlements =
         vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack, failure: None }];
     driver.op(VhostOp::Settle { consumer, settlements });
-    driver.op(VhostOp::Mark { queue: queue("s-1"), mark: MarkName::parse("x.y").unwrap() });
     driver
 }
 
@@ -187,8 +186,7 @@ pub(super) fn system() -> Driver {
 
 /// Operations that create, seek and publish, to be applied to a restored virtual host.
 pub(super) fn follow_up_ops() -> Vec<(Op, Bytes)> {
-    let seek =
-        Op::Vhost(VhostOp::Seek { queue: queue("s-1"), to: SeekTo::Start(Start::Time(Millis::new(0))) });
+    let seek = Op::Vhost(VhostOp::Seek { queue: queue("s-1"), to: Start::Time(Millis::new(0)) });
     let (topic_9, queue_9) = (topic("t9"), queue("s9"));
     let create_topic = Declare::topic(topic_9.clone(), Declaration::NONE).into();
     let create = Declare::queue(queue_9.clone(), Declaration::NONE).into();

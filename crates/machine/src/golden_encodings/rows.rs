@@ -18,15 +18,15 @@ use crate::sessions::reply_cache::{ReplyCache, ReplyPage};
 use crate::sessions::{Session, SessionKind};
 use crate::system::{Placement, VhostView};
 use crate::vhost::{
-    Backfill, Block, Closing, Consumer, Copies, DeadRun, DelayedRun, KeyIndex, LatestEntry, Lease, Mark,
-    MarkedOffset, MessageIdRecord, MessageIds, Origin, Queue, ReadyRun, RetainedEntry, SharedCopy, Topic,
+    Backfill, Block, Closing, Consumer, Copies, DeadRun, DelayedRun, KeyIndex, LatestEntry, Lease,
+    MessageIdRecord, MessageIds, Origin, Queue, ReadyRun, RetainedEntry, SharedCopy, Topic,
 };
 use crate::vhost::{Destination, Guarantee};
 use bytes::Bytes;
 use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{
-    BootId, GroupId, Incarnation, Limits, LogId, MarkName, Millis, NodeId, ProducerName, QueueId, SessionId,
-    TopicId, VhostId, Voter,
+    BootId, GroupId, Incarnation, Limits, LogId, Millis, NodeId, ProducerName, QueueId, SessionId, TopicId,
+    VhostId, Voter,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -282,14 +282,6 @@ fn queue_rows() -> Vec<Example> {
         let decode = move |bytes: &[u8]| decode_row(bytes).map(|stored| Consumer { id, ..stored });
         all.extend(Example::row((RowKey::Consumer(id), name), consumer, bytes, decode));
     }
-    let name = MarkName::parse("before-the-release").unwrap();
-    let mark = Mark {
-        number: 7,
-        at: Millis::new(1 << 41),
-        offsets: vec![MarkedOffset { topic: TOPIC, offset: 1 << 40 }],
-    };
-    let bytes = encode_row(&(&name, &mark));
-    let decode = |bytes: &[u8]| decode_row(bytes).map(|(name, stored)| (name, Mark { number: 7, ..stored }));
     all.extend(Example::plain_row((RowKey::TopicDeclaration(TOPIC), ""), declaration()));
     all.extend(Example::plain_row((RowKey::QueueDeclaration(QUEUE), ""), declaration()));
     all.extend(Example::plain_row((RowKey::VhostProperties, ""), super::administration::vhost_properties()));
@@ -302,7 +294,6 @@ fn queue_rows() -> Vec<Example> {
         (RowKey::QueueMessageIds(QUEUE, 1), ""),
         rows::topic::IdPage { first: 512, ids: Vec::new() },
     ));
-    all.extend(Example::row((RowKey::Mark(QUEUE, 7), ""), (name, mark), bytes, decode));
     all
 }
 

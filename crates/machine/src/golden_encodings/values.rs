@@ -12,14 +12,13 @@ use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{
     Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange,
     DeadLetterSource, DeleteConditions, Match, MovedBlock, MovedFragments, NodeFailure, NodeRecord, Op,
-    Publish, PublishRun, RetainedRun, Rewrite, RunLocation, RunRef, SeekTo, SessionOp, Start, SystemOp,
-    VhostOp,
+    Publish, PublishRun, RetainedRun, Rewrite, RunLocation, RunRef, SessionOp, Start, SystemOp, VhostOp,
 };
 use crate::op_error::OpError;
 use crate::sessions::SessionKind;
 use crate::sessions::owner::SessionOwner;
 use crate::sessions::producers::Producer;
-use crate::vhost::{Abandonment, Holding};
+use crate::vhost::Abandonment;
 use crate::{Declare, Entity};
 use bytes::Bytes;
 use quorate_topology::{
@@ -28,9 +27,9 @@ use quorate_topology::{
 };
 use quorate_types::message::{Header, Value};
 use quorate_types::{
-    BootId, ConsumerId, Filter, FilterKind, GroupId, HeaderMatch, Incarnation, Kind, LogId, MarkName,
-    MatchRule, Millis, NodeId, ProducerName, QueueId, QueueName, Reason, Refusal, RoutingKey, Selector,
-    SessionId, TopicId, TopicName, UserName, VhostId, VhostName,
+    BootId, ConsumerId, Filter, FilterKind, GroupId, HeaderMatch, Incarnation, Kind, LogId, MatchRule,
+    Millis, NodeId, ProducerName, QueueId, QueueName, Reason, Refusal, RoutingKey, Selector, SessionId,
+    TopicId, TopicName, UserName, VhostId, VhostName,
 };
 use std::time::Duration;
 
@@ -76,7 +75,6 @@ pub(super) fn topic_config() -> TopicConfig {
     TopicConfig {
         retention_age: Some(Duration::from_millis(86_400_001)),
         retention_bytes: Some(1 << 40),
-        ttl: Some(Duration::from_secs(60)),
         alternate_topic: Some(topic("rest")),
         compacted: true,
         message_id_window: Some(Duration::from_secs(3_600)),
@@ -110,10 +108,8 @@ pub(super) fn queue_config() -> QueueConfig {
             messages_max: Some(1_000),
             bytes_max: Some(1 << 30),
             when_full: WhenFull::DropOldest,
-            excludes_leased: true,
         },
         priority_max: 9,
-        isolate_last_attempt: true,
         kind: QueueKind::KeyOrdered,
         lifetime: Lifetime {
             owner: Some(owner()),
@@ -218,7 +214,6 @@ fn session_ops() -> Vec<SessionOp> {
 }
 
 fn metadata_ops() -> Vec<VhostOp> {
-    let mark = MarkName::parse("before-the-release").unwrap();
     let filter = Filter::parse("orders.#").unwrap();
     vec![
         Declare {
@@ -230,7 +225,7 @@ fn metadata_ops() -> Vec<VhostOp> {
         .into(),
         VhostOp::Configure {
             object: Entity::Topic(topic("orders")),
-            changes: Settings::new().reset(table::TTL),
+            changes: Settings::new().reset(table::RETENTION_AGE),
             policies: Some(Box::new(declaration().policies)),
             mode: ConfigureMode::DryRun,
         },
@@ -252,10 +247,8 @@ fn metadata_ops() -> Vec<VhostOp> {
         VhostOp::UnbindTopic { from: topic("orders"), to: topic("archive"), selector: selector() },
         VhostOp::Purge { queue: queue(), before: Some(70_000) },
         VhostOp::Cancel { topic: topic("orders"), offset: 70_000 },
-        VhostOp::Seek { queue: queue(), to: SeekTo::Start(Start::Offset(7)) },
-        VhostOp::PreviewSeek { queue: queue(), to: SeekTo::Start(Start::Offset(7)) },
-        VhostOp::Mark { queue: queue(), mark: mark.clone() },
-        VhostOp::DeleteMark { queue: queue(), mark },
+        VhostOp::Seek { queue: queue(), to: Start::Offset(7) },
+        VhostOp::PreviewSeek { queue: queue(), to: Start::Offset(7) },
         VhostOp::ResolveDeadLetters {
             queue: queue(),
             source: DeadLetterSource::Queued,
@@ -428,7 +421,6 @@ fn effects() -> Vec<Effect> {
 fn nested_values() -> Vec<Example> {
     let second = Duration::from_secs(1);
     let starts = [Start::Latest, Start::Offset(300), Start::Time(Millis::new(1 << 41))];
-    let mark = MarkName::parse("noon").unwrap();
     let verdicts = [
         Verdict::Ack,
         Verdict::Nack,
@@ -447,7 +439,7 @@ fn nested_values() -> Vec<Example> {
         Backoff::Exponential { first: second, max: 5 * second },
     ];
     let full = [WhenFull::RejectPublish, WhenFull::DropOldest, WhenFull::DeadLetterNewest];
-    let kinds = [QueueKind::Shared, QueueKind::Exclusive, QueueKind::Failover, QueueKind::KeyOrdered];
+    let kinds = [QueueKind::Shared, QueueKind::Failover, QueueKind::KeyOrdered];
     let deaths =
         [DeathReason::Rejected, DeathReason::MaxAttempts, DeathReason::Expired, DeathReason::BacklogFull];
     let producer = Producer {
@@ -467,7 +459,6 @@ fn nested_values() -> Vec<Example> {
     let mut all =
         vec![Example::value("label", "full", label()), Example::value("label", "plain", Label::default())];
     all.extend(starts.map(|start| Example::variant("start", start)));
-    all.extend([SeekTo::Start(Start::Latest), SeekTo::Mark(mark)].map(|to| Example::variant("seek", to)));
     all.extend(verdicts.map(|verdict| Example::variant("verdict", verdict)));
     all.extend(backoffs.map(|backoff| Example::variant("backoff", backoff)));
     all.extend(full.map(|when| Example::variant("when_full", when)));
@@ -479,9 +470,6 @@ fn nested_values() -> Vec<Example> {
     all.extend(
         [FilterKind::Pattern, FilterKind::Exact, FilterKind::All]
             .map(|kind| Example::variant("filter_kind", kind)),
-    );
-    all.extend(
-        [Holding::One, Holding::Isolated, Holding::Several].map(|held| Example::variant("holding", held)),
     );
     all.extend(
         [RunLocation::Queued(300), RunLocation::Dead(7)].map(|place| Example::variant("run_place", place)),

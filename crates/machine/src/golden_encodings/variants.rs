@@ -11,14 +11,14 @@ use crate::op::applied::{Answer, Effect};
 use crate::op::batch::Origin;
 use crate::op::settlement::Verdict;
 use crate::op::{
-    ConsumerMode, DeadLetterAction, DeadLetterSource, MqttOp, Op, RunLocation, SeekTo, SessionOp, Start,
-    SystemOp, VhostOp,
+    ConsumerMode, DeadLetterAction, DeadLetterSource, MqttOp, Op, RunLocation, SessionOp, Start, SystemOp,
+    VhostOp,
 };
 use crate::rows::RowKey;
 use crate::sessions::SessionKind;
 use crate::system::quota::QuotaTarget;
 use crate::system::users::AccessChange;
-use crate::vhost::{Abandonment, Holding};
+use crate::vhost::Abandonment;
 use quorate_types::{FilterKind, Kind, MatchRule, Permission};
 
 /// An enum whose variants are encoded by their position.
@@ -55,7 +55,7 @@ variants! {
     "session_op" SessionOp { OpenNodeSession OpenSession OpenProducer DeleteProducer CloseSession ExpireNode SetNodeFailure }
     "vhost_op" VhostOp {
         Declare Configure DeleteTopic DeleteQueue RenewQueue Bind Unbind
-        BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit ReportSent MakePassive Pull Settle SetPaused Purge Seek PreviewSeek Mark DeleteMark
+        BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit ReportSent MakePassive Pull Settle SetPaused Purge Seek PreviewSeek
         ResolveDeadLetters Backfill Rewrite MoveDeadLetters Close CloseForRestore Open Restore
         ConfigureVhost Measure ChangeLink Mqtt BeginTimeline
     }
@@ -69,7 +69,7 @@ variants! {
         Configured Created Pulled Resumed Connected
     }
     "key" RowKey {
-        Meta Limits Session ReplyPage Topic Binding Block Queue Leases Consumer Node Vhost Placement Backfill VhostStatus Mark
+        Meta Limits Session ReplyPage Topic Binding Block Queue Leases Consumer Node Vhost Placement Backfill VhostStatus
         ExpiredProducers TopicBinding MessageIds KeyIndex BlockPage Restore RestoredVhost User Role Quota NodeStatus GroupMove RemovedNode Drain
         FencedProducers Superseded DeadLetters TopicDeclaration QueueDeclaration Cancelled
         ReadyPage DelayedPage EntryPage
@@ -82,11 +82,9 @@ variants! {
     "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck RequestFlush }
     "origin" Origin { Session Unnumbered }
     "start" Start { Latest Offset Time }
-    "seek" SeekTo { Start Mark }
     "verdict" Verdict { Ack Nack Reject NackAfter Extend Release Return Skip Deny }
     "dead_letter_source" DeadLetterSource { Retained Queued }
     "dead_letter_action" DeadLetterAction { Redrive Discard }
-    "holding" Holding { One Isolated Several }
     "consumer_mode" ConsumerMode { Normal Exclusive Passive Mover Link PassiveLink }
     "link_kind" LinkKind { Shovel FederationUpstream FederationUpstreamSet Move }
     "link_pause" LinkPause { None Requested DestinationGone Imported }
@@ -99,7 +97,7 @@ variants! {
     "filter_kind" FilterKind { Pattern Exact All }
     "backoff" Backoff { None Fixed Linear Exponential }
     "when_full" WhenFull { RejectPublish DropOldest DeadLetterNewest }
-    "queue_kind" QueueKind { Shared Exclusive Failover KeyOrdered }
+    "queue_kind" QueueKind { Shared Failover KeyOrdered }
     "match_rule" MatchRule { All Any }
     "death" DeathReason { Rejected MaxAttempts Expired BacklogFull }
     "party" SessionKind { Client Node Producer }

@@ -130,10 +130,8 @@ impl Machine {
                 self.require_vhost()?.set_paused(queue, *paused, user.as_ref(), ctx)
             }
             VhostOp::Purge { queue, before } => self.require_vhost()?.purge(queue, *before, ctx),
-            VhostOp::Seek { queue, to } => self.require_vhost()?.seek(queue, to, ctx),
-            VhostOp::PreviewSeek { queue, to } => self.require_vhost()?.preview_seek(queue, to, ctx),
-            VhostOp::Mark { queue, mark } => self.require_vhost()?.mark(queue, mark, ctx),
-            VhostOp::DeleteMark { queue, mark } => self.require_vhost()?.delete_mark(queue, mark, ctx),
+            VhostOp::Seek { queue, to } => self.require_vhost()?.seek(queue, *to, ctx),
+            VhostOp::PreviewSeek { queue, to } => self.require_vhost()?.preview_seek(queue, *to, ctx),
             VhostOp::ResolveDeadLetters { queue, source, action, ranges } => {
                 self.require_vhost()?.resolve_dead_letters(queue, *source, *action, ranges, ctx)
             }
@@ -306,8 +304,6 @@ fn check_vhost_origin(op: &VhostOp, origin: Option<SessionId>, sessions: &Sessio
         | VhostOp::SetPaused { .. }
         | VhostOp::Purge { .. }
         | VhostOp::Seek { .. }
-        | VhostOp::Mark { .. }
-        | VhostOp::DeleteMark { .. }
         | VhostOp::ResolveDeadLetters { .. } => require_session(origin),
 
         VhostOp::Declare(_)

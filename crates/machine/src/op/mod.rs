@@ -37,7 +37,7 @@ pub(crate) use mqtt::{HandshakeStep, MqttConnect, MqttOp, MqttUser, MqttWill};
 pub use node_record::NodeRecord;
 pub use publish::{Commit, CommitSettle, Publish, PublishRun};
 pub use session::{NodeFailure, SessionOp};
-pub use start::{SeekTo, Start};
+pub use start::Start;
 pub use system::SystemOp;
 pub use vhost::VhostOp;
 

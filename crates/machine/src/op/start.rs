@@ -1,9 +1,9 @@
-//! Start points of bindings, and targets of seeks.
+//! The start of a binding, which is also the target of a seek.
 
-use quorate_types::{MarkName, Millis};
+use quorate_types::Millis;
 use serde::{Deserialize, Serialize};
 
-/// The point in a topic from which a binding routes messages.
+/// The point in a topic from which a binding routes messages, at first or after a seek.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Start {
     /// Only messages that are published from now on.
@@ -14,15 +14,4 @@ pub enum Start {
     Offset(u64),
     /// The first retained message that was stored at or after this time.
     Time(Millis),
-}
-
-/// The target of a seek.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SeekTo {
-    /// The same start in every bound topic. An offset is specific to one topic, so it requires that exactly one topic
-    /// is bound.
-    Start(Start),
-    /// The offsets that a mark has saved. Topics that were bound after the mark was made start with newly published
-    /// messages.
-    Mark(MarkName),
 }

@@ -6,14 +6,14 @@ use super::publishes::Publishes;
 use super::settlement::{LeaseRange, Settlement};
 use super::{
     Commit, ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange, DeadLetterRun,
-    DeadLetterSource, DeleteConditions, Match, MqttOp, Op, Rewrite, SeekTo, Start,
+    DeadLetterSource, DeleteConditions, Match, MqttOp, Op, Rewrite, Start,
 };
 use crate::config::deletion::ConfigureMode;
 use crate::op::restore::Restore;
 use crate::{Declare, Entity, LinkChange, MeasuredRun, VhostSetting};
 use quorate_topology::{AppliedPolicies, Route, Settings};
 use quorate_types::Millis;
-use quorate_types::{ConsumerId, MarkName, QueueId, QueueName, Selector, TopicId, TopicName, UserName};
+use quorate_types::{ConsumerId, QueueId, QueueName, Selector, TopicId, TopicName, UserName};
 use serde::{Deserialize, Serialize};
 
 /// An operation of a virtual host. The system group refuses it.
@@ -221,29 +221,14 @@ pub enum VhostOp {
         /// The queue to move.
         queue: QueueName,
         /// The new start.
-        to: SeekTo,
+        to: Start,
     },
     /// Counts the unsettled messages that [`Self::Seek`] would remove and not deliver again. Answer: [`crate::Answer::Purged`].
     PreviewSeek {
         /// The queue.
         queue: QueueName,
         /// The target of the seek.
-        to: SeekTo,
-    },
-    /// Saves a mark: for each topic bound to a queue, the offset of the oldest unsettled message. A mark does
-    /// not retain messages.
-    Mark {
-        /// The queue to mark.
-        queue: QueueName,
-        /// The name of the mark. An existing mark with this name is replaced.
-        mark: MarkName,
-    },
-    /// Deletes a mark.
-    DeleteMark {
-        /// The queue that has the mark.
-        queue: QueueName,
-        /// The mark to delete.
-        mark: MarkName,
+        to: Start,
     },
     /// Redrives or discards dead letters. Stops when the entry's work budget is used up. A redrive also stops when a
     /// backlog is full (`BACKLOG_FULL` if no message could be moved). Answer: [`crate::Answer::DeadLetters`].

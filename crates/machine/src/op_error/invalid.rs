@@ -67,7 +67,7 @@ pub enum Invalid {
     )]
     BackfillMatches { from: u64, to: u64, end: u64 },
     #[error(
-        "queue {queue} is bound to {topics} topics, and a seek to an offset needs exactly one: seek to a time or a mark"
+        "queue {queue} is bound to {topics} topics, and a seek to an offset needs exactly one: seek to a time"
     )]
     SeekOffset { queue: QueueName, topics: usize },
     #[error("dead letters cannot be listed together with other messages: list them separately")]

@@ -52,8 +52,6 @@ pub enum Limit {
     // Limits of a topic or a queue.
     #[error("queue {queue} has reached its limit of {max} consumers: stop a consumer first")]
     Consumers { queue: QueueName, max: u32 },
-    #[error("queue {queue} has reached its limit of {max} marks: delete unused marks")]
-    Marks { queue: QueueName, max: u32 },
     #[error("one request can add at most {max} bindings: send several")]
     Bindings { max: u32 },
 

@@ -18,8 +18,8 @@ use crate::LinkKey;
 use quorate_topology::{Family, SettingError};
 use quorate_types::mqtt::{ClientId, TopicFilter};
 use quorate_types::{
-    BootId, ConsumerId, GroupId, MarkName, NodeId, ProducerName, QueueId, QueueName, Reason, Refusal,
-    RoleName, Selector, SessionId, TopicId, TopicName, UserName, VhostName,
+    BootId, ConsumerId, GroupId, NodeId, ProducerName, QueueId, QueueName, Reason, Refusal, RoleName,
+    Selector, SessionId, TopicId, TopicName, UserName, VhostName,
 };
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -136,8 +136,6 @@ pub enum OpError {
         "the new settings of {of} would delete {messages} messages ({bytes} bytes): allow the deletion, or choose higher limits"
     )]
     WouldDeleteMessages { of: Entity, messages: u64, bytes: u64 },
-    #[error("mark {mark} of queue {queue} does not exist")]
-    MarkNotFound { queue: QueueName, mark: MarkName },
     #[error("queue {queue} is not bound to topic {topic} with the filter \"{selector}\"")]
     BindingNotFound { queue: QueueName, topic: TopicName, selector: Box<Selector> },
     #[error("topic {to} is not bound to topic {from} with the filter \"{selector}\"")]
@@ -184,7 +182,7 @@ pub enum OpError {
     )]
     DeadLettersFull(QueueName),
     #[error(
-        "the dead letters of queue {0} cannot be redriven, because its backlog is full: try again when consumers have settled some messages"
+        "the dead letters of queue {0} cannot be redriven, because its backlog is full: try again when consumers have taken some messages"
     )]
     RedriveBacklogFull(QueueName),
     #[error(
@@ -227,10 +225,6 @@ pub enum OpError {
     ConsumerOfOtherSession(ConsumerId),
     #[error("the consumer was replaced by consumer {0}, which attached with the same identity")]
     ConsumerReplaced(ConsumerId),
-    #[error(
-        "queue {queue} is exclusive, and consumer {consumer} is already attached: wait until it detaches, or use another kind of queue"
-    )]
-    QueueExclusive { queue: QueueName, consumer: ConsumerId },
     #[error("the session of node {0} expired, because the leader could not reach the node: attach again")]
     NodeExpired(NodeId),
     #[error("node {0} restarted: attach again")]
@@ -376,7 +370,6 @@ impl OpError {
             Self::QueueNotFound(_) | Self::QueueDeleted(_) => Reason::QueueNotFound,
             Self::Differs { object: Entity::Queue(_), .. } => Reason::QueueExists,
             Self::WouldDeleteMessages { .. } => Reason::WouldDeleteMessages,
-            Self::MarkNotFound { .. } => Reason::MarkNotFound,
             Self::LinkNotFound(_) => Reason::LinkNotFound,
             Self::BindingNotFound { .. }
             | Self::MqttFilterNotFound(_)
@@ -399,7 +392,7 @@ impl OpError {
             Self::ConsumerNotFound(_) | Self::ConsumerOfOtherSession(_) | Self::ConsumerReplaced(_) => {
                 Reason::ConsumerNotFound
             }
-            Self::QueueExclusive { .. } | Self::ConsumerExclusive { .. } => Reason::QueueExclusive,
+            Self::ConsumerExclusive { .. } => Reason::QueueExclusive,
             Self::OwnerNotFound { .. } => Reason::OwnerNotFound,
             Self::WrongOwner(_) => Reason::WrongOwner,
             Self::InternalTopic(_) => Reason::PermissionDenied,
@@ -424,7 +417,7 @@ fn backlog_advice(added: u64, max: u64) -> &'static str {
     if added > max {
         "even an empty backlog is too small, so publish less at a time, or raise the limit"
     } else {
-        "publish again when consumers have settled some messages"
+        "publish again when consumers have taken some messages"
     }
 }
 

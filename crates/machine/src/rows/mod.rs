@@ -100,8 +100,6 @@ pub(crate) enum RowKey {
     Backfill(TopicId, QueueId),
     /// Whether the virtual host is open or closed. Absent until it is first opened or closed.
     VhostStatus,
-    /// A mark of a queue, by its number.
-    Mark(QueueId, u64),
     /// The last sessions of expired or deleted producers. Absent without such sessions.
     ExpiredProducers,
     /// A binding from a topic to another one, by its number.
@@ -238,7 +236,6 @@ mod tests {
             RowKey::Placement(GroupId::new(1)),
             RowKey::Backfill(TopicId::new(1), QueueId::new(9)),
             RowKey::VhostStatus,
-            RowKey::Mark(QueueId::new(1), 99),
             RowKey::ExpiredProducers,
             RowKey::TopicBinding(TopicId::new(2), TopicId::new(1), 5),
             RowKey::MessageIds(TopicId::new(1), 9),

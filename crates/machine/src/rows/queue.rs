@@ -1,24 +1,20 @@
 //! The rows (key-value records of the state) that store a queue.
 //!
-//! One row has the queue's settings and counters, and each mark and each consumer has a row of its
+//! One row has the queue's settings and counters, and each consumer has a row of its
 //! own. The leases are split into pages of one row each. The ready, delayed and dead
 //! messages are each in a [`PagedMap`](crate::paged::PagedMap), which encodes its own rows.
 
 use super::page_entries;
 use crate::codec::encode_row;
 use crate::message::counters::MessageCounters;
-use crate::vhost::{Lease, Mark};
-use quorate_types::{MarkName, simulation};
+use crate::vhost::Lease;
+use quorate_types::simulation;
 use std::collections::BTreeMap;
 
 /// Positions per page. In the worst case each is a separate lease of up to 100 bytes, so the row stays within 64 KiB.
 pub(crate) fn positions_per_page() -> u64 {
     simulation::page_size(512)
 }
-
-/// A mark (a saved point to seek to) with its name. Each mark is a row, because a queue may have a hundred, each
-/// with offsets for a thousand topics.
-pub(crate) type MarkRow = (MarkName, Mark);
 
 /// The leases that begin in a fixed range of positions. The positions are relative to the start of the page.
 pub(crate) type LeasePage = Vec<(u16, Lease)>;
@@ -58,7 +54,7 @@ mod tests {
     use crate::message::options::{KeyHash, Label};
     use crate::message::provenance::DeathReason;
     use crate::op::ConsumerIdentity;
-    use crate::vhost::{Consumer, Holding, MarkedOffset};
+    use crate::vhost::Consumer;
     use quorate_types::{ConsumerId, Millis, NodeId, QueueId, SessionId, TopicId};
     use serde::{Deserialize, Serialize};
 
@@ -87,32 +83,9 @@ mod tests {
                 ..Consumer::default()
             };
             consumer.granted = 1 << 40;
-            consumer.holding = Holding::Isolated;
             let decoded = decode_row(&encode_row(&consumer)).unwrap();
             assert_eq!(Consumer { id, ..decoded }, consumer);
         }
-    }
-
-    #[test]
-    fn mark_round_trip() {
-        let name = MarkName::parse("before-the-release").unwrap();
-        let mark = Mark {
-            number: 7,
-            at: Millis::new(1 << 41),
-            offsets: vec![MarkedOffset { topic: TopicId::new(3), offset: 1 << 40 }],
-        };
-        let (decoded_name, decoded): MarkRow = decode_row(&encode_row(&(&name, &mark))).unwrap();
-        assert_eq!((decoded_name, Mark { number: 7, ..decoded }), (name, mark));
-    }
-
-    #[test]
-    fn mark_with_a_thousand_topics_fits_in_a_row() {
-        let name = MarkName::parse(&"m".repeat(255)).unwrap();
-        let offsets = (0..1_000)
-            .map(|i| MarkedOffset { topic: TopicId::new(u64::MAX - i), offset: u64::MAX })
-            .collect();
-        let mark = Mark { number: 0, at: Millis::new(u64::MAX), offsets };
-        assert!(encode_row(&(name, mark)).len() <= 64 << 10);
     }
 
     fn lease(offset: u64) -> Lease {

@@ -27,7 +27,7 @@ const ROUTING_KEY_WORDS: u64 = 16;
 /// The estimated memory of a group's state, and what one more message can cost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Footprint {
-    /// Topics, queues, bindings, marks, policies and links.
+    /// Topics, queues, bindings, policies and links.
     pub object_bytes: u64,
     /// The records of messages, and the consumers and sessions that move them. Payloads are on disk.
     pub message_bytes: u64,
@@ -143,9 +143,6 @@ impl VhostState {
             VhostOp::BindTopic { from, to, selectors } => {
                 bindings(selectors.iter().filter(|selector| !self.forwards_by(from, to, selector)))
             }
-            VhostOp::Mark { queue, .. } => {
-                Growth::of_objects(self.find_queue(queue.as_str()).map_or(0, Queue::mark_bytes))
-            }
             VhostOp::ConfigureVhost(settings) => Growth::of_objects(settings.iter().map(setting_bytes).sum()),
             // Links have a fixed limit, and an operator needs them to move messages away.
             VhostOp::ChangeLink(_) => Growth::None,
@@ -171,7 +168,6 @@ impl VhostState {
             | VhostOp::Cancel { .. }
             | VhostOp::SetPaused { .. }
             | VhostOp::Purge { .. }
-            | VhostOp::DeleteMark { .. }
             | VhostOp::Rewrite(_)
             | VhostOp::Measure { .. }
             | VhostOp::Close { .. }

@@ -194,7 +194,7 @@ impl VhostState {
         }
     }
 
-    /// Frees the name of a queue, removes its bindings, marks and annotations, and closes its consumers. Its
+    /// Frees the name of a queue, removes its bindings and annotations, and closes its consumers. Its
     /// messages are removed within the budget of this log entry and of later ticks.
     pub(crate) fn start_queue_deletion(&mut self, id: QueueId, ctx: &mut Context) {
         let Some(queue) = self.queues.get_mut(&id) else { return };

@@ -30,10 +30,9 @@ impl VhostState {
             | RowKey::Backfill(id, _)
             | RowKey::KeyIndex(id, _)
             | RowKey::MessageIds(id, _) => self.topics.get(&id)?.row(key),
-            RowKey::Queue(id)
-            | RowKey::Leases(id, _)
-            | RowKey::Mark(id, _)
-            | RowKey::QueueMessageIds(id, _) => self.queues.get(&id)?.row(key),
+            RowKey::Queue(id) | RowKey::Leases(id, _) | RowKey::QueueMessageIds(id, _) => {
+                self.queues.get(&id)?.row(key)
+            }
             RowKey::Consumer(id) => self.consumers.get(&id).map(encode_row),
             RowKey::TopicDeclaration(id) => self.declarations.row(ObjectId::Topic(id)),
             RowKey::QueueDeclaration(id) => self.declarations.row(ObjectId::Queue(id)),
@@ -180,10 +179,6 @@ impl VhostState {
                 let backfill = rows::decode(key, bytes)?;
                 let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
                 topic.load_backfill(queue, backfill);
-            }
-            RowKey::Mark(id, number) => {
-                let row = rows::decode(key, bytes)?;
-                self.queues.get_mut(&id).ok_or_else(dangling)?.load_mark(number, row)?;
             }
             RowKey::TopicDeclaration(id) => self.load_declaration(ObjectId::Topic(id), bytes)?,
             RowKey::QueueDeclaration(id) => self.load_declaration(ObjectId::Queue(id), bytes)?,

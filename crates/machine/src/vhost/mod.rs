@@ -68,7 +68,7 @@ pub use query::queue_stats::QueueStats;
 pub use query::size::{QueueBytes, QueueLength};
 pub use query::stats::{TopicStats, VhostStats};
 pub use query::view::{
-    BackfillView, BindingView, BlockSlice, ConsumerView, MarkView, QueueView, TopicBindingView, TopicView,
+    BackfillView, BindingView, BlockSlice, ConsumerView, QueueView, TopicBindingView, TopicView,
 };
 use queue::ConfigCounts;
 pub use queue::Pause;
@@ -79,13 +79,12 @@ pub(crate) use queue::changes::LeasePart;
 pub(crate) use queue::dead_letter_store::{DeadLetters, DeadRun, Destination, Guarantee, MoveState};
 pub use queue::dead_lettering::DeadLettersView;
 pub(crate) use queue::delivery::attachment::NewConsumer;
-pub(crate) use queue::delivery::consumer::{Consumer, Holding};
+pub(crate) use queue::delivery::consumer::Consumer;
 pub(crate) use queue::delivery::requeue::LeaseEndReason;
 pub(crate) use queue::delivery::send_window::SendWindow;
 pub use queue::health::QueueHealth;
 #[cfg(test)]
 pub(crate) use queue::lifetime::Abandonment;
-pub(crate) use queue::mark::{Mark, MarkedOffset};
 pub use queue::measure::Unmeasured;
 use queue::moves::MoveIndex;
 pub use queue::moves::{PendingDeadLetters, PendingRun, Stall};

@@ -1,21 +1,18 @@
-//! Limits on the backlog of a queue: its unsettled messages, whether ready, leased or delayed.
+//! Limits on the ready and delayed messages of a queue. As in RabbitMQ, leased messages do not count.
 
 use serde::{Deserialize, Serialize};
 
 /// The backlog limit of a queue. The default sets no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BacklogLimit {
-    /// The most messages, at least 1. `None` means no limit.
+    /// The most messages. `None` means no limit.
     pub messages_max: Option<u64>,
-    /// The most bytes, at least 1. `None` means no limit.
+    /// The most bytes. `None` means no limit.
     ///
     /// Counts only payloads. Messages that are older than the limit count as soon as the leader has measured them.
     pub bytes_max: Option<u64>,
     /// The policy that applies when the limit is reached.
     pub when_full: WhenFull,
-    /// Whether only waiting messages count and are evicted, as in RabbitMQ. Consumers then get their messages before the limit
-    /// evicts any, and the limits may be 0.
-    pub excludes_leased: bool,
 }
 
 /// The policy for a full backlog.
@@ -24,7 +21,7 @@ pub enum WhenFull {
     /// A message that would exceed the limit is refused (`BACKLOG_FULL`). Backfilled messages are still added.
     #[default]
     RejectPublish,
-    /// The oldest messages are removed to make room for the newest. That includes leased messages, if they count.
+    /// The oldest waiting messages are removed to make room for the newest.
     DropOldest,
     /// Like `RejectPublish`, but a dead-letter topic receives the refused message. An all-or-nothing publish is only refused.
     DeadLetterNewest,
@@ -52,12 +49,6 @@ impl BacklogLimit {
     #[inline]
     pub fn tracks_bytes(&self) -> bool {
         self.bytes_max.is_some()
-    }
-
-    /// Whether no message may wait.
-    #[inline]
-    pub fn is_zero(&self) -> bool {
-        self.messages_max == Some(0) || self.bytes_max == Some(0)
     }
 
     /// The number of messages and bytes by which a backlog of this size exceeds the limit; `None` if it is within the

@@ -14,12 +14,6 @@ pub struct QueueConfig {
     pub consumer_timeout: Option<Duration>,
     /// Number of failed attempts after which a message becomes a dead letter, at least 1. `None` means no limit.
     pub max_attempts: Option<u32>,
-    /// Whether a message gets one more attempt, alone, if its last attempt cannot be blamed on it. That happens when a
-    /// consumer crashes or times out while it holds several messages.
-    ///
-    /// The whole queue waits until a consumer holds nothing. Switch this off if consumers hold messages for long. A
-    /// crash then counts against every message that the consumer held.
-    pub isolate_last_attempt: bool,
     /// The delay before a message is redelivered after an expired lease, or a nack without its own delay.
     pub backoff: Backoff,
     /// If set, the rules of RabbitMQ 4.3 decide which requeues count as attempts, and which wait for the backoff.
@@ -31,12 +25,12 @@ pub struct QueueConfig {
     pub dead_letter_topic: Option<TopicName>,
     /// Replaces the routing key of the messages that are moved to the dead-letter topic.
     pub dead_letter_routing_key: Option<RoutingKey>,
-    /// The time to live of messages that are routed from now on, at least 1 ms. The shortest of this one, the topic's and the
+    /// The time to live of messages that are routed from now on, at least 1 ms. The shorter of this one and the
     /// message's own applies.
     pub ttl: Option<Duration>,
     /// How many dead letters stay in the queue, and for how long.
     pub dead_letters: DeadLetterLimits,
-    /// The limit on unsettled messages.
+    /// The limit on waiting messages.
     pub backlog: BacklogLimit,
     /// The highest priority that the queue distinguishes. Messages with a higher priority are delivered first, and
     /// priorities above this one count as this one. 0 switches priorities off. It must be 0 in a key-ordered
@@ -80,8 +74,6 @@ pub enum QueueKind {
     /// ones in round-robin order.
     #[default]
     Shared,
-    /// Only one consumer can be attached at a time. A second attach is refused unless it has the same identity.
-    Exclusive,
     /// Only the active consumer receives messages, and the others are on standby. The active consumer has the highest
     /// priority; among equals, it attached first.
     Failover,
@@ -133,7 +125,6 @@ impl QueueConfig {
             },
             consumer_timeout: values.time(table::CONSUMER_TIMEOUT).filter(|_| !queue_type.is_internal()),
             max_attempts,
-            isolate_last_attempt: values.flag(table::ISOLATE_LAST_ATTEMPT),
             backoff: derive_backoff(retries, retry_type),
             retry_type,
             // With 1 ms instead of 0, a waiting consumer receives the message, as in RabbitMQ.
@@ -155,7 +146,6 @@ impl QueueConfig {
 
     /// Resets the fields that no new message can reach, so that queues with equal behaviour compare as equal.
     pub(crate) fn without_unused(mut self) -> Self {
-        self.isolate_last_attempt &= self.max_attempts.is_some();
         self.dead_letter_at_least_once &= self.dead_letter_topic.is_some();
         self.keep_rejected &= self.dead_letter_topic.is_none() && self.keeps_dead_letters();
         if !self.keeps_dead_letters() {
@@ -182,22 +172,10 @@ impl QueueConfig {
             && !self.kind.has_sticky_keys()
     }
 
-    /// Whether a message that has had this many attempts must be delivered alone.
-    #[inline]
-    pub fn isolates_after(&self, attempts: u32) -> bool {
-        self.isolate_last_attempt && self.is_last_attempt(attempts)
-    }
-
     /// The deadline of a lease that was granted or last extended at `renewed_at`.
     #[inline]
     pub fn lease_deadline(&self, renewed_at: Millis) -> Option<Millis> {
         self.consumer_timeout.map(|timeout| renewed_at.after(timeout))
-    }
-
-    /// The time to live of messages from a topic with this time to live.
-    #[inline]
-    pub fn ttl_with(&self, topic_ttl: Option<Duration>) -> Option<Duration> {
-        self.ttl.into_iter().chain(topic_ttl).min()
     }
 
     /// Whether messages with a higher priority are delivered first.
@@ -231,10 +209,7 @@ impl QueueKind {
     /// granted leases only after the previous one holds none.
     #[must_use]
     pub fn has_single_active_consumer(self) -> bool {
-        match self {
-            Self::Shared | Self::KeyOrdered => false,
-            Self::Exclusive | Self::Failover => true,
-        }
+        self == Self::Failover
     }
 
     /// Whether the consumer that holds messages of a key also receives the key's next messages.
@@ -246,11 +221,8 @@ impl QueueKind {
 }
 
 fn derive_kind(values: &Values) -> QueueKind {
-    let kinds = [
-        (table::KEY_ORDERED, QueueKind::KeyOrdered),
-        (table::SINGLE_ACTIVE_CONSUMER, QueueKind::Failover),
-        (table::EXCLUSIVE_CONSUMER, QueueKind::Exclusive),
-    ];
+    let kinds =
+        [(table::KEY_ORDERED, QueueKind::KeyOrdered), (table::SINGLE_ACTIVE_CONSUMER, QueueKind::Failover)];
     kinds.into_iter().find(|(setting, _)| values.flag(setting)).map_or(QueueKind::Shared, |(_, kind)| kind)
 }
 
@@ -274,8 +246,6 @@ fn derive_backlog(values: &Values) -> BacklogLimit {
         return limit;
     }
 
-    // A limit of 0 would otherwise take every message from its consumer.
-    limit.excludes_leased = !values.flag(table::COUNT_UNACKED) || limit.is_zero();
     limit.when_full = match values.text(table::OVERFLOW) {
         "drop-head" => WhenFull::DropOldest,
         "reject-publish-dlx" => WhenFull::DeadLetterNewest,

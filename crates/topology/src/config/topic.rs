@@ -22,8 +22,6 @@ pub struct TopicConfig {
     pub retention_age: Option<Duration>,
     /// Maximum size of the retained messages, counted from the newest.
     pub retention_bytes: Option<u64>,
-    /// The time to live of messages, at least 1 ms. A message can set a shorter one. `None` means no limit.
-    pub ttl: Option<Duration>,
     /// The topic that receives the messages that match no binding to a queue or a topic. The alternate topic is looked up by name for each
     /// publish. While it does not exist, those messages are unrouted.
     pub alternate_topic: Option<TopicName>,
@@ -138,7 +136,6 @@ impl TopicConfig {
             retention_age: values.time(table::RETENTION_AGE),
             retention_bytes: values.count(table::RETENTION_BYTES),
             compacted: values.flag(table::COMPACT),
-            ttl: values.time(table::TTL),
             alternate_topic: values.topic(table::ALTERNATE_EXCHANGE),
             delete_when_unused: values.flag(table::AUTO_DELETE),
             is_internal: values.flag(table::INTERNAL),

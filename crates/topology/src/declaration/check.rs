@@ -8,11 +8,9 @@ use crate::{
 };
 
 /// Pairs of settings of which at most one may be switched on.
-const EXCLUSIVE_PAIRS: [(&Setting, &Setting); 6] = [
+const EXCLUSIVE_PAIRS: [(&Setting, &Setting); 4] = [
     (table::KEY_ORDERED, table::SINGLE_ACTIVE_CONSUMER),
-    (table::KEY_ORDERED, table::EXCLUSIVE_CONSUMER),
     (table::KEY_ORDERED, table::MAX_PRIORITY),
-    (table::EXCLUSIVE_CONSUMER, table::SINGLE_ACTIVE_CONSUMER),
     (table::HASH_HEADER, table::HASH_PROPERTY),
     (table::FEDERATION_UPSTREAM, table::FEDERATION_UPSTREAM_SET),
 ];

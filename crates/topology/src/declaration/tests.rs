@@ -217,9 +217,8 @@ fn settings_for_dead_letters_have_no_effect_in_a_queue_without_any() {
         .dead_letter_messages_max(0)
         .dead_letter_age(Duration::from_secs(1))
         .dead_letter_bytes_max(1)
-        .keep_rejected(true)
-        .isolate_last_attempt(true);
+        .keep_rejected(true);
     let shown = queue("classic", &settings).shown(Family::Queue);
 
-    assert_eq!(shown.iter().filter(|shown| shown.has_no_effect).count(), 4);
+    assert_eq!(shown.iter().filter(|shown| shown.has_no_effect).count(), 3);
 }

@@ -9,7 +9,7 @@ use crate::rng::Rng;
 use crate::trace;
 use crate::workload::now;
 use futures::future::join_all;
-use quorate_client::{CallError, ConfigureMode, SeekTo};
+use quorate_client::{CallError, ConfigureMode, Start};
 use quorate_topology::generate::SettingsGenerator;
 use quorate_topology::{Declaration, Family, Form, ObjectType, QueueType, Settings, table};
 use quorate_types::simulation::reached;
@@ -83,7 +83,7 @@ impl Mixture {
                 }
                 10..14 => drop(self.client.redrive(name, &[]).await),
                 14 => self.empty(name, self.client.purge_queue(name)).await,
-                15 => self.empty(name, self.client.seek_queue(name, SeekTo::Earliest)).await,
+                15 => self.empty(name, self.client.seek_queue(name, Start::Earliest)).await,
                 16 => self.empty(name, self.client.discard(name, &[])).await,
                 _ => {
                     self.record(name, |queue| queue.emptied_at = Duration::MAX);

@@ -7,7 +7,7 @@ use crate::auth::{Caller, hide_in_refusal};
 use crate::data::gateway::Gateway;
 use crate::messaging::session_ids;
 use quorate_machine::Entity;
-use quorate_machine::{Declare, Envelope, Op, OpError, Origin, SeekTo, Start, VhostOp};
+use quorate_machine::{Declare, Envelope, Op, OpError, Origin, Start, VhostOp};
 use quorate_topology::{Reach, Route, Routing, is_reserved};
 use quorate_types::{GroupId, Permission, QueueName, Reason, Refusal, TopicName, UserName};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
@@ -63,7 +63,7 @@ async fn check_replay(gateway: &Gateway, caller: &Caller, vhost: &str, op: &Vhos
     let VhostOp::Seek { queue, to } = op else { return Ok(()) };
     let reads_all = caller.may(Requirement::OnAllNames(Permission::Consume, vhost))
         && caller.may(Requirement::Unrestricted(vhost));
-    if reads_all || *to == SeekTo::Start(Start::Latest) {
+    if reads_all || *to == Start::Latest {
         return Ok(());
     }
 
@@ -245,8 +245,6 @@ fn changed_queue(op: &Op) -> Option<&QueueName> {
             | VhostOp::SetPaused { queue, .. }
             | VhostOp::Purge { queue, .. }
             | VhostOp::Seek { queue, .. }
-            | VhostOp::Mark { queue, .. }
-            | VhostOp::DeleteMark { queue, .. }
             | VhostOp::ResolveDeadLetters { queue, .. },
         ) => Some(queue),
         _ => None,

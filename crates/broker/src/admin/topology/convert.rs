@@ -6,8 +6,8 @@ use crate::messaging::session_ids;
 use crate::observe::sessions::is_mqtt_session;
 use bytes::Bytes;
 use quorate_machine::{
-    BackfillView, BindingView, ConsumerView, MarkView, NodeSession, Pause, ProducerView, QueueActivity,
-    QueueHealth, QueuePurpose, QueueStats, QueueView, TopicBindingView, TopicView,
+    BackfillView, BindingView, ConsumerView, NodeSession, Pause, ProducerView, QueueActivity, QueueHealth,
+    QueuePurpose, QueueStats, QueueView, TopicBindingView, TopicView,
 };
 use quorate_topology::{Declaration, Owner};
 use quorate_types::message::{Header, HeaderValue};
@@ -140,7 +140,7 @@ pub(crate) fn topic_details(
     }
 }
 
-/// Adds to [`queue_to_proto`] what a listing omits: all bindings, the consumers, the backfills and the marks.
+/// Adds to [`queue_to_proto`] what a listing omits: all bindings, the consumers and the backfills.
 pub(crate) fn queue_details(
     group: GroupId,
     view: &QueueView,
@@ -161,19 +161,11 @@ pub(crate) fn queue_details(
         offset: backfill.offset,
         next_offset: backfill.next_offset,
     };
-    let mark = |mark: &MarkView| {
-        let topics = mark
-            .offsets
-            .iter()
-            .map(|(topic, offset)| v1::MarkedTopic { topic: topic.to_string(), offset: *offset });
-        v1::Mark { name: mark.name.to_string(), at_ms: mark.at.get(), topics: topics.collect() }
-    };
     v1::Queue {
         owner,
         bindings: sorted_bindings(view).map(binding_to_proto).collect(),
         consumers: consumers.iter().map(consumer).collect(),
         backfills: view.backfills.iter().map(backfill).collect(),
-        marks: view.marks.iter().map(mark).collect(),
         ..queue_to_proto(group, view)
     }
 }

@@ -10,7 +10,7 @@ use quorate_machine::{
 };
 use quorate_topology::{Declaration, Family, QueueType, Settings, is_reserved, is_standard_exchange};
 use quorate_types::{Refusal, UserName};
-use quorate_wire::{ChangeRequest, mark, producer, queue, topic, v1};
+use quorate_wire::{ChangeRequest, producer, queue, topic, v1};
 
 /// The inputs of a change that are not part of its request.
 #[derive(Debug, Default)]
@@ -68,8 +68,6 @@ plain_changes! {
         conditions: DeleteConditions { if_unused: r.if_unused, if_empty: r.if_empty, owner: None },
     };
     ResumeQueueRequest: |r| VhostOp::SetPaused { queue: queue(&r.queue)?, paused: false, user: None };
-    MarkQueueRequest: |r| VhostOp::Mark { queue: queue(&r.queue)?, mark: mark(&r.mark)? };
-    DeleteMarkRequest: |r| VhostOp::DeleteMark { queue: queue(&r.queue)?, mark: mark(&r.mark)? };
 
     ConfigureTopicRequest:
         |r| VhostOp::Configure {
@@ -93,7 +91,7 @@ plain_changes! {
     SeekQueueRequest:
         |r| {
             let queue = queue(&r.queue)?;
-            let to = parse_seek(r.to.as_ref())?;
+            let to = parse_seek(r.to);
             if r.dry_run { VhostOp::PreviewSeek { queue, to } } else { VhostOp::Seek { queue, to } }
         },
         |answer| v1::SeekQueueResponse { messages: purged_messages(answer)? };

@@ -1,7 +1,7 @@
 //! Converts the fields of `quorate.v1.Admin` requests to the types of the state machine. Names, filters and enum values
 //! are checked here.
 
-use quorate_machine::{SeekTo, Start};
+use quorate_machine::Start;
 use quorate_types::message::{Header, HeaderValue};
 use quorate_types::{HeaderMatch, MatchRule, Millis, Refusal, Selector};
 use quorate_wire as wire;
@@ -80,17 +80,12 @@ pub(crate) fn parse_start(start: Option<v1::Start>) -> Start {
 }
 
 /// Parses the target of a seek. No target means the end of the topics.
-///
-/// # Errors
-/// `INVALID_ARGUMENT` if the name of the mark is invalid.
-pub(crate) fn parse_seek(to: Option<&v1::seek_queue_request::To>) -> Result<SeekTo, Refusal> {
-    use v1::seek_queue_request::To;
-    Ok(match to {
-        None => SeekTo::Start(Start::Latest),
-        Some(To::Offset(offset)) => SeekTo::Start(Start::Offset(*offset)),
-        Some(To::TimeMs(ms)) => SeekTo::Start(Start::Time(Millis::new(*ms))),
-        Some(To::Mark(name)) => SeekTo::Mark(wire::mark(name)?),
-    })
+pub(crate) fn parse_seek(to: Option<v1::seek_queue_request::To>) -> Start {
+    match to {
+        None => Start::Latest,
+        Some(v1::seek_queue_request::To::Offset(offset)) => Start::Offset(offset),
+        Some(v1::seek_queue_request::To::TimeMs(ms)) => Start::Time(Millis::new(ms)),
+    }
 }
 
 #[cfg(test)]

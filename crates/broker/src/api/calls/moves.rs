@@ -9,7 +9,7 @@ use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::auth::Requirement::{self, AllRoutingKeys, Impersonate, OnAllNames, OnName};
 use crate::auth::vhost_or_default;
 use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, OpError, QueueView, VhostOp};
-use quorate_topology::{QueueKind, QueueType, Route, stream_topic};
+use quorate_topology::{QueueType, Route, stream_topic};
 use quorate_types::Permission::{Administer, Consume, Publish};
 use quorate_types::{DEFAULT_EXCHANGE, QueueName, Refusal, TopicName};
 use quorate_wire::v1::start_move_request::Destination;
@@ -162,8 +162,7 @@ async fn read_ends(
 }
 
 fn check_source<'a>(catalog: &'a Catalog, name: &QueueName) -> Result<&'a QueueView, Refusal> {
-    let has_one_consumer =
-        |queue: &QueueView| matches!(queue.config.kind, QueueKind::Exclusive | QueueKind::Failover);
+    let has_one_consumer = |queue: &QueueView| queue.config.kind.has_single_active_consumer();
 
     let problem = match catalog.queues.get(name) {
         None if is_stream(catalog, name) => {

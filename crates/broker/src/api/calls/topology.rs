@@ -127,18 +127,6 @@ calls! {
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
-    mark_queue(v1::MarkQueueRequest) -> v1::MarkQueueResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.queue),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
-
-    delete_mark(v1::DeleteMarkRequest) -> v1::DeleteMarkResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.queue),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
-
     list_producers(v1::ListProducersRequest) -> v1::ListProducersResponse {
         needs: [AnyInVhost(&request.vhost)],
         audit: None,

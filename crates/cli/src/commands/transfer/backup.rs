@@ -22,7 +22,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 const PIPE_BYTES: usize = 1 << 20;
 
 const EXAMPLES: &str = "\
-A backup contains a virtual host's topics, retained messages, queues, counters, bindings, marks,
+A backup contains a virtual host's topics, retained messages, queues, counters, bindings,
 producers and message ids. Messages that consumers hold are delivered again after a restore. Each virtual
 host is copied at one point in time, while publishing and consuming continue.
 

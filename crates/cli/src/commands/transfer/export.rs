@@ -7,7 +7,7 @@ use crate::output::{Output, counted, json_line, terminal, write_failure};
 use crate::process::output_file::PRIVATE_MODE;
 use crate::process::runtime::Work;
 use clap::Args;
-use quorate_client::{Client, PeekOptions, ReadFrom, ReadOptions, StoredMessage, TopicTtls, syntax};
+use quorate_client::{Client, PeekOptions, ReadFrom, ReadOptions, StoredMessage, syntax};
 use quorate_node::SystemClock;
 use quorate_types::{Clock, Millis};
 use serde::Serialize;
@@ -111,9 +111,7 @@ async fn export_topic(
     let options = ReadOptions { from, limit: args.limit, linearizable: true, key: None };
     let mut reader = client.read(topic, options);
     let mut next_offset = None;
-    let mut ttls = TopicTtls::new(client);
-    while let Some(mut stored) = reader.next().await.transpose()? {
-        stored.message = ttls.apply(topic, stored.message).await;
+    while let Some(stored) = reader.next().await.transpose()? {
         next_offset = Some(stored.offset + 1);
         out.write(topic, stored).await?;
     }
@@ -127,7 +125,6 @@ async fn export_queue(
     out: &mut Destination,
 ) -> Result<(), Failure> {
     let limit = args.limit.unwrap_or(u64::MAX);
-    let mut ttls = TopicTtls::new(client);
     let options = PeekOptions { linearizable: true, ..PeekOptions::default() };
     let mut peeker = Peeker::new(client.clone(), name, options, limit);
 
@@ -135,8 +132,7 @@ async fn export_queue(
         && let Some(peeked) = peeker.next().await?
     {
         let mut stored = peeked.stored;
-        let message = ttls.apply(&peeked.topic, stored.message).await;
-        stored.message = message.without_ended_ttl(stored.timestamp, SystemClock.now());
+        stored.message = stored.message.without_ended_ttl(stored.timestamp, SystemClock.now());
         out.write(&peeked.topic, stored).await?;
     }
     Ok(())

@@ -16,7 +16,7 @@ use crate::op::{Commit, CommitSettle, ConsumerToken};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::vhost::NewIds;
 use crate::vhost::{ClaimedKeys, Projection, RoutingPlan, VhostState};
-use quorate_topology::{Declaration, QueueType};
+use quorate_topology::Declaration;
 use quorate_types::{ConsumerId, Millis, QueueId, QueueName, TopicId, TopicName, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -93,13 +93,10 @@ impl VhostState {
         Ok(Answer::Committed { appended, log_id: ctx.id })
     }
 
-    /// Whether a settlement follows the publishes of its commit, as a nack does in RabbitMQ. Only a length limit shows the order,
-    /// and that of an AMQP queue evicts no leased message.
+    /// Whether a settlement follows the publishes of its commit, as a nack does in RabbitMQ. Only a length limit shows the order.
     fn settles_last(&self, pending: &PendingSettlement<'_>) -> bool {
         pending.settlement.verdict != Verdict::Ack
-            && self.queue_config(pending.queue).is_some_and(|config| {
-                config.queue_type != QueueType::Standard && config.backlog.excludes_leased
-            })
+            && self.queue_config(pending.queue).is_some_and(|config| config.backlog.is_set())
     }
 
     fn apply_settlements(&mut self, pending: &[PendingSettlement<'_>], ctx: &mut Context) {
@@ -188,8 +185,7 @@ impl VhostState {
         Ok(())
     }
 
-    /// Checks that no queue that rejects publishes when it is full would exceed its backlog limit. Messages that
-    /// the commit settles are subtracted first.
+    /// Checks that no queue that rejects publishes when it is full would exceed its backlog limit.
     fn check_commit_backlogs(
         &self,
         pending: &[PendingSettlement<'_>],
@@ -199,14 +195,6 @@ impl VhostState {
     ) -> Result<(), OpError> {
         let mut projection = Projection::default();
         projection.forbids_eviction = pending.iter().any(|one| self.is_mover(one.consumer));
-
-        if self.config_counts.limited > 0 {
-            for &PendingSettlement { consumer, settlement, .. } in
-                pending.iter().filter(|one| !self.settles_last(one))
-            {
-                self.project_settlement(consumer, settlement, &mut projection);
-            }
-        }
 
         for (publish, admitted) in publishes.iter().zip(admitted) {
             if let Some(routing) = admitted.routing.as_ref().filter(|_| !admitted.is_duplicate) {

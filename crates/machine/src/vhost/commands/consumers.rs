@@ -102,7 +102,7 @@ impl VhostState {
     /// Takes the leases in `held` from a consumer. Skips leases that it does not have in the given attempt.
     fn take_held_leases(&mut self, former: ConsumerId, held: &[LeaseRange], ctx: &mut Context) -> KeptLeases {
         let Some(consumer) = self.consumers.get(&former).expected() else { return KeptLeases::default() };
-        let mut kept = KeptLeases::of(consumer);
+        let mut kept = KeptLeases::default();
         let Some(queue) = self.queues.get_mut(&consumer.queue) else { return kept };
 
         for range in held {

@@ -1,22 +1,22 @@
-//! Seeks, and the marks to which a queue can seek.
+//! Seeks.
 //!
 //! A seek purges the queue and starts a backfill, which routes the stored messages of each
 //! topic from the new start on.
 
 use super::bindings::start_offset;
 use crate::context::Context;
+use crate::op::Start;
 use crate::op::applied::{Answer, Reply};
-use crate::op::{SeekTo, Start};
 use crate::op_error::{Invalid, OpError};
-use crate::vhost::{Mark, Queue, Topic, VhostState};
-use quorate_types::{MarkName, QueueName, TopicId};
+use crate::vhost::{Queue, VhostState};
+use quorate_types::{QueueName, TopicId};
 
 impl VhostState {
-    /// Moves a queue to another point in its topics: an offset, a time or a mark.
+    /// Moves a queue to another point in its topics: an offset, a time or the end.
     ///
     /// Starts the backfill of each topic before the queue is purged. The backfill retains the messages from the new
     /// start on, so currently unsettled messages after that start are delivered again.
-    pub(crate) fn seek(&mut self, name: &QueueName, to: &SeekTo, ctx: &mut Context) -> Reply {
+    pub(crate) fn seek(&mut self, name: &QueueName, to: Start, ctx: &mut Context) -> Reply {
         let starts = self.seek_offsets(self.named_queue(name)?, to)?;
         let queue = self.named_queue_mut(name)?;
         let id = queue.id();
@@ -40,7 +40,7 @@ impl VhostState {
     }
 
     /// Counts the unsettled messages that a seek may remove and not deliver again. Changes nothing.
-    pub(crate) fn preview_seek(&self, name: &QueueName, to: &SeekTo, ctx: &mut Context) -> Reply {
+    pub(crate) fn preview_seek(&self, name: &QueueName, to: Start, ctx: &mut Context) -> Reply {
         let queue = self.named_queue(name)?;
         let starts = self.seek_offsets(queue, to)?;
 
@@ -48,7 +48,7 @@ impl VhostState {
     }
 
     /// The new start offset in each topic that is bound to the queue.
-    fn seek_offsets(&self, queue: &Queue, to: &SeekTo) -> Result<Vec<(TopicId, u64)>, OpError> {
+    fn seek_offsets(&self, queue: &Queue, to: Start) -> Result<Vec<(TopicId, u64)>, OpError> {
         let topics = queue.bound_topics(&self.topics);
         if let Some(topic) = topics.iter().find(|topic| topic.routes_by_hash()) {
             return Err(Invalid::ReplayWithHashRouting(topic.name().clone()).into());
@@ -58,38 +58,10 @@ impl VhostState {
             return Err(Invalid::ReplayWithDelays(topic.name().clone()).into());
         }
 
-        match to {
-            SeekTo::Start(Start::Offset(_)) if topics.len() != 1 => {
-                Err(Invalid::SeekOffset { queue: queue.name().clone(), topics: topics.len() }.into())
-            }
-            SeekTo::Start(start) => {
-                topics.into_iter().map(|topic| Ok((topic.id(), start_offset(topic, *start)?))).collect()
-            }
-            SeekTo::Mark(name) => {
-                let mark = queue.named_mark(name)?;
-                Ok(topics.into_iter().map(|topic| (topic.id(), offset_from_mark(topic, mark))).collect())
-            }
+        if matches!(to, Start::Offset(_)) && topics.len() != 1 {
+            return Err(Invalid::SeekOffset { queue: queue.name().clone(), topics: topics.len() }.into());
         }
+
+        topics.into_iter().map(|topic| Ok((topic.id(), start_offset(topic, to)?))).collect()
     }
-
-    /// Saves a mark: the offsets of a queue's oldest unsettled messages, under a name that a later seek can use.
-    pub(crate) fn mark(&mut self, queue: &QueueName, name: &MarkName, ctx: &mut Context) -> Reply {
-        let id = self.queue_id(queue)?;
-        let Some(state) = self.queues.get_mut(&id) else { return Err(OpError::QueueNotFound(queue.clone())) };
-
-        state.save_mark(name, &self.topics, ctx)?;
-        Ok(Answer::Done)
-    }
-
-    /// Deletes a mark: a named set of offsets to which a queue can seek.
-    pub(crate) fn delete_mark(&mut self, queue: &QueueName, name: &MarkName, ctx: &mut Context) -> Reply {
-        self.named_queue_mut(queue)?.delete_mark(name, ctx)?;
-        Ok(Answer::Done)
-    }
-}
-
-/// The start offset of a topic for a seek to a mark. A topic that is not in the mark starts with its next message.
-fn offset_from_mark(topic: &Topic, mark: &Mark) -> u64 {
-    let offset = mark.offset(topic.id()).unwrap_or(topic.next_offset());
-    offset.max(topic.first_offset())
 }

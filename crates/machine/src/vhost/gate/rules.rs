@@ -128,11 +128,9 @@ fn has_expired(run: &ReadyRun, ctx: &Context) -> bool {
 /// Whether the queue would exceed its limit if it kept even one of the messages.
 fn is_over_limit(queue: &Queue, removed: &Removed<'_>) -> bool {
     let limit = queue.config().backlog;
-    let is_counted =
-        matches!(removed, Unleased(..)) || (matches!(removed, Leased(..)) && !limit.excludes_leased);
     let bytes = queue.counted_bytes().saturating_add(removed.messages().label.bytes_of(1));
 
-    is_counted
+    matches!(removed, Unleased(..))
         && limit.evicts_oldest()
         && limit.exceeded_by(queue.counted_messages() + 1, bytes).is_some()
         && !queue.makes_dead_letter(DeathReason::BacklogFull)

@@ -4,7 +4,7 @@ use crate::message::provenance::Provenance;
 use crate::op::ConsumerMode;
 use crate::vhost::{QueueActivity, QueueStats, UnroutedKey};
 use quorate_topology::{Declaration, QueueConfig, TopicConfig};
-use quorate_types::{ConsumerId, MarkName, Millis, NodeId, QueueId, QueueName, Selector, TopicId, TopicName};
+use quorate_types::{ConsumerId, Millis, NodeId, QueueId, QueueName, Selector, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
@@ -122,21 +122,6 @@ pub struct QueueView {
     /// Backfills that have not reached the end of their topic.
     #[serde(skip)]
     pub backfills: Vec<BackfillView>,
-    /// The queue's marks, ordered by name.
-    #[serde(skip)]
-    pub marks: Vec<MarkView>,
-}
-
-/// A mark: a saved point to which a queue can seek.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MarkView {
-    /// The mark's name.
-    pub name: MarkName,
-    /// Log time at which the mark was created.
-    pub at: Millis,
-    /// For each topic that was bound at that time and still exists, the offset at which a seek resumes. It is at or
-    /// before the oldest message that was unsettled or not yet routed.
-    pub offsets: Vec<(TopicName, u64)>,
 }
 
 /// A point-in-time view of a consumer.

@@ -1,11 +1,11 @@
-//! Backlog limits: evicts the oldest messages from queues that have too many unsettled messages or bytes. A
+//! Backlog limits: evicts the oldest messages from queues that have too many waiting messages or bytes. A
 //! queue that rejects publishes instead is handled in `routing/admission.rs`.
 //!
 //! Eviction runs after each operation, so its result does not depend on how the operations
 //! were batched into entries. One large publish can displace millions of small blocks from many queues, so eviction has
 //! a budget of its own, and ticks continue where it ran out.
 //!
-//! The messages that *count* towards the limit are all unsettled ones, or only the waiting ones.
+//! Only waiting messages *count* towards the limit, and consumers get their messages before the limit evicts any.
 
 use std::cmp::Reverse;
 
@@ -104,16 +104,12 @@ impl Queue {
 
     /// Number of messages that count towards the limit.
     pub(crate) fn counted_messages(&self) -> u64 {
-        let excluded = if self.config.backlog.excludes_leased { self.counters.leased } else { 0 };
-
-        (self.backlog() - excluded).saturating_sub(self.exempt_from_limit().0)
+        (self.counters.ready + self.counters.delayed).saturating_sub(self.exempt_from_limit().0)
     }
 
     /// Size of the messages that count towards the limit, if it limits bytes.
     pub(crate) fn counted_bytes(&self) -> u64 {
-        let excluded = if self.config.backlog.excludes_leased { self.leased_bytes } else { 0 };
-
-        self.backlog_bytes().saturating_sub(excluded).saturating_sub(self.exempt_from_limit().1)
+        self.backlog_bytes().saturating_sub(self.leased_bytes).saturating_sub(self.exempt_from_limit().1)
     }
 
     /// Size of the payloads of the unsettled messages that were measured.
@@ -127,9 +123,6 @@ impl Queue {
             return self
                 .unleased_ending_after(self.sent_below())
                 .find(|(_, queued)| queued.messages().attempts == 0);
-        }
-        if !self.config.backlog.excludes_leased {
-            return self.first_run();
         }
 
         let front = self
@@ -158,7 +151,7 @@ impl Queue {
         }
 
         // Messages that a consumer is about to get must not be evicted.
-        if self.has_deferred_grants && self.config.backlog.excludes_leased {
+        if self.has_deferred_grants {
             return None;
         }
 
@@ -203,11 +196,8 @@ impl Queue {
         Some(Removed::Leased(position, part.lease))
     }
 
-    /// Lets the earlier messages leave, if the limit counts only waiting messages. Returns whether any has left.
+    /// Lets the earlier messages leave, by a grant or by their expiry. Returns whether any has left.
     pub(crate) fn make_room(&mut self, tables: &mut Tables<'_>, ctx: &mut Context) -> bool {
-        if !self.config.backlog.excludes_leased {
-            return false;
-        }
         let before = self.counted_messages();
 
         ctx.touch_queue(self.id);
@@ -227,9 +217,7 @@ impl Queue {
         ctx: &mut Context,
     ) {
         self.enqueue(run, due, ctx);
-        if self.config.backlog.excludes_leased {
-            self.update(tables, ctx);
-        }
+        self.update(tables, ctx);
     }
 
     /// Evicts the oldest messages until the backlog is within its limit, or the entry's eviction budget is exhausted.
@@ -249,7 +237,7 @@ impl Queue {
             let mut count = count.min(u64::from(block.count) - skipped).min(excess_count);
 
             // Messages that a purge covers count as purged, so stop at the end of the purge.
-            let purged_count = self.purge_end(oldest.is_leased()).saturating_sub(position);
+            let purged_count = self.purge_end(false).saturating_sub(position);
             if purged_count > 0 {
                 count = count.min(purged_count);
             }
@@ -257,9 +245,6 @@ impl Queue {
             let count = self.take_turns(position, count, ctx);
             let is_kept = self.makes_dead_letter(DeathReason::BacklogFull);
             let Some(removed) = self.take_first(position, count, tables.consumers, ctx) else { return };
-            if oldest.is_leased() {
-                simulation::reached("leased message evicted");
-            }
 
             if purged_count > 0 {
                 self.purge_run(removed, tables, ctx);

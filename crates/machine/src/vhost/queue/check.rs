@@ -6,7 +6,6 @@ use super::packed_runs::MESSAGES;
 use super::tables::{Consumers, Topics};
 use crate::message::counters::MessageCounters;
 use crate::op::ConsumerMode;
-use quorate_topology::QueueKind;
 use quorate_types::{ConsumerId, Limits, Millis};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +20,7 @@ impl Queue {
             report("more than one consumer is active");
         }
         if self.excess().is_some() {
-            let (messages, bytes) = (self.backlog(), self.backlog_bytes());
+            let (messages, bytes) = (self.counted_messages(), self.counted_bytes());
             report(&format!("backlog of {messages} messages and {bytes} bytes exceeds its limit"));
         }
     }
@@ -103,8 +102,7 @@ impl Queue {
         }
     }
 
-    /// Whether several consumers hold messages of an exclusive or failover queue, or several are attached to an
-    /// exclusive one. Passive consumers do not count.
+    /// Whether several consumers hold messages of a failover queue. Passive consumers do not count.
     fn has_several_active(&self, all_consumers: &Consumers) -> bool {
         if !self.config.kind.has_single_active_consumer() || self.deleting {
             return false;
@@ -112,10 +110,7 @@ impl Queue {
 
         let is_passive = |id: &ConsumerId| all_consumers.get(id).is_some_and(Consumer::is_passive);
         let mut holders = self.leases.values().map(|lease| lease.consumer).filter(|id| !is_passive(id));
-        let has_several_holders = holders.next().is_some_and(|first| holders.any(|other| other != first));
-
-        let is_exclusive = self.config.kind == QueueKind::Exclusive;
-        has_several_holders || (is_exclusive && self.consumers.len() > 1)
+        holders.next().is_some_and(|first| holders.any(|other| other != first))
     }
 
     /// Checks that the queue has an expiry time exactly while it can expire.

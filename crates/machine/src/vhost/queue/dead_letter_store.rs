@@ -1,7 +1,7 @@
 //! The dead letters of one queue, which stay there until they are moved, redriven or discarded, or exceed their limits.
 //!
 //! Dead letters have their own *numbers*, in the order in which they were dead-lettered, instead of queue positions.
-//! Features that use positions therefore ignore them: purges, marks, key order, the backlog limit and the age
+//! Features that use positions therefore ignore them: purges, key order, the backlog limit and the age
 //! of the oldest message.
 
 use super::number_index::NumberIndex;

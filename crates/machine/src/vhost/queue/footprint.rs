@@ -5,10 +5,10 @@ use crate::vhost::footprint::{FILTER_BYTES, Footprint, KEY_BYTES, PACKET_ID_BYTE
 
 impl Queue {
     pub(crate) fn add_to_footprint(&self, footprint: &mut Footprint) {
-        let Self { ready, delayed, leases, dead_letters, keys, message_ids, marks, counters, .. } = self;
+        let Self { ready, delayed, leases, dead_letters, keys, message_ids, counters, .. } = self;
         let unpacked_runs = leases.len() + keys.ready_count();
 
-        footprint.object_bytes += QUEUE_BYTES + marks.len() as u64 * self.mark_bytes();
+        footprint.object_bytes += QUEUE_BYTES;
         footprint.message_bytes +=
             ready.memory_bytes() + delayed.memory_bytes() + dead_letters.memory_bytes();
         footprint.message_bytes += unpacked_runs as u64 * RUN_BYTES + message_ids.count() * KEY_BYTES;
@@ -19,11 +19,6 @@ impl Queue {
             footprint.object_bytes += session.filters.count() as u64 * FILTER_BYTES;
             footprint.message_bytes += packet_ids as u64 * PACKET_ID_BYTES;
         }
-    }
-
-    /// The memory of one mark, which has an offset for each topic of the queue.
-    pub(crate) fn mark_bytes(&self) -> u64 {
-        (1 + self.topics.len() as u64) * KEY_BYTES
     }
 
     /// The number of ready and delayed runs.

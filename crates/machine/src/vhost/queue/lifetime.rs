@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Steps for deleting a queue without bindings and consumers. It changes about ten rows and indexes.
 const STEPS_PER_DELETION: u64 = 10 * STEPS_PER_LEASE;
 
-/// Steps for each binding, mark or consumer of a deleted queue. Each has a row and entries in indexes.
+/// Steps for each binding or consumer of a deleted queue. Each has a row and entries in indexes.
 const STEPS_PER_DELETED_PART: u64 = 2 * STEPS_PER_LEASE;
 
 /// How long a durable auto-delete queue waits for the consumers that the broker has lost.
@@ -136,7 +136,7 @@ impl Queue {
     pub(crate) fn deletion_steps(&self) -> u64 {
         let consumers = self.attached_count() + self.closed_consumers.len();
         let filters = self.mqtt.as_ref().map_or(0, |session| session.filters.count());
-        let parts = u64::from(self.binding_count) + (consumers + filters + self.marks.len()) as u64;
+        let parts = u64::from(self.binding_count) + (consumers + filters) as u64;
         STEPS_PER_DELETION + parts * STEPS_PER_DELETED_PART
     }
 
@@ -152,7 +152,7 @@ impl Queue {
         }
     }
 
-    /// Marks the queue as deleted, removes its message IDs and marks, and gives its pending dead letters another attempt.
+    /// Marks the queue as deleted, removes its message IDs, and gives its pending dead letters another attempt.
     pub(crate) fn begin_deletion(&mut self, ctx: &mut Context) {
         self.deleting = true;
 
@@ -160,8 +160,5 @@ impl Queue {
             ctx.touch(RowKey::QueueMessageIds(self.id, page));
         }
         self.dead_letters.start_retry();
-        for mark in std::mem::take(&mut self.marks).into_values() {
-            ctx.touch(RowKey::Mark(self.id, mark.number));
-        }
     }
 }

@@ -19,7 +19,6 @@ mod expiry;
 mod footprint;
 pub(super) mod health;
 pub(super) mod lifetime;
-pub(super) mod mark;
 pub(super) mod measure;
 pub(super) mod moves;
 pub(super) mod mqtt;
@@ -57,11 +56,10 @@ use crate::vhost::{MessageIds, Session};
 use activity::QueueActivity;
 use dead_letter_store::DeadLetters;
 use lifetime::Abandonment;
-use mark::Mark;
 use mqtt::Milestones;
 use purpose::Usage;
 use quorate_topology::{QUORUM_HIGH_PRIORITY, QueueConfig, QueueType};
-use quorate_types::{ConsumerId, MarkName, Millis, QueueId, QueueName, TopicId, UserName, simulation};
+use quorate_types::{ConsumerId, Millis, QueueId, QueueName, TopicId, UserName, simulation};
 use run::{DelayedRun, Lease, QueuedRun, ReadyRun};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -164,9 +162,6 @@ pub(crate) struct Queue {
     /// All attached consumers by rank, if only one is active at a time. The first is the active one. Derived.
     #[serde(skip)]
     standby_order: BTreeSet<Rank>,
-    /// Each mark is stored in a row of its own.
-    #[serde(skip)]
-    marks: BTreeMap<MarkName, Mark>,
     /// Topics that are bound to the queue, or that it has a backfill from. Derived.
     #[serde(skip)]
     topics: BTreeSet<TopicId>,
@@ -228,7 +223,6 @@ impl Queue {
             identities: BTreeMap::new(),
             with_credit: RoundRobin::default(),
             standby_order: BTreeSet::new(),
-            marks: BTreeMap::new(),
             topics: BTreeSet::new(),
             binding_count: 0,
         }

@@ -75,12 +75,12 @@ impl Queue {
             return deletion;
         }
 
-        let mut messages = self.backlog() - if limit.excludes_leased { self.counters.leased } else { 0 };
+        let mut messages = self.counters.ready + self.counters.delayed;
         let staying = limit.messages_max.filter(|_| !limit.tracks_bytes()).unwrap_or(0);
         let upper_bound = messages.saturating_sub(staying);
 
         let mut bytes = 0;
-        for part in self.counted_parts(*limit, topics).take_while(|_| limit.tracks_bytes()) {
+        for part in self.counted_parts(topics).take_while(|_| limit.tracks_bytes()) {
             bytes += part.count * part.counted_size;
 
             ctx.count_steps(STEPS_PER_BLOCK);
@@ -89,7 +89,7 @@ impl Queue {
             }
         }
 
-        for CountedPart { count, counted_size: size, stored_size } in self.counted_parts(*limit, topics) {
+        for CountedPart { count, counted_size: size, stored_size } in self.counted_parts(topics) {
             let Some((excess_messages, excess_bytes)) = limit.exceeded_by(messages, bytes) else { break };
 
             ctx.count_steps(STEPS_PER_BLOCK);
@@ -106,9 +106,8 @@ impl Queue {
     }
 
     /// Splits the messages that count towards a limit by block and by size.
-    fn counted_parts(&self, limit: BacklogLimit, topics: &Topics) -> impl Iterator<Item = CountedPart> {
-        let counted =
-            self.runs_from(0).filter(move |(_, queued)| !(limit.excludes_leased && queued.is_leased()));
+    fn counted_parts(&self, topics: &Topics) -> impl Iterator<Item = CountedPart> {
+        let counted = self.runs_from(0).filter(|(_, queued)| !queued.is_leased());
         let runs = counted
             .map(|(_, queued)| queued.messages())
             .filter_map(|run| Some((topics.get(&run.topic)?, run)));

@@ -1,8 +1,7 @@
-//! Converts a queue to rows and loads it from rows. The formats of its marks and leases are in [`crate::rows::queue`].
+//! Converts a queue to rows and loads it from rows. The format of its leases is in [`crate::rows::queue`].
 
 use super::Queue;
 use super::delivery::consumer::Consumer;
-use super::mark::Mark;
 use super::packed_runs::MESSAGES;
 use super::run::ReadyRun;
 use super::tables::Consumers;
@@ -10,7 +9,7 @@ use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
 use crate::message::counters::MessageCounters;
 use crate::op_error::refuse_if;
 use crate::paged::{PagedMap, RowSource};
-use crate::rows::queue::{LeasePage, MarkRow, encode_lease_page};
+use crate::rows::queue::{LeasePage, encode_lease_page};
 use crate::rows::topic::{IdPage, encode_id_page};
 use crate::rows::{LoadError, RowKey};
 use bytes::Bytes;
@@ -23,10 +22,6 @@ impl Queue {
         match key {
             RowKey::Queue(_) => Some(encode_row(self)),
             RowKey::Leases(_, page) => encode_lease_page(&self.leases, page),
-            RowKey::Mark(_, number) => {
-                let name_and_mark = self.marks.iter().find(|(_, mark)| mark.number == number);
-                name_and_mark.as_ref().map(encode_row)
-            }
             RowKey::QueueMessageIds(_, page) => encode_id_page(&self.message_ids, page),
             _ => None,
         }
@@ -37,7 +32,6 @@ impl Queue {
         keys.insert(RowKey::Queue(self.id));
         keys.extend(self.ready.row_keys().chain(self.delayed.row_keys()));
         keys.extend(self.leases.keys().map(|position| self.lease_page_key(*position)));
-        keys.extend(self.marks.values().map(|mark| RowKey::Mark(self.id, mark.number)));
         keys.extend(self.message_ids.pages().map(|page| RowKey::QueueMessageIds(self.id, page)));
         keys.extend(self.dead_letters.runs().row_keys());
     }
@@ -74,7 +68,7 @@ impl Queue {
         }
     }
 
-    /// Decodes a queue without its messages, marks and consumers.
+    /// Decodes a queue without its messages and consumers.
     pub(crate) fn decode(id: QueueId, bytes: &[u8]) -> Result<Self, DecodeError> {
         let row: Self = decode_row(bytes)?;
         let MessageCounters { routed, redelivered, delivered, .. } = row.counters;
@@ -128,17 +122,6 @@ impl Queue {
         }
 
         true
-    }
-
-    /// Loads a mark, unless the queue is deleted or already has a mark with that name.
-    pub(crate) fn load_mark(&mut self, number: u64, row: MarkRow) -> Result<(), LoadError> {
-        let key = RowKey::Mark(self.id, number);
-        refuse_if!(self.deleting, LoadError::dangling(key));
-
-        let (name, mark) = row;
-        let previous = self.marks.insert(name, Mark { number, ..mark });
-        refuse_if!(previous.is_some(), LoadError::contradiction(key));
-        Ok(())
     }
 
     /// Loads a page of message IDs. Returns `false` if it contradicts the queue.

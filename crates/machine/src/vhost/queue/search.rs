@@ -92,18 +92,6 @@ impl Queue {
         Some(Deadline { at: self.config.lease_deadline(renewed_at)?, position })
     }
 
-    /// Whether the ready messages at `position` have no attempts left. That happens if their last failure could not be
-    /// attributed to them, or if there was no room to dead-letter them. Each is then delivered alone, so that its next
-    /// failure is certainly its own.
-    pub(super) fn must_isolate(&self, position: u64) -> bool {
-        let has_no_attempts_left =
-            |run: &ReadyRun| self.config.isolates_after(run.label.attempts_used(run.attempts));
-
-        // Most queues have no limit on attempts, and need no lookup.
-        self.config.max_attempts.is_some()
-            && self.ready.get(position).is_some_and(|run| has_no_attempts_left(&run))
-    }
-
     /// First positions of the scheduled runs that contain a message: delayed runs that were never delivered. There are
     /// several if the queue was rewound. Each run that has to be examined costs one step.
     pub(crate) fn scheduled_at(&self, topic: TopicId, offset: u64, ctx: &mut Context) -> Vec<u64> {

@@ -6,6 +6,12 @@ use quorate_types::{Millis, TopicId, simulation};
 use std::collections::BTreeMap;
 
 impl Queue {
+    /// The topics to which the queue is bound, ordered by ID.
+    pub(crate) fn bound_topics<'a>(&self, topics: &'a Topics) -> Vec<&'a Topic> {
+        let topics = self.topics.iter().filter_map(|id| topics.get(id));
+        topics.filter(|topic| topic.is_bound_to(self.id)).collect()
+    }
+
     /// Marks all unsettled messages for a purge, and revokes their leases. The caller must start the purge.
     pub(crate) fn begin_seek(&mut self, ctx: &mut Context) {
         if self.backlog() > 0 {
@@ -62,8 +68,7 @@ struct Replay {
 impl Replay {
     fn new(topic: &Topic, queue: &Queue, start: u64, now: Millis) -> Self {
         // The time to live may be shorter than it was when the messages were routed.
-        let ttl = queue.config.ttl_with(topic.config().ttl);
-        let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+        let ttl_ms = queue.config.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         let first_alive =
             ttl_ms.map_or(0, |ttl_ms| topic.offset_at(Millis::new(now.get().saturating_sub(ttl_ms))));
 

@@ -11,8 +11,8 @@ impl Queue {
         self.revoke_out_of_order_leases(tables, ctx);
         self.expire_messages(ctx.now, tables, ctx);
 
-        // If only waiting messages count towards the limit, the consumers get theirs first.
-        if self.config.backlog.excludes_leased && self.excess().is_some() {
+        // Only waiting messages count towards the limit, so the consumers get theirs first.
+        if self.excess().is_some() {
             self.grant(tables.consumers, tables.topics, ctx);
         }
         self.enforce_backlog_limit(tables, ctx);

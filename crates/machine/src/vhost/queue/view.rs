@@ -2,11 +2,11 @@
 
 use super::packed_runs::BYTES;
 use crate::vhost::{
-    Consumers, DeadLettersView, Mark, MarkView, MarkedOffset, MoveState, Queue, QueueActivity, QueueBytes,
-    QueueHealth, QueueLength, QueuePurpose, QueueStats, QueueView, ReadyRun, Topics,
+    Consumers, DeadLettersView, MoveState, Queue, QueueActivity, QueueBytes, QueueHealth, QueueLength,
+    QueuePurpose, QueueStats, QueueView, ReadyRun, Topics,
 };
 use quorate_topology::{Declaration, LINK_QUEUE_PREFIX};
-use quorate_types::{MarkName, Millis};
+use quorate_types::Millis;
 
 /// The most ready runs, and the most leases, that a search for the oldest message examines. It bounds the cost of statistics.
 const RUNS_EXAMINED_MAX: usize = 8;
@@ -37,7 +37,6 @@ impl Queue {
             activity: self.activity.clone(),
             bindings: bound.flat_map(|topic| topic.view_bindings(self)).collect(),
             backfills: sources.filter_map(|topic| topic.view_backfill(self)).collect(),
-            marks: self.marks.iter().map(|(name, mark)| view_mark(name, mark, topics)).collect(),
         }
     }
 
@@ -178,13 +177,4 @@ fn estimate_bytes(
 
     let estimate = (bytes * u128::from(messages)).checked_div(examined).unwrap_or(0);
     u64::try_from(estimate).unwrap_or(u64::MAX)
-}
-
-fn view_mark(name: &MarkName, mark: &Mark, topics: &Topics) -> MarkView {
-    let if_exists = |marked: &MarkedOffset| {
-        let topic = topics.get(&marked.topic).filter(|topic| !topic.is_deleted())?;
-        Some((topic.name().clone(), marked.offset))
-    };
-
-    MarkView { name: name.clone(), at: mark.at, offsets: mark.offsets.iter().filter_map(if_exists).collect() }
 }

@@ -15,9 +15,9 @@ use crate::op::applied::Discarded;
 use crate::op_error::refuse_if;
 use crate::vhost::topic::StoredRoute;
 use crate::vhost::{Guarantee, MessageIdRecord, Queue, ReadyRun, Removed, Target, Topic};
-use crate::{DeathReason, OpError, PublishView, Settlement, Verdict, VhostState};
+use crate::{DeathReason, OpError, PublishView, VhostState};
 use quorate_topology::QueueType;
-use quorate_types::{ConsumerId, Millis, QueueId, simulation};
+use quorate_types::{Millis, QueueId, simulation};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ impl VhostState {
     ) -> Vec<Discarded> {
         let mut refused = Vec::new();
 
-        for &StoredRoute { route, topic, offset, bytes, ttl, is_cycle } in routes {
+        for &StoredRoute { route, topic, offset, bytes, is_cycle } in routes {
             let queue_id = route.queue;
             let Some(queue) = self.queues.get_mut(&queue_id).expected() else { continue };
             if !admission.is_move() {
@@ -93,7 +93,7 @@ impl VhostState {
             let is_session = queue.mqtt_session().is_some();
             let admission = if is_session && !admission.is_move() { Admission::Partial } else { admission };
 
-            for arrival in arrivals.of(route.messages, queue, ttl, &self.mqtt) {
+            for arrival in arrivals.of(route.messages, queue, &self.mqtt) {
                 let Arrival { messages, label, due, id, .. } = *arrival;
                 let offset = offset + (messages.start - route.messages.start);
                 let run = ReadyRun { topic, offset, count: messages.count, attempts: 0, label };
@@ -249,14 +249,11 @@ impl VhostState {
             let credit =
                 queue.free_credit(&self.consumers, *delivered + route.messages.count, projection.bytes, now);
 
-            let parts = arrivals.of(route.messages, queue, None, &self.mqtt);
+            let parts = arrivals.of(route.messages, queue, &self.mqtt);
             for arrival in parts.iter().filter(|arrival| queue.skips(arrival, now).is_none()) {
                 let label = arrival.label;
                 let mut staying = arrival.messages.count;
-                if limit.excludes_leased
-                    && arrival.due <= now
-                    && room.clone().take(1, label.payload_bytes) == 1
-                {
+                if arrival.due <= now && room.clone().take(1, label.payload_bytes) == 1 {
                     let taken = staying.min(credit.saturating_sub(*delivered));
                     *delivered += taken;
                     staying = if label.expires == now.after(TTL_MIN) { 0 } else { staying - taken };
@@ -270,33 +267,6 @@ impl VhostState {
             }
         }
         Ok(())
-    }
-
-    /// Adds a settlement to a projection. The consumer must hold the leases.
-    pub(crate) fn project_settlement(
-        &self,
-        consumer: ConsumerId,
-        settlement: &Settlement,
-        projection: &mut Projection,
-    ) {
-        let queue = self.consumers.get(&consumer).and_then(|c| self.queues.get(&c.queue));
-        let Some(queue) =
-            queue.filter(|s| s.config().backlog.rejects_publishes() && settlement.verdict != Verdict::Extend)
-        else {
-            return;
-        };
-        let room = projection.rooms.entry(queue.id()).or_insert_with(|| Room::for_publishes(queue));
-
-        let Some(consumer) = self.consumers.get(&consumer) else { return };
-        for position in consumer.candidate_leases(settlement.first, settlement.last) {
-            let Some(lease) = queue.lease_at(position) else { continue };
-            let end = settlement.last.saturating_add(1).min(position + lease.count);
-            let count = end.saturating_sub(settlement.first.max(position));
-
-            let is_requeued =
-                settlement.verdict.keeps_message(queue.config(), lease.label.attempts_used(lease.attempt));
-            room.end_leases(count, lease.label, is_requeued);
-        }
     }
 }
 

@@ -1,17 +1,14 @@
 //! Splits the messages of a route into the runs in which they arrive at their queue.
 
-use crate::message::cause::Cause;
-use std::time::Duration;
-
-use quorate_types::Millis;
-
 use super::RoutingPlan;
 use super::range_set::{MessageRange, NumberedRuns};
+use crate::message::cause::Cause;
 use crate::message::options::Label;
 use crate::vhost::Queue;
 use crate::vhost::mqtt::MqttState;
 use crate::{KeyHash, MessageOptions, RunView, Runs};
 use quorate_topology::QueueType;
+use quorate_types::Millis;
 
 /// Consecutive messages that a queue can store as one run.
 #[derive(Clone, Copy)]
@@ -95,15 +92,9 @@ impl<'a> Arrivals<'a> {
     }
 
     /// The longest runs into which `queue` can combine the messages.
-    pub(super) fn of(
-        &mut self,
-        messages: MessageRange,
-        queue: &Queue,
-        topic_ttl: Option<Duration>,
-        mqtt: &MqttState,
-    ) -> &[Arrival] {
+    pub(super) fn of(&mut self, messages: MessageRange, queue: &Queue, mqtt: &MqttState) -> &[Arrival] {
         let Self { routing, now, .. } = *self;
-        let ttl = queue.config().ttl_with(topic_ttl);
+        let ttl = queue.config().ttl;
         let arrival = |messages: MessageRange, options: MessageOptions| {
             if queue.config().queue_type == QueueType::Delay {
                 let due = now.after(routing.delay(messages.start));

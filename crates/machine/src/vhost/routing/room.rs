@@ -1,7 +1,6 @@
 //! Counts how many further messages fit into the backlog limit of a queue.
 
 use crate::OpError;
-use crate::message::options::Label;
 use crate::vhost::{Queue, ReadyRun, Topic};
 use quorate_topology::BacklogLimit;
 
@@ -54,18 +53,6 @@ impl Room {
             self.take(topic.count_within(run.offset, run.count, max.saturating_sub(self.bytes)), None);
         self.bytes += topic.bytes_in_range(run.offset, fitting);
         fitting
-    }
-
-    /// Counts the end of `count` leases with this label. `is_requeued` tells whether their messages stay in the queue.
-    pub(super) fn end_leases(&mut self, count: u64, label: Label, is_requeued: bool) {
-        let change = match (self.limit.excludes_leased, is_requeued) {
-            (true, true) => u64::saturating_add,
-            (false, false) => u64::saturating_sub,
-            _ => return,
-        };
-
-        self.messages = change(self.messages, count);
-        self.bytes = change(self.bytes, label.bytes_of(count));
     }
 
     /// The error for `count` further messages with `bytes` in total, which do not fit.

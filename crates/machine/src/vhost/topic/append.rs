@@ -9,7 +9,6 @@ use crate::vhost::routing::range_set::{difference, discarded_ranges, keyed_range
 use crate::vhost::{MessageRange, NumberedRuns, Route, union};
 use quorate_types::{QueueId, TopicId, routing_keys, simulation};
 use std::borrow::Cow;
-use std::time::Duration;
 
 /// A route whose messages a topic has stored, but which their queue has not received yet.
 pub(crate) struct StoredRoute {
@@ -19,8 +18,6 @@ pub(crate) struct StoredRoute {
     pub(crate) offset: u64,
     /// The stored size of the messages.
     pub(crate) bytes: u64,
-    /// The time to live of the topic.
-    pub(crate) ttl: Option<Duration>,
     /// Whether the route would send dead letters round in a cycle.
     pub(crate) is_cycle: bool,
 }
@@ -48,7 +45,6 @@ impl Topic {
         self.next_offset += u64::from(count);
         ctx.touch(RowKey::Topic(self.id));
 
-        let ttl = self.config.ttl;
         let mut stored: Vec<_> = routes
             .iter()
             .map(|&route| StoredRoute {
@@ -56,7 +52,6 @@ impl Topic {
                 topic: self.id,
                 offset: first_offset + route.messages.start,
                 bytes: block.bytes_of(route.messages.start, route.messages.count),
-                ttl,
                 is_cycle: cycles.contains(&route.queue),
             })
             .collect();

@@ -247,8 +247,7 @@ impl Topic {
         }
 
         let options = options.copied().unwrap_or_default();
-        let ttl = queue.config().ttl_with(self.config.ttl);
-        let label = queue.relevant_label(options.label(timestamp, ttl));
+        let label = queue.relevant_label(options.label(timestamp, queue.config().ttl));
         let (count, label) = queue.dead_letters().replay_label(self.id, (begin, begin + count), label);
 
         let Some(backfill) = self.backfill(queue.id()) else { return BackfillProgress::Stopped(offsets.end) };

@@ -161,7 +161,6 @@ fn queue_actions(names: &'static Names) -> Table {
 fn backlog_actions(names: &'static Names) -> Table {
     let queue = || select(names.queues);
     let dead_letters = || (queue(), dead_letter_ranges());
-    let mark = || (queue(), select(names.marks));
 
     table![
         4 => (queue(), option::of(position()))
@@ -171,9 +170,7 @@ fn backlog_actions(names: &'static Names) -> Table {
         2 => dead_letters().prop_map(|(queue, ranges)| Action::Discard { queue, ranges }),
         2 => dead_letters().prop_map(|(queue, ranges)| Action::DiscardQueued { queue, ranges }),
         2 => (select(names.topics), offset()).prop_map(|(topic, offset)| Action::Cancel { topic, offset }),
-        4 => (queue(), seek_target(names)).prop_map(|(queue, to)| Action::Seek { queue, to }),
-        3 => mark().prop_map(|(queue, mark)| Action::Mark { queue, mark }),
-        1 => mark().prop_map(|(queue, mark)| Action::DeleteMark { queue, mark }),
+        4 => (queue(), seek_target()).prop_map(|(queue, to)| Action::Seek { queue, to }),
     ]
 }
 
@@ -358,12 +355,11 @@ fn owner() -> impl Strategy<Value = OwnerChoice> {
     ]
 }
 
-fn seek_target(names: &'static Names) -> impl Strategy<Value = SeekChoice> {
+fn seek_target() -> impl Strategy<Value = SeekChoice> {
     prop_oneof![
         2 => Just(SeekChoice::Latest),
         4 => offset().prop_map(SeekChoice::Offset),
         3 => (0u64..6_000).prop_map(SeekChoice::MillisAgo),
-        4 => select(names.marks).prop_map(SeekChoice::Mark),
     ]
 }
 

@@ -17,7 +17,7 @@ pub(crate) use translate::Translator;
 use quorate_machine::{ConsumerMode, DeadLetterRange, LeaseRange, Settlement, Verdict};
 use quorate_topology::{QueueConfig, Settings, TopicConfig};
 
-/// The name of a topic, queue, mark or producer, or the text of a routing key or filter.
+/// The name of a topic, queue or producer, or the text of a routing key or filter.
 pub(crate) type Name = &'static str;
 
 /// The names that a test uses. There are few of each kind, so that actions often refer to the same object.
@@ -26,7 +26,6 @@ pub(crate) struct Names {
     pub(crate) queues: &'static [Name],
     pub(crate) routing_keys: &'static [Name],
     pub(crate) filters: &'static [Name],
-    pub(crate) marks: &'static [Name],
     pub(crate) producers: &'static [Name],
     /// Number of different message keys.
     pub(crate) keys: u8,
@@ -177,14 +176,6 @@ pub(crate) enum Action {
         queue: Name,
         to: SeekChoice,
     },
-    Mark {
-        queue: Name,
-        mark: Name,
-    },
-    DeleteMark {
-        queue: Name,
-        mark: Name,
-    },
 
     // Publishers.
     Publish {
@@ -320,7 +311,6 @@ pub(crate) enum SeekChoice {
     Latest,
     Offset(u64),
     MillisAgo(u64),
-    Mark(Name),
 }
 
 /// A consumer that attaches.

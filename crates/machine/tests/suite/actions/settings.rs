@@ -14,8 +14,7 @@ use quorate_types::RoutingKey;
 use std::ops::Range;
 use std::time::Duration;
 
-const KINDS: &[QueueKind] =
-    &[QueueKind::Shared, QueueKind::Exclusive, QueueKind::Failover, QueueKind::KeyOrdered];
+const KINDS: &[QueueKind] = &[QueueKind::Shared, QueueKind::Failover, QueueKind::KeyOrdered];
 const POLICIES: &[WhenFull] = &[WhenFull::RejectPublish, WhenFull::DropOldest];
 const ANNOTATION_KEYS: &[&str] = &["team", "purpose"];
 const ANNOTATION_VALUES: &[&str] = &["x", "y", "z"];
@@ -35,7 +34,6 @@ prop_compose! {
     pub(super) fn topic_config(names: &'static Names)(
         retention_age in option::of(duration(1..20_000)),
         retention_bytes in option::of(1u64..400),
-        ttl in option::weighted(0.25, duration(1..20_000)),
         alternate_topic in option::weighted(0.6, select(names.topics)),
         compacted in prop::bool::weighted(0.6),
         message_id_window in option::weighted(0.6, message_id_window()),
@@ -47,7 +45,6 @@ prop_compose! {
             hash_input: Default::default(),
             retention_age,
             retention_bytes,
-            ttl,
             alternate_topic: alternate_topic.map(topic),
             compacted,
             message_id_window,
@@ -109,7 +106,6 @@ prop_compose! {
     fn unchecked_queue_config(names: &'static Names)(
         consumer_timeout in option::weighted(0.85, prop_oneof![Just(CONSUMER_TIMEOUT), duration(1_000..20_000)]),
         max_attempts in option::weighted(0.7, 1u32..4),
-        isolate_last_attempt in prop::bool::weighted(0.7),
         (backoff, retry_type) in (backoff(), option::weighted(0.3, select(&RetryType::ALL))).boxed(),
         (dead_letter_topic, dead_letter_routing_key, ttl) in (
             option::weighted(0.55, select(names.topics)),
@@ -131,7 +127,6 @@ prop_compose! {
         QueueConfig {
             consumer_timeout,
             max_attempts,
-            isolate_last_attempt,
             backoff,
             retry_type,
             dead_letter_topic: dead_letter_topic.map(topic),
@@ -194,9 +189,8 @@ prop_compose! {
         messages_max in option::weighted(0.7, 1u64..10),
         bytes_max in option::weighted(0.55, 9u64..70),
         when_full in select(POLICIES),
-        excludes_leased in prop::bool::weighted(0.4),
     ) -> BacklogLimit {
-        BacklogLimit { messages_max, bytes_max, when_full, excludes_leased }
+        BacklogLimit { messages_max, bytes_max, when_full }
     }
 }
 

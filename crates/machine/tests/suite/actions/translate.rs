@@ -8,8 +8,7 @@ use crate::common::{self, Driver, Step, queue_name};
 use bytes::Bytes;
 use quorate_machine::{
     Answer, CommitSettle, ConsumerIdentity, ConsumerMode, ConsumerView, Declare, DeleteConditions, Envelope,
-    KeyHash, NodeFailure, Op, Origin, Publish, Reply, SeekTo, SessionOp, SessionOwner, Settlement, Start,
-    VhostOp,
+    KeyHash, NodeFailure, Op, Origin, Publish, Reply, SessionOp, SessionOwner, Settlement, Start, VhostOp,
 };
 use quorate_topology::Owner;
 use quorate_types::{BootId, ConsumerId, Millis, NodeId, SessionId};
@@ -282,12 +281,6 @@ fn backlog_op(action: &Action, now_ms: u64) -> Option<Op> {
         Action::Seek { queue, to } => {
             VhostOp::Seek { queue: queue_name(queue), to: seek_target(to, now_ms) }.into()
         }
-        Action::Mark { queue, mark } => {
-            VhostOp::Mark { queue: queue_name(queue), mark: common::mark(mark) }.into()
-        }
-        Action::DeleteMark { queue, mark } => {
-            VhostOp::DeleteMark { queue: queue_name(queue), mark: common::mark(mark) }.into()
-        }
         _ => return None,
     };
 
@@ -425,12 +418,11 @@ fn resolve_owner(owner: OwnerChoice, session: SessionId) -> Option<Owner> {
     }
 }
 
-fn seek_target(choice: SeekChoice, now_ms: u64) -> SeekTo {
+fn seek_target(choice: SeekChoice, now_ms: u64) -> Start {
     match choice {
-        SeekChoice::Latest => SeekTo::Start(Start::Latest),
-        SeekChoice::Offset(offset) => SeekTo::Start(Start::Offset(offset)),
-        SeekChoice::MillisAgo(ms) => SeekTo::Start(Start::Time(Millis::new(now_ms.saturating_sub(ms)))),
-        SeekChoice::Mark(mark) => SeekTo::Mark(common::mark(mark)),
+        SeekChoice::Latest => Start::Latest,
+        SeekChoice::Offset(offset) => Start::Offset(offset),
+        SeekChoice::MillisAgo(ms) => Start::Time(Millis::new(now_ms.saturating_sub(ms))),
     }
 }
 

@@ -24,8 +24,8 @@ use quorate_machine::{
 use quorate_topology::{Backoff, ObjectType, QueueConfig, Settings, TopicConfig};
 use quorate_types::message::{Header, Headers};
 use quorate_types::{
-    ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, Limits, MarkName, MatchRule, Millis, NodeId,
-    ProducerName, QueueName, Reason, RoutingKey, Selector, SessionId, TopicId, TopicName,
+    ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, Limits, MatchRule, Millis, NodeId, ProducerName,
+    QueueName, Reason, RoutingKey, Selector, SessionId, TopicId, TopicName,
 };
 use std::time::Duration;
 
@@ -97,10 +97,6 @@ pub fn topic(name: &str) -> TopicName {
 
 pub fn queue_name(name: &str) -> QueueName {
     QueueName::parse(name).unwrap()
-}
-
-pub fn mark(name: &str) -> MarkName {
-    MarkName::parse(name).unwrap()
 }
 
 pub fn create_topic(name: &str, config: TopicConfig) -> Op {

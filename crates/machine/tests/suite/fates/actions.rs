@@ -10,8 +10,7 @@ use bytes::Bytes;
 use quorate_machine::{
     Answer, Commit, CommitSettle, ConfigureMode, ConsumerIdentity, ConsumerMode, ConsumerToken, ConsumerView,
     DeadLetterRange, Declare, DeleteConditions, Discarded, Entity, KeyHash, MessageOptions, MqttConnect,
-    MqttOp, MqttOptions, MqttUser, NewMessage, PublishBatch, QueueView, SeekTo, Settlement, Start, Verdict,
-    VhostOp,
+    MqttOp, MqttOptions, MqttUser, NewMessage, PublishBatch, QueueView, Settlement, Start, Verdict, VhostOp,
 };
 use quorate_topology::generate::{SettingsGenerator, payload_bytes};
 use quorate_topology::{
@@ -252,11 +251,8 @@ impl Host {
                 self.ledger.purges.insert(view.id, view.next_position);
                 requests.sought = Some(view.id);
                 requests.starts_replay = true;
-                VhostOp::Seek {
-                    queue,
-                    to: SeekTo::Start(self.pick(&[Start::Latest, Start::Time(Default::default())])),
-                }
-                .into()
+                VhostOp::Seek { queue, to: self.pick(&[Start::Latest, Start::Time(Default::default())]) }
+                    .into()
             }
             2..5 => {
                 requests.redriven = Some(view.id);

@@ -87,8 +87,7 @@ impl Host {
 
     fn is_full(&self, queue: &QueueContent) -> bool {
         let limit = queue.view.config.backlog;
-        let counted =
-            queue.copies.iter().filter(|copy| !(copy.is_dead() || copy.is_leased() && limit.excludes_leased));
+        let counted = queue.copies.iter().filter(|copy| !(copy.is_dead() || copy.is_leased()));
         let sizes = Vec::from_iter(counted.map(|copy| self.ledger.size_of(&copy.stored)));
 
         limit.rejects_publishes()
@@ -132,7 +131,7 @@ impl Host {
         for view in self.driver.state().queues() {
             let queue_type = view.config.queue_type;
             let mut changes = route.clone();
-            if view.config.backlog.is_zero() {
+            if view.config.backlog.messages_max == Some(0) || view.config.backlog.bytes_max == Some(0) {
                 changes = changes.reset(table::MAX_LENGTH).reset(table::MAX_LENGTH_BYTES);
             }
 

@@ -78,9 +78,7 @@ impl Ledger {
                 } else if copy.is_dead() {
                     self.deaths.remove(&(id, copy.position));
                 } else if copy.position >= first_new {
-                    let topic = before.topic(copy.stored.topic);
-                    let ttl = config.ttl_with(topic.and_then(|topic| topic.view.config.ttl));
-                    let expiry = self.expiry(copy.stored.number, copy.stored.at, ttl);
+                    let expiry = self.expiry(copy.stored.number, copy.stored.at, config.ttl);
 
                     let known = self.expiries.entry((id, copy.stored.place())).or_insert(expiry);
                     *known = expiry.min(*known);
@@ -265,9 +263,27 @@ impl Change<'_> {
                 copy.is_leased() && config.max_attempts.is_some_and(|max| copy.attempts >= max),
             ),
             (DeathReason::Expired, has_expired || config.queue_type == QueueType::Delay),
-            (DeathReason::BacklogFull, config.backlog.evicts_oldest() && self.may_overflow(queue)),
+            (
+                DeathReason::BacklogFull,
+                config.backlog.evicts_oldest() && self.may_overflow(queue) && !self.stays_leased(queue, copy),
+            ),
         ];
         reasons.into_iter().filter_map(|(reason, applies)| applies.then_some(reason)).collect()
+    }
+
+    /// Whether the message was leased, and nothing has ended that lease. A length limit must leave it to its consumer.
+    fn stays_leased(&self, queue: &QueueContent, copy: &QueuedCopy) -> bool {
+        let PeekedState::Leased { consumer, until, .. } = copy.state else { return false };
+        let has_same_holder = |other: &QueuedCopy| match other.state {
+            PeekedState::Leased { consumer: holder, .. } => holder == consumer,
+            _ => false,
+        };
+
+        // A requeue in a key-ordered queue revokes other leases too.
+        queue.copies.iter().any(has_same_holder)
+            && !queue.view.config.kind.has_sticky_keys()
+            && self.verdict_on(queue.view.id, copy).is_none()
+            && until.is_none_or(|until| until > self.now)
     }
 
     fn may_be_dropped(&self, queue: &QueueContent, copy: &QueuedCopy, expiry: Option<Millis>) -> bool {
@@ -379,8 +395,7 @@ impl Change<'_> {
         let config = &queue.view.config;
         let message = &self.ledger.messages[number];
 
-        let topic_ttl = from.iter().filter_map(|id| self.before.topic(*id)?.view.config.ttl).min();
-        let expiry = self.ledger.expiry(number, self.now, config.ttl_with(topic_ttl));
+        let expiry = self.ledger.expiry(number, self.now, config.ttl);
         let stored = Stored { number, topic: from[0], ..Stored::default() };
         let copy = QueuedCopy { stored, position: u64::MAX, attempts: 0, state: PeekedState::Ready };
 

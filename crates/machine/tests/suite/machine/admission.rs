@@ -178,7 +178,7 @@ fn queues() -> impl Strategy<Value = PlainQueue> {
 
     (0..6_u64, option::of(0..40_u64), when_full, prop::bool::weighted(0.2), 1..5_u32).prop_map(
         |(max, bytes_max, when_full, has_zero_ttl, credit)| PlainQueue {
-            limit: BacklogLimit { messages_max: Some(max), bytes_max, when_full, excludes_leased: true },
+            limit: BacklogLimit { messages_max: Some(max), bytes_max, when_full },
             has_zero_ttl,
             credit,
             ..PlainQueue::default()

@@ -155,8 +155,8 @@ fn key_ordered_with_few_or_distinct_keys() {
 #[test]
 #[ignore = "run by `cargo xtask check properties`"]
 fn slow_publisher_with_a_time_to_live_while_one_queue_of_many_is_down() {
-    let config = TopicConfig { ttl: Some(Duration::from_secs(86_400)), ..TopicConfig::default() };
-    let mut backlog = Backlog::new(config, QueueConfig::default());
+    let config = QueueConfig { ttl: Some(Duration::from_secs(86_400)), ..QueueConfig::default() };
+    let mut backlog = Backlog::new(TopicConfig::default(), config);
     backlog.driver.subscribe(backlog.session, "others", "t", "b");
 
     // One publish and a purge stand for the traffic of the other queues, which leaves gaps in the offsets and the log.

@@ -7,7 +7,7 @@ use crate::common::{self, Driver, Step, cpu_time, queue_name, topic};
 use bytes::Bytes;
 use quorate_machine::{
     Batch, ConsumerMode, DeadLetterRange, Declare, Envelope, MessageOptions, MqttConnect, MqttOp,
-    MqttOptions, Op, Origin, Publishes, RetainedChange, SeekTo, Settlement, Start, Verdict, VhostOp,
+    MqttOptions, Op, Origin, Publishes, RetainedChange, Settlement, Start, Verdict, VhostOp,
 };
 use quorate_topology::{Declaration, Settings};
 use quorate_types::mqtt::{
@@ -201,14 +201,13 @@ impl LargeVhost {
     fn operations_on(&self, name: &str, source: &str, consumer: ConsumerId) -> Vec<Op> {
         let queue = || queue_name(name);
         let all = || vec![DeadLetterRange::ALL];
-        let to_start = || SeekTo::Start(Start::Offset(0));
+        let to_start = || Start::Offset(0);
 
         let mut ops = vec![
             VhostOp::Purge { queue: queue(), before: None },
             VhostOp::Purge { queue: queue(), before: Some(u64::MAX) },
             VhostOp::Seek { queue: queue(), to: to_start() },
             VhostOp::PreviewSeek { queue: queue(), to: to_start() },
-            VhostOp::Mark { queue: queue(), mark: common::mark("m") },
             VhostOp::SetPaused { queue: queue(), paused: true, user: None },
             VhostOp::RenewQueue { queue: queue(), is_poll: false },
             VhostOp::Detach { consumer, written: u64::MAX, is_lost: false },

@@ -1,7 +1,7 @@
 //! Tests of the dead letters that a queue retains.
 
 use crate::common::{self, Driver, VHOST, bind, bind_from, queue_name, selector, topic};
-use quorate_machine::{Answer, DeadLetterRange, DeathReason, Declare, Op, SeekTo, Start, Verdict, VhostOp};
+use quorate_machine::{Answer, DeadLetterRange, DeathReason, Declare, Op, Start, Verdict, VhostOp};
 use quorate_topology::{AppliedPolicies, Declaration, QueueConfig, Settings};
 use quorate_types::{Limits, SessionId};
 use std::time::Duration;
@@ -140,7 +140,7 @@ fn seek_removes_dead_letters_of_messages_that_were_routed_twice() {
     driver.settle(consumer, 0, 4, 1, Verdict::Reject);
     driver.settle(consumer, 6, 6, 1, Verdict::Reject);
     assert_eq!(driver.queue("s").stats.counters.dead, 6);
-    driver.run_ok(session, VhostOp::Seek { queue: queue_name("s"), to: SeekTo::Start(Start::Offset(3)) });
+    driver.run_ok(session, VhostOp::Seek { queue: queue_name("s"), to: Start::Offset(3) });
     assert_eq!(driver.queue("s").stats.counters.dead, 4, "offsets 3 and 4 are delivered again");
     driver.check();
 }

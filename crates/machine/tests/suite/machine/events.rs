@@ -3,7 +3,7 @@
 
 use crate::common::{Driver, queue_name};
 use proptest::prelude::*;
-use quorate_machine::{SeekTo, Start, Verdict, VhostOp};
+use quorate_machine::{Start, Verdict, VhostOp};
 use quorate_types::ConsumerId;
 
 /// One event. An offset beyond the end of the topic means the end.
@@ -40,7 +40,7 @@ pub(crate) fn apply_event(driver: &mut Driver, consumer: ConsumerId, event: &Eve
             driver.subscribe_from(consumer.session, "t", &name, *from.min(&end));
         }
         Event::Seek(from) => {
-            let to = SeekTo::Start(Start::Offset(*from.min(&end)));
+            let to = Start::Offset(*from.min(&end));
             driver.run_ok(consumer.session, VhostOp::Seek { queue: queue_name("s"), to });
         }
         Event::AdvanceTime(ms) => drop(driver.advance(*ms)),

@@ -85,7 +85,7 @@ fn exit_frees_only_the_leases_of_consumers_that_cannot_attach_again() {
 
 #[test]
 fn lease_that_began_after_the_failure_pays_no_attempt() {
-    let config = QueueConfig { max_attempts: Some(1), isolate_last_attempt: false, ..Default::default() };
+    let config = QueueConfig { max_attempts: Some(1), ..Default::default() };
     let mut nodes = TwoNodes::new(config, Limits::default());
     nodes.attach_to_failing(1, ConsumerIdentity::LAST_EPOCH);
     nodes.publish();

@@ -6,7 +6,7 @@
 use crate::common::{
     self, Driver, VHOST, bind, bind_from, create_topic, positions, queue_name, route_by_routing_key, topic,
 };
-use quorate_machine::{Answer, Effect, MessageOptions, Op, SeekTo, SessionOp, Start, Verdict, VhostOp};
+use quorate_machine::{Answer, Effect, MessageOptions, Op, SessionOp, Start, Verdict, VhostOp};
 use quorate_topology::{BacklogLimit, QueueConfig, TopicConfig, WhenFull};
 use quorate_types::{ConsumerId, Limits, SessionId};
 use std::time::Duration;
@@ -209,7 +209,7 @@ fn large_purge_before_a_position_counts_each_message_once_and_keeps_later_messag
 fn purge_before_a_position_does_not_shorten_a_seek() {
     let (mut driver, session) = setup();
     publish_separate_runs(&mut driver, session, "t");
-    driver.run_ok(session, VhostOp::Seek { queue: queue_name("s"), to: SeekTo::Start(Start::Latest) });
+    driver.run_ok(session, VhostOp::Seek { queue: queue_name("s"), to: Start::Latest });
     assert!(driver.queue("s").stats.counters.ready > 1, "the seek must still be in progress");
     let (reply, _) = driver.run(session, VhostOp::Purge { queue: queue_name("s"), before: Some(MANY - 1) });
     assert_eq!(reply, Ok(Answer::Purged { messages: 0 }));
@@ -284,8 +284,7 @@ fn large_seek_pauses_delivery_and_then_delivers_in_order() {
     driver.settle(first, 0, 99, 1, Verdict::Ack);
     let acked = driver.queue("s").stats.counters.acked;
 
-    let (reply, _) =
-        driver.run(session, VhostOp::Seek { queue: queue_name("s"), to: SeekTo::Start(Start::Offset(10)) });
+    let (reply, _) = driver.run(session, VhostOp::Seek { queue: queue_name("s"), to: Start::Offset(10) });
     assert_eq!(reply, Ok(Answer::Purged { messages: MANY - acked }));
     driver.check();
     assert_ne!(driver.queue("s").stats.counters.leased, 0, "one entry must not remove all leases");
@@ -313,7 +312,7 @@ fn large_seek_pauses_delivery_and_then_delivers_in_order() {
 fn seek_and_purge_during_a_seek_leave_consistent_counters() {
     let (mut driver, session) = setup();
     many_leases(&mut driver, session);
-    let seek = |to| Op::Vhost(VhostOp::Seek { queue: queue_name("s"), to: SeekTo::Start(to) });
+    let seek = |to| Op::Vhost(VhostOp::Seek { queue: queue_name("s"), to });
     drop(driver.run(session, seek(Start::Offset(0))));
     drop(driver.run(session, seek(Start::Offset(1))));
     driver.check();
@@ -331,59 +330,6 @@ fn seek_and_purge_during_a_seek_leave_consistent_counters() {
     let counters = driver.queue("s").stats.counters;
     assert_eq!(counters.purged + counters.leased + counters.ready, counters.routed);
     assert_eq!(counters.leased, MANY - 1, "all messages from the second seek's offset on are leased");
-}
-
-#[test]
-fn mark_over_budget_falls_back_to_the_oldest_retained_offset() {
-    let (mut driver, session) = setup();
-    let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
-    driver.run_ok(session, create_topic("u", config));
-    driver.publish(session, "u", &[("a", 7)]);
-    driver.run_ok(session, bind("u", "s", "#"));
-    let mark = |name: &str| Op::Vhost(VhostOp::Mark { queue: queue_name("s"), mark: common::mark(name) });
-    let marked = |driver: &Driver| {
-        let marks = driver.queue("s").marks;
-        marks
-            .iter()
-            .map(|mark| mark.offsets.iter().map(|(_, offset)| *offset).collect::<Vec<_>>())
-            .collect::<Vec<_>>()
-    };
-    driver.run_ok(session, mark("a"));
-    publish_separate_runs(&mut driver, session, "t");
-    driver.run_ok(session, mark("b"));
-    assert_eq!(marked(&driver), [[0, 7], [0, 0]], "mark b must fall back to the oldest offset of u");
-    for number in 0..98 {
-        driver.run_ok(session, mark(&format!("m{number}")));
-    }
-    let (reply, _) = driver.run(session, mark("one-more"));
-    assert_eq!(reply.map_err(|refusal| refusal.reason()), Err(quorate_types::Reason::LimitReached));
-    driver.run_ok(session, mark("b"));
-    driver.check();
-}
-
-/// Applies a large purge of `s` and, in the same entry, marks a queue that has acked two of three messages.
-/// Returns the offset of the mark.
-fn mark_during_purge() -> u64 {
-    let (mut driver, session) = setup();
-    publish_separate_runs(&mut driver, session, "t");
-    let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
-    driver.run_ok(session, create_topic("u", config));
-    driver.subscribe(session, "v", "u", "#");
-    driver.publish(session, "u", &[("a", 3)]);
-    let (consumer, _) = driver.attach(session, 1, "v", 2);
-    driver.settle(consumer, 0, 1, 1, Verdict::Ack);
-    let mark = Op::Vhost(VhostOp::Mark { queue: queue_name("v"), mark: common::mark("m") });
-    let steps = [Op::Vhost(VhostOp::Purge { queue: queue_name("s"), before: None }), mark]
-        .map(|op| driver.step(session, op));
-    driver.apply(&steps);
-    driver.check();
-    assert_ne!(driver.queue("s").stats.counters.ready, 0, "the purge must still be in progress");
-    driver.queue("v").marks[0].offsets[0].1
-}
-
-#[test]
-fn purge_in_the_same_entry_does_not_affect_a_mark() {
-    assert_eq!(mark_during_purge(), 2);
 }
 
 /// Applies a large purge of `s` and, in the same entry, makes queue `one` overflow twice: by a publish, and by a

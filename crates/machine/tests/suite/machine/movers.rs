@@ -9,8 +9,7 @@ use quorate_types::{ConsumerId, Reason};
 fn start_move(mode: ConsumerMode) -> (Driver, ConsumerId) {
     let (mut driver, session) = Driver::vhost();
     let lifetime = Lifetime { delete_when_unused: true, ..Default::default() };
-    let one_attempt =
-        QueueConfig { max_attempts: Some(1), isolate_last_attempt: false, lifetime, ..Default::default() };
+    let one_attempt = QueueConfig { max_attempts: Some(1), lifetime, ..Default::default() };
     let backlog =
         BacklogLimit { messages_max: Some(2), when_full: WhenFull::DropOldest, ..Default::default() };
 

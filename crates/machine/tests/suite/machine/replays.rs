@@ -2,7 +2,7 @@
 
 use crate::common::{self, Driver, VHOST, queue_name};
 use crate::properties::backup::backup_and_restore;
-use quorate_machine::{MessageOptions, SeekTo, Start, Verdict, VhostOp};
+use quorate_machine::{MessageOptions, Start, Verdict, VhostOp};
 use quorate_topology::TopicConfig;
 use quorate_types::{Limits, SessionId};
 
@@ -80,7 +80,7 @@ fn replay_pauses_and_delivers_everything_in_order_as_a_consumer_settles() {
 #[test]
 fn seek_restarts_or_ends_a_paused_replay() {
     let (mut driver, session) = start_replay();
-    let seek = |start| VhostOp::Seek { queue: queue_name("s"), to: SeekTo::Start(start) };
+    let seek = |start| VhostOp::Seek { queue: queue_name("s"), to: start };
     scan(&mut driver);
 
     driver.run_ok(session, seek(Start::Offset(100)));

@@ -68,12 +68,8 @@ fn message_that_exceeds_the_window_is_leased_alone() {
 
 #[test]
 fn full_queue_does_not_count_on_credit_beyond_the_window() {
-    let backlog = BacklogLimit {
-        messages_max: Some(2),
-        when_full: WhenFull::RejectPublish,
-        excludes_leased: true,
-        ..Default::default()
-    };
+    let backlog =
+        BacklogLimit { messages_max: Some(2), when_full: WhenFull::RejectPublish, ..Default::default() };
 
     for limits in small_windows() {
         let (mut driver, session) = vhost_with(limits, QueueConfig { backlog, ..Default::default() });

@@ -7,10 +7,10 @@ use crate::model::vhost::Model;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
+use quorate_machine::Verdict;
 use quorate_topology::{
-    Declaration, QueueConfig, QueueKind, QueueType, Routing, Settings, TopicConfig, WhenFull,
+    Backoff, QueueConfig, QueueKind, QueueType, RetryType, Routing, Settings, TopicConfig, WhenFull,
 };
-use std::time::Duration;
 
 /// The first two topics receive dead letters, and the other two forward messages. No topic does both, because the model
 /// cannot easily predict the order and provenance of forwarded dead letters.
@@ -18,7 +18,6 @@ pub(crate) const TOPICS: [&str; 4] = ["t", "u", "v", "w"];
 pub(crate) const QUEUES: [&str; 2] = ["s", "z"];
 pub(crate) const FILTERS: [&str; 7] =
     ["#", "a.*", "b", "#{all:k=v}", "b{all:k=v&other=x}", "exact:b", "all:b"];
-pub(crate) const MARKS: [&str; 2] = ["m", "n"];
 pub(crate) const PRODUCERS: [&str; 2] = ["p", "q"];
 
 pub(crate) const NAMES: Names = Names {
@@ -27,7 +26,6 @@ pub(crate) const NAMES: Names = Names {
     // The last routing key is the name of a queue, for the topic that routes by name.
     routing_keys: &["a.x", "b", "s"],
     filters: &FILTERS,
-    marks: &MARKS,
     producers: &PRODUCERS,
     keys: 2,
     message_ids: 3,
@@ -36,7 +34,7 @@ pub(crate) const NAMES: Names = Names {
 /// The model has only one node.
 pub(crate) const NODE_ID: u64 = 1;
 
-/// The only topic that can be compacted or have a TTL.
+/// The only topic that can be compacted.
 pub(crate) const COMPACTABLE_TOPIC: Name = "t";
 /// The only topic with retention or deduplication. It retains everything, so queues can start in its past.
 const RETAINING_TOPIC: Name = "u";
@@ -52,8 +50,6 @@ const PATTERNS: [Name; 3] = ["#", "a.*", "b"];
 pub(crate) struct Case {
     /// Whether [`COMPACTABLE_TOPIC`] is compacted.
     pub(crate) compacted: bool,
-    /// The TTL of [`COMPACTABLE_TOPIC`].
-    ttl: Option<Duration>,
     /// The routing of [`NAME_ROUTING_TOPIC`].
     routing: Routing,
     /// Whether the initial topics are deleted with their last binding.
@@ -68,13 +64,12 @@ pub(crate) struct Case {
 prop_compose! {
     pub(crate) fn any_case()(
         compacted in prop::bool::weighted(0.33),
-        ttl in option::of(Just(Duration::from_secs(9))),
         routing in prop_oneof![2 => Just(Routing::Filters), 1 => Just(Routing::Name)],
         delete_when_unused in prop::bool::weighted(0.2),
         queue in queue_config(&NAMES),
         path_filters in option::of([select(NAMES.filters), select(NAMES.filters)]),
     ) -> Case {
-        Case { compacted, ttl, routing, delete_when_unused, queue, path_filters }
+        Case { compacted, routing, delete_when_unused, queue, path_filters }
     }
 }
 
@@ -106,6 +101,14 @@ impl Case {
     pub(crate) fn adapt(&self, mut action: Action, model: &Model) -> Option<Action> {
         if !self.supports(&action) {
             return None;
+        }
+
+        if model.queues.values().any(|queue| evicts_in_order(&queue.config)) {
+            without_delay(&mut action);
+        }
+        if model.queues.values().any(|queue| queue.config.backlog.is_set()) {
+            without_late_settlements(&mut action);
+            without_expiry_on_arrival(&mut action);
         }
 
         match &mut action {
@@ -182,7 +185,6 @@ impl Case {
 
         if topic == COMPACTABLE_TOPIC {
             adapted.compacted = self.compacted;
-            adapted.ttl = self.ttl;
         }
         if topic == RETAINING_TOPIC {
             adapted.retention_bytes = Some(u64::MAX);
@@ -217,13 +219,11 @@ impl Case {
             config.backlog.when_full = WhenFull::DropOldest;
         }
 
-        // Such a limit makes grants in the middle of an operation. `machine/admission.rs` has a model for that.
-        let derived = Declaration::new(&common::queue_settings(config)).queue_config();
-        config.backlog.excludes_leased &= derived.backlog.when_full == WhenFull::DropOldest;
-        if config.backlog.excludes_leased {
-            config.kind = QueueKind::Shared;
-            config.isolate_last_attempt = false;
-            config.priority_max = 0;
+        // The model evicts after all grants, so it cannot follow an eviction that ends the wait for a backoff. See also
+        // `without_delay`.
+        if evicts_in_order(config) {
+            config.backoff = Backoff::None;
+            config.retry_type = config.retry_type.and(Some(RetryType::Disabled));
         }
 
         // Compaction changes a message's share of its block, so the model cannot follow byte limits.
@@ -234,6 +234,47 @@ impl Case {
                 config.backlog.messages_max.get_or_insert(3);
             }
         }
+    }
+}
+
+/// Whether the queue can evict a message that holds back later ones.
+fn evicts_in_order(config: &QueueConfig) -> bool {
+    config.backlog.evicts_oldest() && config.kind != QueueKind::Shared
+}
+
+/// Turns the action's nacks with a delay into plain ones.
+fn without_delay(action: &mut Action) {
+    let verdicts: Vec<&mut Verdict> = match action {
+        Action::Settle { settlements, .. } => settlements.iter_mut().map(|one| &mut one.verdict).collect(),
+        Action::SettleHeld { lease } => vec![&mut lease.verdict],
+        Action::Commit { leases, .. } => leases.iter_mut().map(|lease| &mut lease.verdict).collect(),
+        _ => Vec::new(),
+    };
+
+    for verdict in verdicts.into_iter().filter(|verdict| matches!(verdict, Verdict::NackAfter { .. })) {
+        *verdict = Verdict::Nack;
+    }
+}
+
+/// In a queue with a limit, only acks precede the publishes of their commit. The model cannot tell which grants came before the
+/// other settlements. `backlog_interactions.txt` tests those.
+fn without_late_settlements(action: &mut Action) {
+    if let Action::Commit { leases, publications, .. } = action
+        && !publications.is_empty()
+    {
+        leases.iter_mut().for_each(|lease| lease.verdict = Verdict::Ack);
+    }
+}
+
+/// A full queue expires and evicts while messages arrive, which the model does afterwards. `machine/admission.rs` has a model
+/// for messages that expire on arrival.
+fn without_expiry_on_arrival(action: &mut Action) {
+    let (Action::Publish { publications, .. } | Action::Commit { publications, .. }) = action else { return };
+    let runs = publications.iter_mut().flat_map(|publication| &mut publication.runs);
+
+    for run in runs.filter(|run| run.options.ttl_ms > 0) {
+        run.options.ttl_ms = run.options.ttl_ms.max(2);
+        run.options.deliver_at_ms = 0;
     }
 }
 

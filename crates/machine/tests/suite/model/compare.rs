@@ -6,7 +6,7 @@ use crate::model::pair::Pair;
 use crate::model::queue::{Message, MessageState, ModelQueue};
 use crate::model::requeue::{ExpectedProvenance, lease_deadline};
 use quorate_machine::{
-    Cause, Effect, EventKind, LeaseRun, MarkView, MessageRef, PeekStates, PeekedRun, PeekedState, Place,
+    Cause, Effect, EventKind, LeaseRun, MessageRef, PeekStates, PeekedRun, PeekedState, Place,
 };
 use quorate_topology::QueueKind;
 use quorate_types::{ConsumerId, Millis, NodeId, TopicId, TopicName};
@@ -14,7 +14,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 impl Pair {
-    /// Checks that `peek` shows each message in the expected state, and compares the queue's marks.
+    /// Checks that `peek` shows each message in the expected state.
     fn compare_peek(&self, name: &str, queue: &ModelQueue) {
         let peek = self.driver.state().peek(&queue_name(name), 0, u64::MAX, PeekStates::ALL).unwrap();
         assert_eq!(peek.next, None);
@@ -41,18 +41,6 @@ impl Pair {
         let expected: Vec<_> = (0u64..).zip(&queue.messages).filter_map(unsettled).collect();
         assert_eq!(found, expected, "unsettled messages of {name}");
         self.compare_dead_letters(name, queue);
-        let marks = self.driver.queue(name).marks;
-        let marked = |mark: &MarkView| {
-            let offsets = mark.offsets.iter().map(|(topic, offset)| (topic.to_string(), *offset));
-            (mark.name.to_string(), offsets.collect::<BTreeMap<_, _>>())
-        };
-        let existing = |(mark, offsets): (&&str, &BTreeMap<TopicId, u64>)| {
-            let topics = self.model.topics.iter();
-            let offsets = topics.filter_map(|(name, (id, _))| Some(((*name).to_owned(), *offsets.get(id)?)));
-            ((*mark).to_owned(), offsets.collect::<BTreeMap<_, _>>())
-        };
-        let expected: Vec<_> = queue.marks.iter().map(existing).collect();
-        assert_eq!(marks.iter().map(marked).collect::<Vec<_>>(), expected, "marks of {name}");
     }
 
     fn compare_dead_letters(&self, name: &str, queue: &ModelQueue) {
@@ -169,6 +157,12 @@ impl Pair {
         let now = self.driver.time;
         let mut granted: BTreeMap<&'static str, (Reverse<u8>, u64)> = BTreeMap::new();
         let mut recipients: Vec<ConsumerId> = Vec::new();
+        let mut overflowed = Vec::new();
+        for queue in self.model.queues.values_mut() {
+            queue.granted_early = 0;
+            overflowed.extend(queue.exceeds_limit(0, 0).then_some(queue.name));
+        }
+
         for effect in effects {
             let Effect::Deliver(deliver) = effect else { continue };
             if self.model.consumers[&deliver.consumer].is_passive() {
@@ -184,7 +178,7 @@ impl Pair {
                 *highest = last.max(*highest);
             }
         }
-        self.model.evict(true);
+        self.model.evict();
 
         let state = self.driver.state();
         for (name, queue) in &self.model.queues {
@@ -194,7 +188,9 @@ impl Pair {
             let in_order = first.is_none_or(|first| granted.get(name).is_none_or(|last| *last < first));
             // In key-ordered queues, `Model::grant` checks the order.
             let keyed = queue.config.kind == QueueKind::KeyOrdered;
-            assert!(keyed || in_order, "granted out of order");
+            // A full queue grants as messages arrive, so a higher priority can arrive too late.
+            let has_granted_early = queue.config.priority_max > 0 && overflowed.contains(name);
+            assert!(keyed || has_granted_early || in_order, "granted out of order");
             let count = |f: &dyn Fn(&MessageState) -> bool| {
                 queue.messages.iter().filter(|m| f(&m.state)).count() as u64
             };

@@ -4,7 +4,6 @@ use crate::model::case::QUEUES;
 use crate::model::queue::MessageState;
 use crate::model::vhost::{Model, check_credit, static_name};
 use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRange, LeaseRun};
-use quorate_topology::QueueKind;
 use quorate_types::{ConsumerId, Reason, SessionId};
 
 #[derive(Clone, Debug, Default)]
@@ -12,8 +11,6 @@ pub(crate) struct ModelConsumer {
     pub(crate) queue: &'static str,
     pub(crate) credit: u64,
     pub(crate) granted: u64,
-    /// Whether it has held more than one message since it last held none. Always false without isolation.
-    pub(crate) held_several: bool,
     pub(crate) identity: Option<ConsumerIdentity>,
     pub(crate) priority: i32,
     /// The consumer's rank in the order of attaching. A takeover keeps the rank.
@@ -55,7 +52,7 @@ impl Model {
         let is_refused = self
             .active_consumers(queue)
             .filter(|(other, _)| Some(**other) != former && !new.is_passive())
-            .any(|(_, other)| kind == QueueKind::Exclusive || is_exclusive(other) || is_exclusive(&new));
+            .any(|(_, other)| is_exclusive(other) || is_exclusive(&new));
         if is_refused {
             return Err(Reason::QueueExclusive);
         }
@@ -66,7 +63,6 @@ impl Model {
                 && self.consumers[&former].is_passive()
                 && !new.is_passive();
             new.granted = if becomes_rival { 0 } else { self.move_leases((former, id), held) };
-            new.held_several = new.granted > 0 && self.consumers[&former].held_several;
             self.detach(former, u64::MAX);
         }
 

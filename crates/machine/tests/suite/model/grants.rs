@@ -4,7 +4,7 @@ use crate::model::consumers::ModelConsumer;
 use crate::model::queue::{Message, MessageState, check_key, is_grantable_by_key};
 use crate::model::vhost::Model;
 use quorate_machine::{ConsumerIdentity, LeaseRun};
-use quorate_topology::{QueueConfig, QueueKind};
+use quorate_topology::QueueKind;
 use quorate_types::{ConsumerId, TopicId};
 
 impl Model {
@@ -40,26 +40,12 @@ impl Model {
             .filter(|m| matches!(m.state, MessageState::Leased { consumer: by, .. } if by == consumer));
         let held = held.count() as u64;
         assert!(held <= holder.credit || holder.is_passive(), "{consumer} got more than its credit");
-        holder.held_several = held > 1 && config.isolate_last_attempt;
         let (queue, last) = (holder.queue, run.position + run.count - 1);
-        assert!(
-            held == 1 || !self.is_isolated(consumer),
-            "{consumer} holds other messages together with one that has no attempts left"
-        );
         assert!(
             !self.queues[queue].is_held_back(usize::try_from(last).unwrap()),
             "position {last} overtook a message in backoff"
         );
         (queue, last)
-    }
-
-    /// Whether a consumer holds a message that must be delivered alone.
-    fn is_isolated(&self, id: ConsumerId) -> bool {
-        let holder = &self.consumers[&id];
-        let max = attempts_before_isolation(&self.queues[holder.queue].config);
-        let messages = &self.queues[holder.queue].messages;
-        let revocations = |position: &u64| messages[usize::try_from(*position).unwrap()].revocations;
-        self.held(id, holder).iter().any(|(position, _, _, attempt, _)| attempt - revocations(position) > max)
     }
 
     /// Whether the queue's kind and the consumer priorities allow grants to this consumer, provided that it has
@@ -76,15 +62,11 @@ impl Model {
         for (other, h) in others {
             let held = self.held(*other, h).len() as u64;
             first &= !precedes(h);
-            higher_priorities_busy &= h.priority <= holder.priority
-                || held >= h.credit
-                || self.is_isolated(*other)
-                || (held > 0 && self.is_isolated(id));
+            higher_priorities_busy &= h.priority <= holder.priority || held >= h.credit;
             others_hold_nothing &= held == 0;
         }
         match self.queues[holder.queue].config.kind {
             QueueKind::Shared => higher_priorities_busy,
-            QueueKind::Exclusive => others_hold_nothing,
             QueueKind::Failover => first && others_hold_nothing,
             // Any consumer is eligible; `is_grantable_by_key` restricts the messages.
             QueueKind::KeyOrdered => true,
@@ -100,10 +82,7 @@ impl Model {
         let next = ready
             .filter(|at| !keyed || is_grantable_by_key(&queue.messages, *at, id))
             .min_by_key(|at| queue.rank(*at));
-        let next = next.filter(|at| !queue.is_held_back(*at) && !self.is_isolated(id))?;
-        let max = attempts_before_isolation(&queue.config);
-        let alone = matches!(queue.messages[next].state, MessageState::Ready { attempts } if attempts - queue.messages[next].revocations >= max);
-        (!alone || self.held(id, &self.consumers[&id]).is_empty()).then_some(next)
+        next.filter(|at| !queue.is_held_back(*at))
     }
 
     pub(crate) fn held(&self, id: ConsumerId, holder: &ModelConsumer) -> Vec<(u64, TopicId, u64, u32, u64)> {
@@ -116,9 +95,4 @@ impl Model {
         });
         held.collect()
     }
-}
-
-/// The number of attempts after which a message is delivered alone.
-fn attempts_before_isolation(config: &QueueConfig) -> u32 {
-    config.max_attempts.filter(|_| config.isolate_last_attempt).unwrap_or(u32::MAX)
 }

@@ -117,12 +117,11 @@ pub(crate) struct ModelQueue {
     /// The next offset to backfill for each topic that is being backfilled.
     pub(crate) cursors: BTreeMap<&'static str, u64>,
     pub(crate) copies: Copies,
-    /// Number of messages of the current commit that a backfill will route to this queue later.
-    pub(crate) pending_in_commit: u64,
+    /// Number of ready messages that consumers took during this entry, to make room in a full queue. The model learns of the
+    /// grants only at the end of the entry.
+    pub(crate) granted_early: u64,
     /// The number of the next dead letter.
     pub(crate) next_dead_letter: u64,
-    /// For each mark, the oldest unsettled offset of each topic that was bound when the mark was set.
-    pub(crate) marks: BTreeMap<&'static str, BTreeMap<TopicId, u64>>,
     pub(crate) id: QueueId,
     pub(crate) attach_count: u64,
     /// Whether a message other than a dead letter has arrived without a backfill.
@@ -168,12 +167,6 @@ impl ModelQueue {
     pub(crate) fn ready(&self) -> u64 {
         self.messages.iter().filter(|message| matches!(message.state, MessageState::Ready { .. })).count()
             as u64
-    }
-
-    /// The time to live of messages from a topic with this time to live, in milliseconds.
-    pub(crate) fn ttl_with(&self, topic_ttl: Option<u64>) -> Option<u64> {
-        let own = self.config.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap());
-        own.into_iter().chain(topic_ttl).min()
     }
 
     pub(crate) fn needs_options(&self) -> bool {
@@ -245,11 +238,11 @@ impl ModelQueue {
         id: TopicId,
         topic: &'static str,
         message: &StoredMessage,
-        (ttl, now): (Option<u64>, u64),
+        now: u64,
     ) {
         let offset = self.cursors[topic];
         if self.wants(topic, offset, message) {
-            let mut copy = message.to_message((id, offset), self.ttl_with(ttl), now);
+            let mut copy = message.to_message((id, offset), self.config.ttl, now);
             copy.size = None;
             let death = |m: &Message| match m.state {
                 MessageState::Dead { number, reason, .. } if (m.topic, m.offset) == (id, offset) => {
@@ -273,7 +266,13 @@ impl ModelQueue {
 
 impl StoredMessage {
     /// The message as it enters a queue.
-    pub(crate) fn to_message(&self, (topic, offset): (TopicId, u64), ttl: Option<u64>, now: u64) -> Message {
+    pub(crate) fn to_message(
+        &self,
+        (topic, offset): (TopicId, u64),
+        ttl: Option<Duration>,
+        now: u64,
+    ) -> Message {
+        let ttl = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap());
         let MessageOptions { ttl_ms, deliver_at, delay_ms, .. } = self.options;
         let due = deliver_at.get().max(self.at + delay_ms);
         let own_start = if delay_ms == 0 && deliver_at.get() > 0 { deliver_at.get() } else { due };

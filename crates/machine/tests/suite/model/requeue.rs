@@ -140,7 +140,6 @@ impl Model {
                 MessageState::Leased { consumer: by, attempt, nth, .. }
                     if by == consumer && nth < written =>
                 {
-                    let end = if holder.held_several { Self::requeue } else { Self::fail };
                     let retry_type = self.queues[holder.queue].config.retry_type;
                     if has_node_failed && retry_type.is_some() {
                         self.give_back(holder.queue, position, attempt);
@@ -148,7 +147,7 @@ impl Model {
                     }
 
                     let delay = retry_type.map_or(0, |_| self.backoff_of(holder.queue, position, attempt));
-                    end(self, holder.queue, position, attempt, delay);
+                    self.fail(holder.queue, position, attempt, delay);
                 }
                 MessageState::Leased { consumer: by, attempt, .. } if by == consumer => {
                     self.set_state(holder.queue, position, MessageState::Ready { attempts: attempt - 1 });
@@ -204,15 +203,14 @@ impl Model {
                 .collect();
             for (_, position, attempt) in expired {
                 let delay = self.backoff_of(name, position, attempt);
-                let MessageState::Leased { consumer, .. } = self.queues[name].messages[position].state else {
+                if !matches!(self.queues[name].messages[position].state, MessageState::Leased { .. }) {
                     continue;
-                };
+                }
                 if self.queues[name].config.retry_type.is_some() {
                     self.give_back(name, position, attempt);
                     continue;
                 }
-                let end = if self.consumers[&consumer].held_several { Self::requeue } else { Self::fail };
-                end(self, name, position, attempt, delay);
+                self.fail(name, position, attempt, delay);
             }
             for (position, attempts) in ready {
                 self.set_state(name, position, MessageState::Ready { attempts });
@@ -223,7 +221,7 @@ impl Model {
     }
 
     /// Ends an entry: revokes the leases that follow a requeued message of their key, deletes the queues whose
-    /// lifetime has ended, then expires and evicts messages.
+    /// lifetime has ended, then expires messages.
     pub(crate) fn finish_entry(&mut self) {
         self.revoke_out_of_order_leases();
         self.delete_ended_queues();
@@ -231,7 +229,6 @@ impl Model {
         for name in Vec::from_iter(self.queues.keys().copied()) {
             self.expire(name);
         }
-        self.evict(false);
     }
 
     pub(crate) fn revoke_out_of_order_leases(&mut self) {

@@ -1,10 +1,8 @@
-//! Seeks and marks in the model. A seek moves a queue to another offset; a mark saves its offsets for a later
-//! seek.
+//! Seeks in the model. A seek moves a queue to another offset.
 
-use crate::model::case::{MARKS, QUEUES};
 use crate::model::queue::{Message, MessageState};
-use crate::model::vhost::{Model, static_name};
-use quorate_machine::{Answer, SeekTo, Start};
+use crate::model::vhost::Model;
+use quorate_machine::{Answer, Start};
 use quorate_types::{Reason, TopicId};
 
 impl Model {
@@ -19,41 +17,30 @@ impl Model {
         topics
     }
 
-    pub(crate) fn seek(&mut self, name: &'static str, to: &SeekTo) -> Result<Answer, Reason> {
+    pub(crate) fn seek(&mut self, name: &'static str, to: Start) -> Result<Answer, Reason> {
         self.queue_mut(name)?;
         let topics = self.bound_topics(name);
+        if matches!(to, Start::Offset(_)) && topics.len() != 1 {
+            return Err(Reason::InvalidArgument);
+        }
+
         let mut starts = Vec::new();
         for (id, topic) in &topics {
             let next = self.topics[topic].1.len() as u64;
             starts.push(match to {
-                SeekTo::Start(Start::Latest) => next,
-                SeekTo::Start(Start::Offset(_)) if topics.len() > 1 => return Err(Reason::InvalidArgument),
-                SeekTo::Start(Start::Offset(offset)) if *offset > next => {
+                Start::Latest => next,
+                Start::Offset(offset) if offset > next => {
                     return Err(Reason::OffsetOutOfRange);
                 }
-                SeekTo::Start(Start::Offset(offset)) => *offset,
-                SeekTo::Start(Start::Time(time)) => {
+                Start::Offset(offset) => offset,
+                Start::Time(time) => {
                     let late = |offset: &u64| {
                         let place = (*id, *offset);
                         !self.unretained.contains(&place) && self.timestamps[&place] >= time.get()
                     };
                     (0..next).find(late).unwrap_or(next)
                 }
-                SeekTo::Mark(mark) => {
-                    let marks = &self.queues[name].marks;
-                    let offsets = marks.get(mark.as_str()).ok_or(Reason::MarkNotFound)?;
-                    offsets.get(id).copied().unwrap_or(next)
-                }
             });
-        }
-        if topics.is_empty() {
-            match to {
-                SeekTo::Start(Start::Offset(_)) => return Err(Reason::InvalidArgument),
-                SeekTo::Mark(mark) if !self.queues[name].marks.contains_key(mark.as_str()) => {
-                    return Err(Reason::MarkNotFound);
-                }
-                _ => {}
-            }
         }
         let mut messages = self.dead_letter_redriven(name);
         let queue = self.queue_mut(name)?;
@@ -94,20 +81,5 @@ impl Model {
             self.retain_dead_letter(name, *position, *attempts, *reason, false);
         }
         redriven.len() as u64
-    }
-
-    pub(crate) fn mark(&mut self, name: &str, mark: &str) -> Result<Answer, Reason> {
-        let name = static_name(&QUEUES, name);
-        self.queue_mut(name)?;
-        let queue = &self.queues[name];
-        let oldest = |(id, topic): (TopicId, &'static str)| {
-            let unsettled = queue.messages.iter().filter(|m| m.topic == id && m.state.is_unsettled());
-            let cursor = queue.cursors.get(topic).copied();
-            let oldest = unsettled.map(|m| m.offset).chain(cursor).min();
-            (id, oldest.unwrap_or(self.topics[topic].1.len() as u64))
-        };
-        let offsets = self.bound_topics(name).into_iter().map(oldest).collect();
-        self.queue_mut(name)?.marks.insert(static_name(&MARKS, mark), offsets);
-        Ok(Answer::Done)
     }
 }

@@ -15,10 +15,6 @@ fn selects(filter: &str, routing_key: &str) -> bool {
     common::filter(filter).matches(routing_key)
 }
 
-fn ttl_of(config: &TopicConfig) -> Option<u64> {
-    config.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap())
-}
-
 impl Model {
     pub(crate) fn create_topic(&mut self, topic: &TopicName, declare: &Declare) -> Result<Answer, Reason> {
         let config = &declare.declaration.topic_config();
@@ -36,7 +32,6 @@ impl Model {
         self.delete_when_unused.extend(config.delete_when_unused.then_some(name));
         self.set_retained(name, config);
         self.alternates.extend(alternate.map(|to| (name, to)));
-        self.ttl.extend(ttl_of(config).map(|ttl| (name, ttl)));
         self.set_window(name, config.message_id_window);
         Ok(Answer::Created { is_new: true })
     }
@@ -54,8 +49,6 @@ impl Model {
         self.delete_when_unused.extend(config.delete_when_unused.then_some(name));
         self.alternates.remove(name);
         self.alternates.extend(alternate.map(|to| (name, to)));
-        self.ttl.remove(name);
-        self.ttl.extend(ttl_of(config).map(|ttl| (name, ttl)));
         self.set_window(name, config.message_id_window);
         Ok(Answer::Done)
     }
@@ -69,7 +62,6 @@ impl Model {
         let end = messages.len() as u64;
         let backfill_name: &'static str = format!("{name} (deleted {id})").leak();
         self.deleted_topics.insert(id, DeletedTopic { name, backfill_name, messages });
-        self.ttl.remove(name);
         self.auto_created.remove(name);
         self.retained.remove(name);
         self.compacted.remove(name);
@@ -264,7 +256,9 @@ impl Model {
             return Ok(first);
         }
         self.check_routable(publish)?;
-        self.check_backlogs(publish)?;
+        if !self.committing {
+            self.check_backlogs(std::slice::from_ref(publish))?;
+        }
         let first = stored.len() as u64;
         let each = publish.runs.flat_map(|run| (0..run.count).map(move |_| run));
         let (timed, at) = (publish.runs.into_iter().any(|run| run.options.has_timing()), self.now);

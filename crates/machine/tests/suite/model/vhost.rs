@@ -30,8 +30,6 @@ pub(crate) struct Model {
     /// The log id of the entry that is being applied.
     pub(crate) entry: LogId,
     pub(crate) ids: MessageIds,
-    /// The TTL in milliseconds of each topic that has one.
-    pub(crate) ttl: BTreeMap<&'static str, u64>,
     /// The (queue, position) of each keyed message requeued in this entry. Later leases of its key are revoked.
     pub(crate) requeued: Vec<(&'static str, usize)>,
     /// Bindings between topics: (source, target, filter).
@@ -181,12 +179,7 @@ impl Model {
                 }
             }
             VhostOp::Cancel { topic, offset } => self.cancel(static_name(&TOPICS, topic.as_str()), *offset),
-            VhostOp::Seek { queue, to } => self.seek(static_name(&QUEUES, queue.as_str()), to),
-            VhostOp::Mark { queue, mark } => self.mark(queue.as_str(), mark.as_str()),
-            VhostOp::DeleteMark { queue, mark } => {
-                let marks = &mut self.queue_mut(queue.as_str())?.marks;
-                marks.remove(mark.as_str()).map(|_| Answer::Done).ok_or(Reason::MarkNotFound)
-            }
+            VhostOp::Seek { queue, to } => self.seek(static_name(&QUEUES, queue.as_str()), *to),
 
             VhostOp::Close { revision } => self.close(*revision),
             VhostOp::Open { revision, .. } => self.open(*revision),
@@ -248,7 +241,7 @@ impl Model {
     pub(crate) fn backfill(&mut self, name: &'static str, topic: &'static str) {
         let Some((id, stored)) = self.backfill_source(topic) else { return };
         let stored = stored.to_vec();
-        let (ttl, now) = (self.ttl.get(topic).copied(), self.now);
+        let now = self.now;
         let Some(queue) = self.queues.get_mut(name) else { return };
         while let Some(at) = queue.cursors.get(topic).copied() {
             if at >= stored.len() as u64 {
@@ -266,7 +259,7 @@ impl Model {
             if !filters.is_empty() && (needs_scan || !matches_all) {
                 return;
             }
-            queue.advance_cursor(id, topic, next, (ttl, now));
+            queue.advance_cursor(id, topic, next, now);
         }
     }
 
@@ -274,14 +267,14 @@ impl Model {
     pub(crate) fn apply_scan(&mut self, topic: TopicId, queue: QueueId, (from, to): (u64, u64)) {
         let name = self.backfill_name(topic);
         let stored = self.backfill_source(name).unwrap().1.to_vec();
-        let (ttl, now) = (self.ttl.get(name).copied(), self.now);
+        let now = self.now;
         let (found, state) = self.queues.iter_mut().find(|(_, q)| q.id == queue).unwrap();
         assert_eq!(state.cursors[name], from);
         for offset in from..to {
             if self.unretained.contains(&(topic, offset)) || self.cancelled.contains(&(topic, offset)) {
                 state.cursors.insert(name, offset + 1);
             } else {
-                state.advance_cursor(topic, name, &stored[usize::try_from(offset).unwrap()], (ttl, now));
+                state.advance_cursor(topic, name, &stored[usize::try_from(offset).unwrap()], now);
             }
         }
         let found = *found;
@@ -306,8 +299,9 @@ impl Model {
         stored.extend_from_slice(messages);
         let offsets = first_offset..first_offset + messages.len() as u64;
         self.timestamps.extend(offsets.map(|offset| ((topic, offset), self.now)));
-        let (ttl, now) = (self.ttl.get(name).copied(), self.now);
+        let now = self.now;
         let routes_by_name = self.routes_by_name.contains(name);
+        let credits = BTreeMap::from_iter(self.queues.keys().map(|name| (*name, self.free_credit(name))));
         let mut routed = 0;
         for queue in self.queues.values_mut() {
             let before = queue.messages.len();
@@ -315,13 +309,10 @@ impl Model {
                 if queue.skips(name, offset, message) {
                     continue;
                 }
-                if queue.cursors.contains_key(name) {
-                    let selected = queue.selects(name, &message.routing_key);
-                    queue.pending_in_commit += u64::from(self.committing && selected);
-                } else if queue.wants(name, offset, message)
-                    || (routes_by_name && message.routing_key == queue.name)
-                {
-                    queue.messages.push(message.to_message((topic, offset), queue.ttl_with(ttl), now));
+                let is_named = routes_by_name && message.routing_key == queue.name;
+                if !queue.cursors.contains_key(name) && (is_named || queue.wants(name, offset, message)) {
+                    queue.make_room(credits[queue.name]);
+                    queue.messages.push(message.to_message((topic, offset), queue.config.ttl, now));
                     queue.was_published_to |= !message.is_dead_letter;
                 }
             }
@@ -379,6 +370,7 @@ impl Model {
         }
         self.check_key_order(&parts)?;
         let mut ids = BTreeSet::new();
+        let mut new = Vec::new();
         for publish in commit.publishes.iter() {
             self.topics.get(publish.topic).ok_or(Reason::TopicNotFound)?;
             let is_duplicate =
@@ -403,9 +395,11 @@ impl Model {
                     return Err(Reason::Unroutable);
                 }
             }
+            new.extend((!is_duplicate).then_some(publish));
         }
-        // Settlements come first, because they free backlog space. If a publish is still refused, everything is rolled
-        // back.
+        self.check_backlogs(&new)?;
+
+        // If a publish is still refused, everything is rolled back.
         let before = self.clone();
         self.committing = true;
         for (name, id, s) in parts {
@@ -414,7 +408,6 @@ impl Model {
         let appended: Result<_, Reason> = commit.publishes.iter().map(|p| self.publish(&p)).collect();
         let appended = appended.inspect_err(|_| *self = before)?;
         self.committing = false;
-        self.queues.values_mut().for_each(|queue| queue.pending_in_commit = 0);
         Ok(Answer::Committed { appended, log_id: LogId::default() })
     }
 

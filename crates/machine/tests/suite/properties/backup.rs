@@ -39,7 +39,7 @@ pub(crate) fn backup_and_restore(
     }
 
     // Leased messages become ready, so they can exceed a limit on waiting messages until the next tick.
-    if target.state().queues().iter().all(|queue| !queue.config.backlog.excludes_leased) {
+    if target.state().queues().iter().all(|queue| !queue.config.backlog.evicts_oldest()) {
         target.check();
     }
 

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use quorate_machine::{
     Batch, Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, Envelope, KeyHash, Match,
     MessageOptions, MovedBlock, MovedFragments, Op, Origin, Publish, PublishRun, Publishes, RetainedRun,
-    Rewrite, RunLocation, RunRef, SeekTo, SessionOp, SessionOwner, Settlement, Start, SystemOp, VhostOp,
+    Rewrite, RunLocation, RunRef, SessionOp, SessionOwner, Settlement, Start, SystemOp, VhostOp,
 };
 use quorate_topology::{Settings, TopicConfig};
 use quorate_types::{BootId, ConsumerId, Millis, NodeId, QueueId, RoutingKey, SessionId, TopicId};
@@ -134,7 +134,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
         })),
         (number(), prop::bool::ANY).prop_map(|(at, time)| Op::Vhost(VhostOp::Seek {
             queue: queue_name("s1"),
-            to: SeekTo::Start(if time { Start::Time(Millis::new(at)) } else { Start::Offset(at) }),
+            to: if time { Start::Time(Millis::new(at)) } else { Start::Offset(at) },
         })),
         (0..TOPICS.len(), 0..TOPICS.len(), 0usize..3).prop_map(|(from, to, count)| Op::Vhost(
             VhostOp::BindTopic {

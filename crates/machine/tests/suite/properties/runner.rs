@@ -15,7 +15,6 @@ pub(crate) fn limits(transitions_max: u32) -> Limits {
     Limits {
         transitions_max,
         reply_cache_entries_max: 20,
-        marks_max: 2,
         producers_max: 2,
         message_ids_max: 4,
         keys_max: 4,
@@ -95,7 +94,7 @@ impl ScenarioRunner {
     }
 
     /// Checks that publishes did not push a backlog beyond its limit in messages or bytes. Entries that dead-letter
-    /// messages are exempt, and so are limits that a requeue can exceed.
+    /// messages are exempt. A queue that refuses publishes can exceed its limit by the messages that were requeued.
     fn check_limits(&self, before: &[QueueView]) {
         let after = self.driver.state().queues();
         let dead_lettered =
@@ -103,19 +102,24 @@ impl ScenarioRunner {
         if dead_lettered(&after) > dead_lettered(before) {
             return;
         }
-        let size = |s: &QueueView| {
-            let messages = s.stats.counters.ready + s.stats.counters.leased + s.stats.counters.delayed;
-            (messages, s.stats.backlog_bytes.unwrap_or_default())
-        };
-        for is in after.iter().filter(|is| !is.config.backlog.excludes_leased) {
+
+        let waiting = |view: &QueueView| view.stats.counters.ready + view.stats.counters.delayed;
+        for is in &after {
             let Some(was) = before.iter().find(|was| was.id == is.id) else { continue };
-            let (was, (messages, bytes), limit) = (size(was), size(is), is.config.backlog);
-            assert!(
-                messages <= limit.messages_max.unwrap_or(u64::MAX).max(was.0),
-                "{} overflows",
-                is.stats.name
-            );
-            assert!(bytes <= limit.bytes_max.unwrap_or(u64::MAX).max(was.1), "{} overflows", is.stats.name);
+            let limit = is.config.backlog;
+            let leases_ended = (is.stats.counters.delivered - was.stats.counters.delivered
+                + was.stats.counters.leased)
+                - is.stats.counters.leased;
+            let requeued = if limit.rejects_publishes() { leases_ended } else { 0 };
+
+            let messages_max = limit.messages_max.unwrap_or(u64::MAX).max(waiting(was));
+            assert!(waiting(is).saturating_sub(requeued) <= messages_max, "{} overflows", is.stats.name);
+
+            // The view does not tell the bytes of leased messages from the others.
+            let bytes = |view: &QueueView| view.stats.backlog_bytes.unwrap_or_default();
+            let bytes_max = limit.bytes_max.unwrap_or(u64::MAX).max(bytes(was));
+            let has_leases = is.stats.counters.leased + leases_ended > 0;
+            assert!(has_leases || bytes(is) <= bytes_max, "{} overflows", is.stats.name);
         }
     }
 

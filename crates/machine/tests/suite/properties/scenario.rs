@@ -9,13 +9,12 @@ pub(crate) const TOPICS: [&str; 3] = ["t0", "t1", "t2"];
 pub(crate) const ROUTING_KEYS: [&str; 4] = ["a.b", "a", "c.b", ""];
 pub(crate) const FILTERS: [&str; 6] = ["#", "a.*", "*.b", "a.#", "#{any:k=v}", "a.#{all:k=v&j=w}"];
 
-/// There are more marks, producers, keys and message ids than [`super::runner::limits`] allows.
+/// There are more producers, keys and message ids than [`super::runner::limits`] allows.
 const NAMES: Names = Names {
     topics: &TOPICS,
     queues: &["s0", "s1", "s2"],
     routing_keys: &ROUTING_KEYS,
     filters: &FILTERS,
-    marks: &["m0", "m1", "m2"],
     producers: &["p0", "p1", "p2"],
     keys: 5,
     message_ids: 7,

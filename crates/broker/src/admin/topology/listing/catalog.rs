@@ -29,7 +29,7 @@ const SIZE_BLOCKS_MAX: usize = 10_000;
 pub struct Catalog {
     /// The topics that were read, by name.
     pub topics: BTreeMap<TopicName, TopicEntry>,
-    /// The queues that were read, by name. They have no activity, bindings, backfills or marks, because a catalog is always
+    /// The queues that were read, by name. They have no activity, bindings or backfills, because a catalog is always
     /// serialized. The bindings are in [`TopicEntry::routes`].
     pub queues: BTreeMap<QueueName, QueueView>,
     /// The size of the messages in each of these queues.

@@ -18,8 +18,8 @@ use crate::output::failure::Failure;
 use crate::output::{Output, counted};
 use binding::Binding;
 use clap::Subcommand;
-use quorate_client::syntax::{Command, parse_seek_target, parse_start};
-use quorate_client::{Client, SeekTo, Start, v1};
+use quorate_client::syntax::{Command, parse_start};
+use quorate_client::{Client, Start, v1};
 use settings::ConfigureArgs;
 use stream::or_stream;
 
@@ -47,8 +47,6 @@ Examples:
   quorate queue purge packing                                 count the messages
   quorate queue purge packing --yes
   quorate queue purge packing --before-position 1200 --yes    keep newer messages
-  quorate queue mark packing before-release
-  quorate queue seek packing mark:before-release
   quorate queue seek audit time:2026-01-31T12:00:00Z
   quorate queue peek packing --state unacked
   quorate queue peek packing --header correlation_id=order-42
@@ -132,31 +130,15 @@ pub(crate) enum QueueCommand {
     Seek {
         /// Name of the queue.
         queue: String,
-        /// New position: latest, earliest, offset:N, time:T or mark:NAME.
+        /// New position: latest, earliest, offset:N or time:T.
         ///
         /// `earliest` is the oldest retained message. An offset requires a queue with one topic. T is in RFC
         /// 3339, or milliseconds since 1970.
-        #[arg(value_name = "WHERE", value_parser = parse_seek_target)]
-        to: SeekTo,
+        #[arg(value_name = "WHERE", value_parser = parse_start)]
+        to: Start,
         /// Seek even if that deletes unsettled messages for good.
         #[arg(long)]
         yes: bool,
-    },
-    /// Save a queue's position for a later `seek`.
-    ///
-    /// Replaces a mark with the same name. A mark does not retain messages.
-    Mark {
-        /// Name of the queue.
-        queue: String,
-        /// Name of the mark.
-        mark: String,
-    },
-    /// Delete a mark.
-    Unmark {
-        /// Name of the queue.
-        queue: String,
-        /// Name of the mark.
-        mark: String,
     },
     /// Show a queue's unsettled messages without consuming them.
     Peek(PeekArgs),
@@ -198,22 +180,11 @@ pub(crate) async fn run(command: QueueCommand, args: ClientArgs, output: Output)
             purge::run(&client, &queue, before_position, output).await
         }
         QueueCommand::Seek { queue: name, to, yes } => {
-            seek::refuse_without_bindings(&client, &name, &to).await?;
+            seek::refuse_without_bindings(&client, &name, to).await?;
             if !yes {
-                seek::refuse_deletion(&client, &name, to.clone()).await?;
+                seek::refuse_deletion(&client, &name, to).await?;
             }
             seek::run(&client, &name, to, args.timeout, output).await
-        }
-        QueueCommand::Mark { queue: name, mark } => {
-            client.mark_queue(&name, &mark).await?;
-            let seek = Command::new("queue seek").argument(&name).argument(format!("mark:{mark}"));
-            let text = format!("saved mark {mark}; return to it with `{seek}`");
-            output.result(text, &v1::MarkQueueRequest { vhost, queue: name, mark, request_id: None })
-        }
-        QueueCommand::Unmark { queue: name, mark } => {
-            client.delete_mark(&name, &mark).await?;
-            let text = format!("deleted mark {mark} of queue {name}");
-            output.result(text, &v1::DeleteMarkRequest { vhost, queue: name, mark, request_id: None })
         }
         QueueCommand::Configure(change) => settings::configure(&client, change, output).await,
         QueueCommand::Peek(query) => {

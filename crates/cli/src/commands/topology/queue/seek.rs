@@ -6,7 +6,7 @@
 use crate::output::failure::Failure;
 use crate::output::{Output, counted};
 use quorate_client::syntax::Command;
-use quorate_client::{Client, SeekTo, v1};
+use quorate_client::{Client, Start, v1};
 use serde::Serialize;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Refuses to move a queue back that has no binding. No topic would deliver its messages again.
-pub(super) async fn refuse_without_bindings(client: &Client, name: &str, to: &SeekTo) -> Result<(), Failure> {
-    if matches!(to, SeekTo::Latest) || !client.describe_queue(name).await?.bindings.is_empty() {
+pub(super) async fn refuse_without_bindings(client: &Client, name: &str, to: Start) -> Result<(), Failure> {
+    if to == Start::Latest || !client.describe_queue(name).await?.bindings.is_empty() {
         return Ok(());
     }
 
@@ -27,7 +27,7 @@ pub(super) async fn refuse_without_bindings(client: &Client, name: &str, to: &Se
 }
 
 /// Refuses a seek that would remove unsettled messages and not deliver them again.
-pub(super) async fn refuse_deletion(client: &Client, name: &str, to: SeekTo) -> Result<(), Failure> {
+pub(super) async fn refuse_deletion(client: &Client, name: &str, to: Start) -> Result<(), Failure> {
     let deleted = client.preview_seek(name, to).await?;
     if deleted == 0 {
         return Ok(());
@@ -46,7 +46,7 @@ pub(super) async fn refuse_deletion(client: &Client, name: &str, to: SeekTo) -> 
 pub(super) async fn run(
     client: &Client,
     name: &str,
-    to: SeekTo,
+    to: Start,
     timeout: Duration,
     output: Output,
 ) -> Result<(), Failure> {

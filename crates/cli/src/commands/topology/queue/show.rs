@@ -78,14 +78,10 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     for binding in &queue.bindings {
         line("binding", format!("{} {}", binding.topic, syntax::format_binding(binding)));
     }
-    // A backfill routes retained messages after a bind or seek. A mark is a saved position.
+    // A backfill routes retained messages after a bind or seek.
     for v1::Backfill { topic, offset, next_offset, paused } in &queue.backfills {
         let state = if *paused { ", as consumers take the ready messages" } else { "" };
         line("catching up", format!("{topic} from {offset} to {next_offset}{state}"));
-    }
-    for mark in &queue.marks {
-        let offsets = mark.topics.iter().map(|t| format!("{} {}", t.topic, t.offset));
-        line("mark", format!("{}: {}", mark.name, offsets.collect::<Vec<_>>().join(", ")));
     }
     for consumer in &queue.consumers {
         let v1::AttachedConsumer { node, outstanding, credit, priority, .. } = consumer;

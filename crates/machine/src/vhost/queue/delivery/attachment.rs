@@ -7,7 +7,7 @@ use crate::op::settlement::LeaseRange;
 use crate::op::{ConsumerIdentity, ConsumerMode};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::vhost::{Consumer, Consumers, Queue, SendWindow};
-use quorate_topology::{QueueKind, QueueType};
+use quorate_topology::QueueType;
 use quorate_types::{ConsumerId, Limits, Millis, NodeId};
 use std::collections::BTreeSet;
 
@@ -146,7 +146,7 @@ impl Queue {
         Ok(former)
     }
 
-    /// Refuses a second consumer if the queue, the new consumer or the attached one is exclusive. `former` is
+    /// Refuses a second consumer if the new consumer or the attached one is exclusive. `former` is
     /// the consumer that the new one replaces.
     fn check_exclusivity(
         &self,
@@ -161,14 +161,9 @@ impl Queue {
         // An exclusive consumer is alone, so it is enough to look at one other consumer.
         let other = self.consumers.iter().find(|id| Some(**id) != former);
         let Some(other) = other.and_then(|id| consumers.get(id)) else { return Ok(()) };
-        let name = &self.name;
 
-        if self.config.kind == QueueKind::Exclusive {
-            return Err(OpError::QueueExclusive { queue: name.clone(), consumer: other.id });
-        }
-        if mode == ConsumerMode::Exclusive || other.mode == ConsumerMode::Exclusive {
-            return Err(OpError::ConsumerExclusive { queue: name.clone(), consumer: other.id });
-        }
+        let is_exclusive = mode == ConsumerMode::Exclusive || other.mode == ConsumerMode::Exclusive;
+        refuse_if!(is_exclusive, OpError::ConsumerExclusive { queue: self.name.clone(), consumer: other.id });
         Ok(())
     }
 }

@@ -8,21 +8,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included};
 
-/// How many messages a consumer has held at once since it last held none.
-///
-/// A crash or an expired lease can be blamed on a message only if the consumer held no other.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Holding {
-    /// At most one message.
-    #[default]
-    One,
-    /// One message that has used all its attempts, but could not be blamed for the last failure. It is delivered once
-    /// more, and the consumer receives no other message until that lease ends.
-    Isolated,
-    /// More than one message.
-    Several,
-}
-
 /// A consumer that is attached to a queue. Its row stores the fields by position, so their order must not
 /// change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +22,6 @@ pub(crate) struct Consumer {
     /// Total number of messages ever granted to the consumer.
     pub(crate) granted: u64,
     pub(crate) send_window: SendWindow,
-    pub(crate) holding: Holding,
     /// Consumers with a higher priority are served first.
     pub(crate) priority: i32,
     /// Order in which the consumer attached to the queue. A consumer that replaces one with the same identity
@@ -61,7 +45,7 @@ pub(crate) struct Consumer {
 impl Consumer {
     /// Number of additional messages that the consumer may be granted.
     pub(crate) fn available_credit(&self) -> u64 {
-        if self.is_passive() || self.is_isolated() || self.suspended_after.is_some() {
+        if self.is_passive() || self.suspended_after.is_some() {
             return 0;
         }
         u64::from(self.credit).saturating_sub(self.outstanding).min(self.send_window.free_messages())
@@ -86,11 +70,6 @@ impl Consumer {
     /// Whether the consumer has [`ConsumerIdentity::LAST_EPOCH`], so that its client cannot learn that an ack came too late.
     pub(crate) fn has_unanswered_acks(&self) -> bool {
         self.identity.is_some_and(|identity| identity.epoch == ConsumerIdentity::LAST_EPOCH)
-    }
-
-    /// Whether the consumer holds a message that must be delivered alone.
-    pub(crate) fn is_isolated(&self) -> bool {
-        self.holding == Holding::Isolated && self.outstanding > 0
     }
 
     /// Start positions of the leases that can overlap `first..=last`. The first lease may end before `first`.

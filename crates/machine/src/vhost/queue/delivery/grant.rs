@@ -1,10 +1,6 @@
 //! Granting: leases a queue's ready messages to consumers that have credit.
-//!
-//! A message that has used all its attempts, but could not be blamed for the last failure, is *isolated*: it
-//! is granted once more, alone, to an idle consumer, so that a crash or a timeout can be attributed to it. A
-//! consumer is *idle* if it holds no message.
 
-use super::consumer::{Consumer, Holding};
+use super::consumer::Consumer;
 use super::grant_by_key::{can_grant_by_key, grant_by_key};
 use crate::context::Context;
 use crate::op::applied::LeaseRun;
@@ -54,15 +50,10 @@ impl Queue {
     /// Whether a consumer could take a ready message. Ignores whether grants are blocked, for example by a pause.
     pub(crate) fn can_grant(&self, consumers: &Consumers, limits: &Limits) -> bool {
         if self.config.kind.has_sticky_keys() {
-            return can_grant_by_key(self, consumers, limits);
+            return can_grant_by_key(self, limits);
         }
 
-        let Some(front) = self.front() else { return false };
-        if self.must_isolate(front) {
-            !idle_consumers(self, consumers).is_empty()
-        } else {
-            eligible_consumer_count(self, consumers) > 0
-        }
+        self.front().is_some() && eligible_consumer_count(self, consumers) > 0
     }
 
     /// Leases one message to a passive consumer: the message that a consumer with credit would be granted next. Returns
@@ -72,7 +63,7 @@ impl Queue {
         consumer: &mut Consumer,
         ctx: &mut Context,
     ) -> Option<LeaseRun> {
-        if self.grants_are_blocked(ctx.now) || consumer.is_isolated() {
+        if self.grants_are_blocked(ctx.now) {
             return None;
         }
 
@@ -81,9 +72,6 @@ impl Queue {
         } else {
             self.front()?
         };
-        if self.must_isolate(position) && consumer.outstanding > 0 {
-            return None;
-        }
 
         let run = create_lease(self, consumer, position, 1, ctx);
         ctx.touch_queue(self.id);
@@ -96,29 +84,9 @@ impl Queue {
 /// priorities. Each round-robin pass divides the ready messages evenly, so that one consumer does not receive a whole
 /// burst and none starves.
 fn grant_in_passes(queue: &mut Queue, consumers: &mut Consumers, topics: &Topics, ctx: &mut Context) {
-    // Found once, because no consumer becomes idle during a grant.
-    let mut idle = None;
-
     loop {
         let turns = turns_in_next_pass(queue, consumers, ctx.now);
-        if turns == 0 {
-            return;
-        }
-        if grant_pass(queue, consumers, topics, turns, ctx) {
-            continue;
-        }
-
-        // The pass has stopped early. Granting can continue only if it stopped at a message that must be isolated.
-        let Some(front) = queue.front().filter(|front| queue.must_isolate(*front)) else {
-            return;
-        };
-        let idle = idle.get_or_insert_with(|| idle_consumers(queue, consumers).into_iter());
-
-        // Without an idle consumer the whole queue waits. Otherwise busy consumers would be refilled and never become
-        // idle.
-        let still_idle = idle.find(|id| consumers.get(id).is_some_and(|consumer| consumer.outstanding == 0));
-        let Some(consumer) = still_idle.and_then(|id| consumers.get_mut(&id)) else { return };
-        if lease_run(queue, consumer, topics, front, 1, ctx) == 0 {
+        if turns == 0 || !grant_pass(queue, consumers, topics, turns, ctx) {
             return;
         }
     }
@@ -171,7 +139,7 @@ fn grant_share(
 
     let mut remaining = queue.counters.ready.div_ceil(turns).min(consumer.available_credit());
     while remaining > 0 && consumer.available_credit() > 0 {
-        let Some(front) = queue.front().filter(|front| !queue.must_isolate(*front)) else {
+        let Some(front) = queue.front() else {
             return false;
         };
 
@@ -197,18 +165,6 @@ fn eligible_consumer_count(queue: &Queue, consumers: &Consumers) -> u64 {
     } else {
         queue.with_credit.top_priority_count() as u64
     }
-}
-
-/// Consumers that hold no message and may be granted one, in round-robin order.
-fn idle_consumers(queue: &Queue, consumers: &Consumers) -> Vec<ConsumerId> {
-    let mut candidates = if queue.config.kind.has_single_active_consumer() {
-        Vec::from_iter(grantable_active_consumer(queue, consumers))
-    } else {
-        queue.with_credit.priority_groups(queue.last_served).concat()
-    };
-
-    candidates.retain(|id| consumers.get(id).is_some_and(|consumer| consumer.outstanding == 0));
-    candidates
 }
 
 /// The active consumer, if it has credit. `None` while a previously active consumer still holds messages: if those are
@@ -282,14 +238,6 @@ fn create_lease(
     consumer.granted += run.count;
     consumer.outstanding += run.count;
     consumer.lease_starts.insert(position);
-    consumer.holding = if consumer.outstanding > 1 {
-        Holding::Several
-    } else if queue.config.isolates_after(run.label.attempts_used(run.attempts)) {
-        simulation::reached("last attempt delivered in isolation");
-        Holding::Isolated
-    } else {
-        Holding::One
-    };
 
     let delivered = lease.to_lease_run(position);
     ctx.touch(consumer.row_key());

@@ -25,8 +25,7 @@ pub(super) fn grant_by_key(queue: &mut Queue, consumers: &mut Consumers, topics:
             }
         }
 
-        // A consumer may have stopped at a message that must be delivered alone, or at the end of a full key window. It can
-        // continue after others have taken messages.
+        // A consumer may have stopped at the end of a full key window. It can continue after others have taken messages.
         if queue.counters.ready == 0 || queue.counters.ready == ready_before {
             return;
         }
@@ -48,24 +47,18 @@ fn grant_run(
         return false;
     };
 
-    let max = if queue.must_isolate(position) {
-        u64::from(consumer.outstanding == 0)
-    } else if run.label.key.is_some() {
+    let max = if run.label.key.is_some() {
         consumer.available_credit()
     } else {
         run.count.div_ceil(consumer_count).min(consumer.available_credit())
     };
 
-    max > 0 && lease_run(queue, consumer, topics, position, max, ctx) > 0 && consumer.available_credit() > 0
+    lease_run(queue, consumer, topics, position, max, ctx) > 0 && consumer.available_credit() > 0
 }
 
 /// Whether a consumer with credit could be granted a message now, or the key window could be extended to find one.
-pub(super) fn can_grant_by_key(queue: &Queue, consumers: &Consumers, limits: &Limits) -> bool {
+pub(super) fn can_grant_by_key(queue: &Queue, limits: &Limits) -> bool {
     let can_extend = queue.has_runs_beyond_key_window() && !queue.is_key_window_full(limits);
-    let is_idle = |id| consumers.get(&id).is_some_and(|consumer| consumer.outstanding == 0);
 
-    queue.with_credit.priority_groups(None).into_iter().flatten().any(|consumer| {
-        let position = queue.keys.next_grantable(consumer);
-        position.map_or(can_extend, |next| !queue.must_isolate(next) || is_idle(consumer))
-    })
+    queue.with_credit.consumers().any(|consumer| can_extend || queue.keys.next_grantable(consumer).is_some())
 }

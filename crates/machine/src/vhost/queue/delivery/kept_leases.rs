@@ -2,21 +2,15 @@
 
 use crate::context::Context;
 use crate::op::settlement::LeaseRange;
-use crate::vhost::{Consumer, Holding, Lease, LeasePart, Queue, QueuedRun};
+use crate::vhost::{Consumer, Lease, LeasePart, Queue, QueuedRun};
 
 /// Leases that were taken from a consumer, and belong to nobody until [`Queue::attach`] passes them on.
 #[derive(Default)]
 pub(crate) struct KeptLeases {
     parts: Vec<LeasePart>,
-    holding: Holding,
 }
 
 impl KeptLeases {
-    /// Starts to collect the leases of a consumer.
-    pub(crate) fn of(former: &Consumer) -> Self {
-        Self { parts: Vec::new(), holding: former.holding }
-    }
-
     pub(crate) fn add(&mut self, part: LeasePart) {
         self.parts.push(part);
     }
@@ -30,7 +24,6 @@ impl KeptLeases {
             consumer.granted += lease.count;
             consumer.outstanding += lease.count;
             consumer.lease_starts.insert(position);
-            consumer.holding = self.holding;
         }
         consumer.send_window.record_sent(consumer.granted);
     }

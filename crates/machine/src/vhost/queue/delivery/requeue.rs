@@ -4,7 +4,7 @@
 use crate::context::Context;
 use crate::message::event::EventKind;
 use crate::message::provenance::{DeathCause, DeathReason};
-use crate::vhost::{Consumer, DelayedRun, Holding, Lease, LeasePart, Queue, QueuedRun, Removed, Tables};
+use crate::vhost::{Consumer, DelayedRun, Lease, LeasePart, Queue, QueuedRun, Removed, Tables};
 use quorate_topology::QueueConfig;
 use quorate_types::{FailureText, simulation};
 use std::time::Duration;
@@ -72,9 +72,7 @@ impl Queue {
     /// Returns the messages of an ended lease to their positions. Only the first `sent_count` of them use up a delivery
     /// attempt.
     ///
-    /// After its last attempt a message is dead-lettered, but only if it can be blamed for the failure: it was nacked,
-    /// or its consumer held no other message. Otherwise it is delivered once more, alone. Without
-    /// `isolate_last_attempt`, every message that the consumer held is blamed.
+    /// After its last attempt a message is dead-lettered. A crash counts against every message that was sent, as in RabbitMQ.
     pub(crate) fn requeue(
         &mut self,
         part: &LeasePart,
@@ -97,12 +95,9 @@ impl Queue {
         let has_node_failed = consumer.is_some_and(|c| c.suspended_after.is_some())
             || tables.ending_sessions.contains(&lease.consumer.session);
         let is_counted = reason.is_counted(&self.config, has_node_failed);
-        let is_blamed = reason.is_requested()
-            || !self.config.isolate_last_attempt
-            || consumer.is_some_and(|c| c.holding != Holding::Several);
 
         let attempts = lease.label.attempts_used(lease.attempt);
-        let is_last = self.config.is_last_attempt(attempts) && is_counted && is_blamed && !will_be_purged;
+        let is_last = self.config.is_last_attempt(attempts) && is_counted && !will_be_purged;
         if self.config.kind.has_sticky_keys() && (sent_count == 0 || !is_last) {
             self.keys.record_requeue(lease.label.key, position);
         }

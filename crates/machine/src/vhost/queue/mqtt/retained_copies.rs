@@ -22,7 +22,6 @@ pub(crate) struct Exempt {
     /// The topic that stores the retained messages. `None` before the first copy.
     topic: Option<TopicId>,
     waiting_copies: u64,
-    leased_copies: u64,
     /// The other waiting messages that may have been sent.
     sent: u64,
     sent_bytes: u64,
@@ -32,13 +31,9 @@ impl Queue {
     /// The number and the size of the messages that a length limit must not count.
     pub(crate) fn exempt_from_limit(&self) -> (u64, u64) {
         let Some(session) = &self.mqtt else { return (0, 0) };
-        let Exempt { waiting_copies, leased_copies, sent, sent_bytes, .. } = session.exempt;
+        let Exempt { waiting_copies, sent, sent_bytes, .. } = session.exempt;
 
-        if self.config.backlog.excludes_leased {
-            (waiting_copies.saturating_add(sent), sent_bytes)
-        } else {
-            (waiting_copies.saturating_add(leased_copies), 0)
-        }
+        (waiting_copies.saturating_add(sent), sent_bytes)
     }
 
     /// Must be called for each run that is added or removed.
@@ -50,13 +45,12 @@ impl Queue {
         let change = if is_added { u64::saturating_add } else { u64::saturating_sub };
 
         match (exempt.topic == Some(topic), queued.is_leased()) {
-            (true, true) => exempt.leased_copies = change(exempt.leased_copies, count),
             (true, false) => exempt.waiting_copies = change(exempt.waiting_copies, count),
             (false, false) if attempts > 0 => {
                 exempt.sent = change(exempt.sent, count);
                 exempt.sent_bytes = change(exempt.sent_bytes, label.bytes_of(count));
             }
-            (false, _) => return,
+            _ => return,
         }
         ctx.touch(RowKey::Queue(self.id));
     }

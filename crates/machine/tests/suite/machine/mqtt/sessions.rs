@@ -3,7 +3,7 @@
 use super::fixture::{Fixture, client_id, filter, retaining, with_qos};
 use crate::common::{self, reason};
 use quorate_machine::{
-    DeviceUsage, Effect, MqttConnect, MqttOp, RetainedChange, SeekTo, Settlement, Start, Verdict, VhostOp,
+    DeviceUsage, Effect, MqttConnect, MqttOp, RetainedChange, Settlement, Start, Verdict, VhostOp,
 };
 use quorate_topology::QueueConfig;
 use quorate_types::mqtt::{Qos, RetainHandling, TOPIC};
@@ -140,7 +140,7 @@ fn only_mqtt_can_create_bind_consume_and_rewind_a_session() {
         common::create_queue(client_id("b").queue_name().as_str(), QueueConfig::default()),
         common::bind(TOPIC, queue.as_str(), "#"),
         common::attach(other, queue.as_str(), 1),
-        VhostOp::Seek { queue: queue.clone(), to: SeekTo::Start(Start::Latest) }.into(),
+        VhostOp::Seek { queue: queue.clone(), to: Start::Latest }.into(),
         VhostOp::Settle { consumer, settlements: vec![nack] }.into(),
     ] {
         assert_eq!(reason(&vhost.run(op.clone())), Some(Reason::InvalidArgument), "{op:?}");

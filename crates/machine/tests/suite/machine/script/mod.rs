@@ -1,7 +1,7 @@
 //! The interpreter of the command language of the golden scenarios (see `scenarios.rs`).
 //!
 //! Each line is one log entry, unless the table says "no entry". `T` is a topic, `S` a queue, `P` a producer,
-//! `M` a mark, and `MS` a number of milliseconds.
+//! and `MS` a number of milliseconds.
 //!
 //! | command | meaning |
 //! |---|---|
@@ -10,8 +10,8 @@
 //! | `open-producer P MS [as=INSTANCE]`, `delete-producer P` | open and delete producers |
 //! | `as ID: OP`, `as ID#N: OP` | run OP in session ID (default 1), with the next sequence number or with number N |
 //! | `again` | apply the operations of the previous entry again, unchanged |
-//! | `create-topic T [age=MS] [bytes=N] [ttl=MS] [alternate=T] [window=MS] [compacted] [by-name] [by-hash] [delete-when-unused]`, `configure-topic …`, `delete-topic T [if-unused]` | manage topics |
-//! | `create-queue S [lease=MS] [lease=none] [attempts=N] [no-isolation] [backoff=KIND:MS[:MAX_MS]] [ttl=MS] [dead=T] [dead-routing-key=ROUTING_KEY] [at-most-once] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priority-max=N] [KIND] [messages-max=N] [bytes-max=N] [excludes-leased] [drop-oldest] [auto]`, `delete-queue S`, `purge S` | manage queues |
+//! | `create-topic T [age=MS] [bytes=N] [alternate=T] [window=MS] [compacted] [by-name] [by-hash] [delete-when-unused]`, `configure-topic …`, `delete-topic T [if-unused]` | manage topics |
+//! | `create-queue S [lease=MS] [lease=none] [attempts=N] [backoff=KIND:MS[:MAX_MS]] [ttl=MS] [dead=T] [dead-routing-key=ROUTING_KEY] [at-most-once] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priority-max=N] [KIND] [messages-max=N] [bytes-max=N] [drop-oldest] [auto]`, `delete-queue S`, `purge S` | manage queues |
 //! | `create-queue S … [owner=SESSION.CONNECTION] [delete-when-unused] [expires=MS]`, `renew S` | limit and renew the lifetime of a queue |
 //! | `create-queue S … [bind=T:FILTER]… [start=OFFSET]` | create a queue together with its bindings |
 //! | `delete-queue S [if-unused] [if-empty] [owner=SESSION.CONNECTION]` | delete a queue under conditions |
@@ -20,7 +20,7 @@
 //! | `redrive S [FIRST-LAST]…`, `discard S [FIRST-LAST]…` | redrive or discard dead letters by number, or all if no range is given |
 //! | `pause S [user=NAME]`, `resume S`, `purge S before=POSITION` | pause and resume deliveries, and purge older messages |
 //! | `redrive-to-origin S [FIRST-LAST]…`, `discard-queued S [FIRST-LAST]…` | redrive or discard messages of a queue of a dead-letter topic, by position |
-//! | `seek S latest`, `seek S offset=N`, `seek S time=MS`, `seek S mark=M`, `mark S M`, `unmark S M` | seek, and manage marks |
+//! | `seek S latest`, `seek S offset=N`, `seek S time=MS` | seek |
 //! | `bind T S FILTER[,FILTER]… [start=OFFSET] [time=MS] [auto]`, `unbind T S FILTER` | manage bindings; a filter is a pattern, `exact:TEXT` or `all:TEXT`, and may match headers: `#{all:K=V&K=V}`, `a.*{any:K=V}` |
 //! | `bind-topic FROM TO FILTER[,FILTER]…`, `unbind-topic FROM TO FILTER` | manage bindings between topics |
 //! | `backfill T S VERSION FROM-TO [OFFSET*COUNT[OPTION…]]…` | the matches of the leader's scan; TO is exclusive, and T and S are ids |
@@ -54,11 +54,11 @@ mod leader;
 mod lifetime;
 mod show;
 
-use crate::common::{self, Driver, Step, mark, node_record, queue_name, topic};
+use crate::common::{self, Driver, Step, node_record, queue_name, topic};
 use bytes::Bytes;
 use quorate_machine::{
     CommitSettle, ConfigureMode, ConsumerIdentity, DeadLetterRange, Declare, Entity, Envelope, KeyHash,
-    Machine, Match, MessageOptions, Op, Origin, Publish, SeekTo, SessionOp, SessionOwner, Settlement, Start,
+    Machine, Match, MessageOptions, Op, Origin, Publish, SessionOp, SessionOwner, Settlement, Start,
     SystemOp, Verdict, VhostOp,
 };
 use quorate_topology::{
@@ -384,8 +384,6 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
         }
         ("resume", [s]) => Op::Vhost(VhostOp::SetPaused { queue: queue_name(s), paused: false, user: None }),
         ("seek", [s, to]) => Op::Vhost(VhostOp::Seek { queue: queue_name(s), to: seek_to(to) }),
-        ("mark", [s, m]) => Op::Vhost(VhostOp::Mark { queue: queue_name(s), mark: mark(m) }),
-        ("unmark", [s, m]) => Op::Vhost(VhostOp::DeleteMark { queue: queue_name(s), mark: mark(m) }),
         ("bind", [t, s, filters, rest @ ..]) => Op::Vhost(VhostOp::Bind {
             topic: topic(t),
             queue: queue_name(s),
@@ -544,7 +542,6 @@ fn topic_config(options: &[&str]) -> TopicConfig {
     TopicConfig {
         retention_age: number_option(options, "age").map(Duration::from_millis),
         retention_bytes: number_option(options, "bytes"),
-        ttl: number_option(options, "ttl").map(Duration::from_millis),
         alternate_topic: text_option(options, "alternate").map(topic),
         compacted: options.contains(&"compacted"),
         message_id_window: number_option(options, "window").map(Duration::from_millis),
@@ -566,7 +563,6 @@ fn queue_config(options: &[&str]) -> QueueConfig {
             Some("none") => None,
             Some(ms) => Some(Duration::from_millis(number(ms))),
         },
-        isolate_last_attempt: !options.contains(&"no-isolation"),
         max_attempts: number_option(options, "attempts").map(|n| u32::try_from(n).unwrap()),
         backoff: text_option(options, "backoff").map_or(Backoff::None, backoff),
         dead_letter_topic: text_option(options, "dead").map(topic),
@@ -584,7 +580,6 @@ fn queue_config(options: &[&str]) -> QueueConfig {
         backlog: BacklogLimit {
             messages_max: number_option(options, "messages-max"),
             bytes_max: number_option(options, "bytes-max"),
-            excludes_leased: options.contains(&"excludes-leased"),
             when_full: if options.contains(&"drop-oldest") {
                 WhenFull::DropOldest
             } else {
@@ -614,12 +609,11 @@ fn start(options: &[&str]) -> Start {
     number_option(options, "start").map(Start::Offset).or(time).unwrap_or_default()
 }
 
-fn seek_to(word: &str) -> SeekTo {
+fn seek_to(word: &str) -> Start {
     match word.split_once('=') {
-        None => SeekTo::Start(Start::Latest),
-        Some(("offset", offset)) => SeekTo::Start(Start::Offset(number(offset))),
-        Some(("time", ms)) => SeekTo::Start(Start::Time(Millis::new(number(ms)))),
-        Some(("mark", name)) => SeekTo::Mark(mark(name)),
+        None => Start::Latest,
+        Some(("offset", offset)) => Start::Offset(number(offset)),
+        Some(("time", ms)) => Start::Time(Millis::new(number(ms))),
         _ => panic!("not a seek target: {word:?}"),
     }
 }
@@ -633,7 +627,6 @@ fn parse_match(word: &str) -> Match {
 fn kind(word: &str) -> Option<QueueKind> {
     match word {
         "shared" => Some(QueueKind::Shared),
-        "exclusive" => Some(QueueKind::Exclusive),
         "failover" => Some(QueueKind::Failover),
         "key-ordered" => Some(QueueKind::KeyOrdered),
         _ => None,

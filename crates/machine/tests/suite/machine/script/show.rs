@@ -197,10 +197,6 @@ fn vhost(vhost: &VhostState, lines: &mut Vec<String>) {
         for at in &queue.backfills {
             lines.push(format!("  backfill of {} from {} to {}", at.topic, at.offset, at.next_offset));
         }
-        for mark in &queue.marks {
-            let offsets = mark.offsets.iter().map(|(topic, offset)| format!("{topic} {offset}"));
-            lines.push(format!("  mark {} at {}: {}", mark.name, mark.at.get(), join(offsets, ", ")));
-        }
         if let Some(active) = queue.active {
             let line = vhost.consumers_of_queue(&queue.stats.name).into_iter().map(|c| c.consumer);
             lines.push(format!("  active {active} of {}", join(line, " ")));
