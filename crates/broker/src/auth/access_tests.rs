@@ -86,6 +86,10 @@ async fn flood_of_wrong_passwords_does_not_delay_other_logins() {
 async fn cache_does_not_speed_up_guessing() {
     let (access, logged_in) = (node(), request(1, "admin:correct horse".into()));
     access.authenticate(logged_in.headers(), logged_in.extensions()).await.unwrap();
+
+    // That login was a guess too. On a fast machine, its hash ends before its interval.
+    tokio::time::sleep(2 * super::password_logins::GUESS_INTERVAL).await;
+
     let is_answered_at_once = |host, sent: &str| log_in(&access, host, sent.into()).now_or_never().is_some();
     assert!(is_answered_at_once(3, "admin:correct horse"), "from a new address");
     assert!(!is_answered_at_once(1, "admin:wrong"));

@@ -25,7 +25,7 @@ use std::time::Duration;
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The minimum time between two guesses of one user's password: about as long as a hash takes.
-const GUESS_INTERVAL: Duration = Duration::from_millis(25);
+pub(super) const GUESS_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The results of password checks on this node, and the logins that wait for one.
 pub(super) struct PasswordLogins {
