@@ -25,8 +25,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time in which running requests can end after a stop. The others are sent again later.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How often the leases are extended if the queue has no consumer timeout. An operator can add one at any time.
-const EXTEND_INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// How often a link that holds messages reads the queue's consumer timeout. An operator can shorten it at any time.
+const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Why a dispatcher has ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -103,7 +103,8 @@ impl<'a> Dispatcher<'a> {
 
     async fn dispatch(&mut self) -> Result<Exit, Refusal> {
         let context = self.context;
-        let mut extend_at = None;
+        let mut extended_at = None;
+        let mut check_at = None;
 
         loop {
             self.start_requests()?;
@@ -113,10 +114,11 @@ impl<'a> Dispatcher<'a> {
 
             // An idle link has no timer.
             let now = Instant::now();
-            extend_at = (held > 0).then(|| extend_at.unwrap_or_else(|| now + self.extend_interval()));
+            extended_at = (held > 0).then(|| extended_at.unwrap_or(now));
+            check_at = (held > 0).then(|| check_at.unwrap_or(now + TIMEOUT_CHECK_INTERVAL));
             self.idle.retain(|(closes_at, _)| now < *closes_at);
             let timers =
-                [extend_at, self.pacing.pause(now), self.idle.front().map(|(closes_at, _)| *closes_at)];
+                [check_at, self.pacing.pause(now), self.idle.front().map(|(closes_at, _)| *closes_at)];
             let wake_at = timers.into_iter().flatten().min();
 
             let ready = self.consumer.ready();
@@ -124,7 +126,9 @@ impl<'a> Dispatcher<'a> {
                 biased;
                 () = context.stop.cancelled() => return Ok(Exit::Stopped),
                 () = sleep_until(wake_at.unwrap_or(now)), if wake_at.is_some() => {
-                    if extend_at.take_if(|at| *at <= Instant::now()).is_some() {
+                    if check_at.take_if(|at| *at <= Instant::now()).is_some()
+                        && extended_at.take_if(|at| self.needs_extension(*at)).is_some()
+                    {
                         self.extend_leases().await?;
                     }
                 }
@@ -216,10 +220,8 @@ impl<'a> Dispatcher<'a> {
         Ok(None)
     }
 
-    fn extend_interval(&self) -> Duration {
-        self.consumer
-            .consumer_timeout()
-            .map_or(EXTEND_INTERVAL_MAX, |timeout| EXTEND_INTERVAL_MAX.min(timeout / 3))
+    fn needs_extension(&self, extended_at: Instant) -> bool {
+        self.consumer.consumer_timeout().is_some_and(|timeout| extended_at.elapsed() >= timeout / 3)
     }
 
     async fn extend_leases(&mut self) -> Result<(), Refusal> {

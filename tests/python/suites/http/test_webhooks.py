@@ -280,6 +280,23 @@ def test_request_may_outlast_the_consumer_timeout(api, start_receiver, create_we
     assert len(receiver.requests) == 1
 
 
+def test_requests_may_outlast_a_consumer_timeout_that_was_shortened(api, start_receiver, create_webhook):
+    api.create_queue()
+    receiver = start_receiver(lambda handler, _: (time.sleep(9), handler.reply(200)))
+    create_webhook(receiver.url)
+    api.publish(b"a book")
+
+    def check_has_request():
+        assert receiver.requests
+
+    eventually(check_has_request)
+    api.cluster.run(f"queue configure {api.name} --consumer-timeout 4s")
+
+    # On a slow machine, the first lease is already older than the new timeout.
+    api.wait_for_counters(acked=1)
+    assert len(receiver.requests) <= 2
+
+
 def test_each_key_stays_in_order_while_requests_fail_and_the_leader_dies(cluster, api, start_receiver, create_webhook):
     api.create_queue("--key-ordered")
     leader = cluster.nodes[2]
