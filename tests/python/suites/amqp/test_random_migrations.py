@@ -145,8 +145,9 @@ class Migration:
         self.put("policies", "limits", {"pattern": "^q", "definition": {"max-length-bytes": 10**9}})
         self.put("policies", "obsolete", {"pattern": "^none$", "definition": {"max-length": 1}})
         self.add_user(f"{self.name}-obsolete")
-        self.put("queues", "expiring", {"durable": True, "arguments": {"x-expires": 10**8}})
-        self.source.call("POST", f"bindings/{self.name}/e/amq.direct/q/expiring", {"routing_key": "a"})
+        for queue in ("expiring", "unbound"):
+            self.put("queues", queue, {"durable": True, "arguments": {"x-expires": 10**8}})
+            self.source.call("POST", f"bindings/{self.name}/e/amq.direct/q/{queue}", {"routing_key": "a"})
         for name, kind in self.exchanges.items():
             self.put("exchanges", name, {"type": kind, "durable": True})
         for _ in range(self.random.randint(1, 4)):
@@ -161,13 +162,17 @@ class Migration:
         self.cluster.run(f"user delete {self.name}-obsolete")
         # This has the same effect as its expiry.
         self.quorate("queue delete expiring")
+        self.quorate("queue unbind unbound amq.direct a")
         self.add_user(f"{self.name}-late")
         self.put("policies", "late", {"pattern": "^none$", "definition": {"max-length": 1}})
         self.run_again(command)
 
         assert f"{self.name}-late" in self.cluster.run("user list")
         self.check_policy("late", {"max-length": 1})
-        assert "expiring" in [binding["destination"] for binding in self.exported()["bindings"]]
+        bound = {binding["destination"] for binding in self.exported()["bindings"]}
+        assert bound & {"expiring", "unbound"} == {"expiring"}
+        self.source.call("DELETE", f"queues/{self.name}/unbound")
+        self.quorate("queue delete unbound")
         self.source.call("DELETE", f"policies/{self.name}/late")
 
     def use_both_brokers(self, command):

@@ -95,11 +95,14 @@ impl Host {
         }
 
         let local: BTreeMap<&str, &v1::Queue> = local.iter().map(|queue| (queue.name(), queue)).collect();
+        // RabbitMQ lists a connection late, so a consumer that has not moved can appear after the start.
+        let is_finishing = source.is_finishing && snapshot.applications.is_empty();
+
         let mut steps = Vec::new();
         for queue in &snapshot.queues {
             let destination = local.get(queue.name.as_str()).copied();
             let is_forced = source.forced.contains(&queue.name);
-            let circumstances = Circumstances { destination, is_forced, is_finishing: source.is_finishing };
+            let circumstances = Circumstances { destination, is_forced, is_finishing };
             let treatment = Treatment::of(queue, circumstances);
 
             steps.push(Step { queue, destination, treatment, link: links.get(&link_name(&queue.name)) });

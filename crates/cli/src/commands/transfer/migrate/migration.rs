@@ -130,7 +130,8 @@ impl Migration {
         }
 
         let everything = definitions.select(&selection);
-        let pending = self.without_imported(everything.clone(), &snapshots);
+        let missing = objects_of(&only_new(&self.client, everything.clone()).await?);
+        let pending = self.without_imported(everything.clone(), &missing, &snapshots);
         let file = only_new(&self.client, pending.clone()).await?;
 
         let mut preview = import(&self.client, &file, true).await?;
@@ -222,19 +223,25 @@ impl Migration {
         Selection { virtual_hosts, has_all_users: self.only.is_none(), own_user: &self.own_user }
     }
 
-    /// Removes the objects of earlier imports. A queue that expires remains with its bindings, because it can vanish from Quorate
-    /// before its consumers have moved.
-    fn without_imported(&self, file: Json, snapshots: &[HostSnapshot]) -> Json {
+    /// Removes the objects of earlier imports. A `missing` queue that expires remains with its bindings, because it can vanish from
+    /// Quorate before its consumers have moved.
+    fn without_imported(&self, file: Json, missing: &Objects, snapshots: &[HostSnapshot]) -> Json {
         let mut expiring = BTreeSet::new();
         for (host, snapshot) in self.hosts.iter().zip(snapshots) {
             let queues = snapshot.queues.iter().filter(|queue| queue.has("expires"));
             expiring.extend(queues.map(|queue| (host.name.as_str(), Some(queue.name.as_str()))));
         }
 
+        let missing_queues = missing.values().filter(|(list, _)| list == "queues");
+        let expired: BTreeSet<_> = missing_queues
+            .map(|(_, queue)| (field(queue, "vhost"), Some(field(queue, "name"))))
+            .filter(|queue| expiring.contains(queue))
+            .collect();
+
         let mut imported = objects_of(&file);
         imported.retain(|identity, (list, object)| {
             self.record.contains(identity)
-                && !expiring.contains(&(field(object, "vhost"), queue_of(list, object)))
+                && !expired.contains(&(field(object, "vhost"), queue_of(list, object)))
         });
         without(file, &imported)
     }

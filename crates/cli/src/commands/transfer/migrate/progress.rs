@@ -125,7 +125,7 @@ impl QueueProgress {
                 "another policy applies in Quorate: correct the priorities, or use --force"
             }
             (Treatment::AwaitDestination, _) => {
-                "missing in Quorate: run the command again, create it, or empty it on RabbitMQ"
+                "missing in Quorate: create it, or empty it on RabbitMQ. If it is new, run the command again"
             }
             (_, Some(LinkState::Blocked)) => &format!("blocked: {error}"),
             (_, Some(LinkState::Paused)) => "its link is paused: use `quorate link resume`",

@@ -43,7 +43,7 @@ pub(super) struct Circumstances<'a> {
     pub(super) destination: Option<&'a v1::Queue>,
     /// Whether `--force` names the queue.
     pub(super) is_forced: bool,
-    /// Whether the command runs with `--finish`.
+    /// Whether the command runs with `--finish`, and no application is connected to RabbitMQ.
     pub(super) is_finishing: bool,
 }
 
