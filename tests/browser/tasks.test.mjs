@@ -77,7 +77,7 @@ for (const [name, variant] of Object.entries(VARIANTS)) {
     assert.deepEqual(await Promise.all([mailer, `${mailer} --state dead`, archive].map((words) => shop.peek(words))), [[], [], []]);
   });
 
-  test(`${name}: purge needs the name, stops at the newest message that was shown, and can be undone`, async (t) => {
+  test(`${name}: purge needs the name, and stops at the newest message that was shown`, async (t) => {
     const [topic, billing] = [`invoices-${name}`, `billing-${name}`];
     const [shown, later] = [numbered("shown", 3), numbered("later", 2)];
     await createTopic(shop, topic, billing);
@@ -96,9 +96,5 @@ for (const [name, variant] of Object.entries(VARIANTS)) {
     await tab.notice(/3 messages were deleted/);
     await tab.audit();
     assert.deepEqual(await shop.peek(billing), later);
-
-    await tab.press("Undo");
-    await tab.confirm(billing, "Move the queue");
-    await eventually(async () => assert.deepEqual(await shop.peek(billing), [...shown, ...later]));
   });
 }

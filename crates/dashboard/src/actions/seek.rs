@@ -1,13 +1,14 @@
 //! Moves a queue to another position. The first dialog asks for the position, and the second for a confirmation.
 
 use super::dialog::{Dialog, Field, Input};
-use super::purge::bound_topics;
 use super::{Done, queue_to_change, require_typed_name};
 use crate::diagnosis::describe_retention;
 use crate::view::{Count, shorten};
 use crate::visit::{Failure, Visit};
+use futures::future::join_all;
 use quorate_client::syntax::parse_start;
 use quorate_client::{Start, v1};
+use std::collections::BTreeSet;
 
 /// The dialog describes the retention of this many topics.
 const TOPICS_DESCRIBED_MAX: usize = 10;
@@ -53,11 +54,11 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .asking(format!("Move {} to {destination}?", shorten(name)), consequence)
         .fact("Removed", format!("{unsettled}{}, and any that arrive before you confirm", oldest))
         .fact("Deleted for good", lost);
-    for (topic, details) in bound_topics(visit, &queue).await.iter().take(TOPICS_DESCRIBED_MAX) {
+    for (topic, details) in bound_topics(visit, &queue).await {
         let config = details.as_ref().map(v1::Topic::config);
         let retention =
             config.as_ref().map_or("has a retention that you may not see".to_owned(), describe_retention);
-        dialog = dialog.fact("Topic", format!("{} {retention}", shorten(topic)));
+        dialog = dialog.fact("Topic", format!("{} {retention}", shorten(&topic)));
     }
     Ok(dialog
         .fact(
@@ -70,6 +71,17 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
         )
         .dangerous(visit, "name of the queue", "Move the queue")
         .command(visit.command("queue seek", name).argument(position).flag("yes", true)))
+}
+
+/// The first topics that a queue is bound to. A description is `None` if the viewer may not see it, or if the call fails.
+async fn bound_topics(visit: &Visit, queue: &v1::Queue) -> Vec<(String, Option<v1::Topic>)> {
+    let names: BTreeSet<String> = queue.bindings.iter().map(|binding| binding.topic.clone()).collect();
+    let describe = async |name: String| {
+        let details = visit.client.describe_topic(&name).await.ok();
+        (name, details.and_then(|details| details.topic))
+    };
+
+    join_all(names.into_iter().take(TOPICS_DESCRIBED_MAX).map(describe)).await
 }
 
 fn ask_for_position(visit: &Visit, error: Option<String>) -> Dialog {

@@ -72,8 +72,6 @@ pub(crate) struct Notice {
     pub(crate) text: String,
     /// The `quorate` command that is equivalent to the action. May be empty.
     pub(crate) command: String,
-    /// The path and query of the form that undoes the action. May be empty.
-    pub(crate) undo: String,
 }
 
 impl Page {

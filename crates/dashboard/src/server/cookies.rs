@@ -73,7 +73,7 @@ impl Cookies {
 
 fn format_notice(notice: &Notice) -> String {
     let format = |command: &str| {
-        let pairs = [("text", notice.text.as_str()), ("command", command), ("undo", notice.undo.as_str())];
+        let pairs = [("text", notice.text.as_str()), ("command", command)];
         form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
     };
     Some(format(&notice.command))
@@ -83,8 +83,8 @@ fn format_notice(notice: &Notice) -> String {
 
 fn parse_notice(encoded: &str) -> Notice {
     let params = Params::default().append(encoded.as_bytes());
-    let [text, command, undo] = ["text", "command", "undo"].map(|name| params.get(name).to_owned());
-    Notice { text, command, undo }
+    let [text, command] = ["text", "command"].map(|name| params.get(name).to_owned());
+    Notice { text, command }
 }
 
 #[cfg(test)]
@@ -93,11 +93,7 @@ mod tests {
 
     #[test]
     fn notice_survives_the_syntax_of_cookies() {
-        let notice = Notice {
-            text: "a; b=c".to_owned(),
-            command: "quorate redrive a".to_owned(),
-            undo: String::new(),
-        };
+        let notice = Notice { text: "a; b=c".to_owned(), command: "quorate redrive a".to_owned() };
         let encoded = format_notice(&notice);
 
         assert!(!encoded.contains([';', ' ']));
