@@ -124,7 +124,7 @@ test("dashboard, top, describe and the metrics report the unhealthy queues, and 
   assert.match(await tab.text("main"), /Dead letters\s+3/);
 
   await tab.open("/queue?name=billing");
-  assert.match(await tab.text("#remedies"), /when the channel or connection of that consumer closes/);
+  assert.match(await tab.text("#remedies"), /after the consumer timeout of 30m/);
 
   const [{ queues }] = await cli.run("top --once --rows 100 --interval 1s");
   for (const { name: queue, state } of queues.filter(({ vhost }) => vhost === "shop")) {

@@ -209,7 +209,9 @@ fn for_failing_messages(visit: &Visit, name: &str, config: &QueueConfig) -> Vec<
         "Messages with many attempts are failing. The consumer's log should say why.",
     );
     let limit = config.max_attempts.is_none().then(|| {
-        let outcome = if config.dead_letter_topic.is_some() || config.keeps_dead_letters() {
+        let outcome = if config.dead_letter_topic.is_some() {
+            "A message that keeps failing then goes to the dead-letter exchange. Check that it has a destination there."
+        } else if config.keeps_dead_letters() {
             "A message that keeps failing then becomes a dead letter."
         } else {
             "First raise dead-letter-messages-max. At 0, a message that keeps failing is deleted."

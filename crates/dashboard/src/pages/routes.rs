@@ -40,7 +40,7 @@ pub(super) fn describe_dead_letters(visit: &Visit, config: &QueueConfig) -> Sent
     if config.dead_letter_topic.is_some() {
         return Sentence::from("sent to ").then(dead_letter_destination(visit, config));
     }
-    if !config.keeps_dead_letters() {
+    if !config.keeps_dead_letters() || (config.max_attempts.is_none() && !config.keep_rejected) {
         return "dropped".into();
     }
 
