@@ -204,7 +204,7 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
             let connections = if close_connections {
                 "closed the connections that logged in with an old password"
             } else {
-                "open connections continue; to end them, repeat the command with --close-connections"
+                "open connections continue; to end all of them, repeat the command with --close-connections"
             };
             let text = format!("changed the password of user {name}\n{connections}");
             source.report(text, request, password, output)
