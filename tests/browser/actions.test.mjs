@@ -14,7 +14,7 @@ test("selected messages of a dead-letter topic are discarded, and the others ret
   await createTopic(shop, "payments", "receipts --dead-letter-exchange failed", "ledger");
   await shop.publish("payments", ...numbered("payment", 4));
   await shop.consume("ledger", 4);
-  await shop.consume("receipts --reject --failure <b>declined --credit 1", 4);
+  await shop.consume("receipts --reject --yes --failure <b>declined --credit 1", 4);
 
   const tab = await newTab(t, shop);
   await tab.open("/dead-letters?name=failures", { heading: /^4 messages failed/ });
@@ -47,11 +47,11 @@ for (const count of [3, 120]) {
     const [topic, mailer] = [`emails-${count}`, `mailer-${count}`];
     await createTopic(shop, topic, mailer);
     await shop.publish(topic, ...numbered("shown", count), "later");
-    await shop.consume(`${mailer} --reject`, count);
+    await shop.consume(`${mailer} --reject --yes`, count);
     const tab = await newTab(t, shop);
     await tab.open(`/dead-letters?name=${mailer}`, { heading: new RegExp(`^${count} messages failed`) });
     await tab.page.getByRole("button", { name: "Pause updates" }).click();
-    await shop.consume(`${mailer} --reject`, 1);
+    await shop.consume(`${mailer} --reject --yes`, 1);
 
     await tab.press(`Retry all ${count} in ${mailer}`);
     await tab.press("Retry");
@@ -64,7 +64,7 @@ for (const count of [3, 120]) {
 test("message page, retry and purge work in a second virtual host", async (t) => {
   await createTopic(web, "clicks", "counter");
   await web.publish("clicks", ...numbered("shown", 6));
-  await web.consume("counter --reject", 6);
+  await web.consume("counter --reject --yes", 6);
 
   const tab = await newTab(t, web);
   await tab.open("/dead-letters", { heading: /^6 messages failed/ });
@@ -305,7 +305,7 @@ test("chosen binding is removed, and the topic is deleted", async (t) => {
 test("discard counts only the dead letters that still exist, and the history shows a retry", async (t) => {
   await createTopic(shop, "scans", "ocr");
   await shop.publish("scans", ...numbered("scan", 6));
-  await shop.consume("ocr --reject", 6);
+  await shop.consume("ocr --reject --yes", 6);
   await shop.run("redrive ocr --number 1");
   const tab = await newTab(t, shop);
 

@@ -22,7 +22,7 @@ afterEach(async () => {
 test("update keeps a checked checkbox, the focus and an open menu", async (t) => {
   await createTopic(traffic, "emails", "mailer");
   await traffic.publish("emails", "first", "second");
-  await traffic.consume("mailer --reject", 1);
+  await traffic.consume("mailer --reject --yes", 1);
   const tab = await newTab(t, traffic);
   await tab.open("/dead-letters", { heading: /^1 message failed/ });
   const checkbox = (offset) => tab.page.getByLabel(`Select emails@${offset}`);
@@ -32,7 +32,7 @@ test("update keeps a checked checkbox, the focus and an open menu", async (t) =>
   const link = tab.page.getByRole("link", { name: "emails@0" });
   await link.focus();
 
-  await traffic.consume("mailer --reject", 1);
+  await traffic.consume("mailer --reject --yes", 1);
   await tab.waitFor("h1", /^2 messages failed/);
   assert.deepEqual([await checkbox(0).isChecked(), await checkbox(1).isChecked()], [true, false]);
   assert.ok(await link.evaluate((element) => element === document.activeElement));

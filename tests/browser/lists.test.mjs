@@ -30,7 +30,7 @@ test("search of waiting messages stops at its budget, and can be continued", asy
 test("dead letters beyond the listed ones are grouped, found and retried", async (t) => {
   await createTopic(shop, "emails", "mailer --delivery-limit 0");
   await shop.publish("emails", ...numbered("rejected", 120));
-  await shop.consume("mailer --reject", 120);
+  await shop.consume("mailer --reject --yes", 120);
   await shop.publish("emails --header template=v2", ...numbered("failed", 2));
   await shop.consume("mailer --nack", 2);
   const tab = await newTab(t, shop);

@@ -14,7 +14,7 @@ const LONG_NAME = "a-queue-with-a-generated-name-" + "0123456789abcdef".repeat(3
 await createTopic(shop, "orders", "billing", "mailer", "paused", LONG_NAME);
 await shop.publish("orders --routing-key web.paid --key customer-7 --header region=eu", '{"order":1}', '{"order":2}');
 await shop.publish("orders --delay 1h", "later");
-await shop.consume("mailer --reject", 1);
+await shop.consume("mailer --reject --yes", 1);
 await shop.run("queue pause paused");
 await cluster.cli.run("role put reader consume@shop");
 await cluster.cli.run("quota set --of-vhost shop --messages-per-second 1000");

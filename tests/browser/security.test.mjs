@@ -34,7 +34,7 @@ test("hostile message harms no page, and its copy command publishes an identical
   const hostile = markup + shell + controls;
   await createTopic(traffic, "hostile", "waiting", "failing");
   await traffic.run("publish hostile", `--routing-key=${markup}$(touch harmed)`, `--key=${hostile}`, `--header=<b id\u202e>=${hostile}`, "--", `-${hostile}${"x".repeat(500)}\n`);
-  await traffic.consume("failing --reject", 1);
+  await traffic.consume("failing --reject --yes", 1);
 
   for (const variant of [VARIANTS.light, VARIANTS.narrow]) {
     const tab = await newTab(t, traffic, { variant });

@@ -123,7 +123,7 @@ async fn rejected_message_stays_until_it_is_redriven(cluster: &Cluster) -> Resul
     client.create_topic("parcels", Default::default()).await?;
     client.create_queue("parcels", Default::default(), &[("parcels", "#")]).await?;
     run_json(cluster, &["publish", "parcels", "a vase"]).await?;
-    run_json(cluster, &["consume", "parcels", "--count", "1", "--reject"]).await?;
+    run_json(cluster, &["consume", "parcels", "--count", "1", "--reject", "--yes"]).await?;
     let (_, seen) = run_json(cluster, &["queue", "peek", "parcels", "--state", "dead"]).await?;
     assert_eq!((&seen[0]["payload"], &seen[0]["status"]["reason"]), (&"a vase".into(), &"rejected".into()));
     let (exit, _) = run_json(cluster, &["queue", "delete", "parcels"]).await?;
@@ -134,7 +134,8 @@ async fn rejected_message_stays_until_it_is_redriven(cluster: &Cluster) -> Resul
     assert_eq!((listed.len(), &listed[0]["number"]), (1, &Value::from(0)));
     let (_, json) = run_json(cluster, &["redrive", "parcels", "--yes"]).await?;
     assert_eq!(json[0]["messages"], 1);
-    let (_, consumed) = run_json(cluster, &["consume", "parcels", "--count", "1", "--reject"]).await?;
+    let (_, consumed) =
+        run_json(cluster, &["consume", "parcels", "--count", "1", "--reject", "--yes"]).await?;
     assert_eq!((&consumed[0]["payload"], &consumed[0]["attempt"]), (&Value::from("a vase"), &Value::from(1)));
     let (_, json) = run_json(cluster, &["discard", "parcels", "--number", "1", "--yes"]).await?;
     assert_eq!(json[0]["messages"], 1);
@@ -151,7 +152,7 @@ async fn move_acks_only_stored_messages(cluster: &Cluster) -> Result<()> {
     client.create_queue("shipping", config, &[("books", "#")]).await?;
     client.create_queue("failed", Default::default(), &[("failed", "#")]).await?;
     run_json(cluster, &["publish", "books", "a book", "--message-id", "order-1"]).await?;
-    run_json(cluster, &["consume", "shipping", "--count", "1", "--reject"]).await?;
+    run_json(cluster, &["consume", "shipping", "--count", "1", "--reject", "--yes"]).await?;
     wait_until("the dead letter", async || {
         ensure!(cluster.counters("failed").await?.ready == 1);
         Ok(())
@@ -193,7 +194,7 @@ async fn discard_removes_only_the_numbered_dead_letter(cluster: &Cluster) -> Res
     succeed(cluster, &["queue", "create", "numbered", "numbered"]).await?;
     for payload in ["first", "second"] {
         succeed(cluster, &["publish", "numbered", payload]).await?;
-        succeed(cluster, &["consume", "numbered", "--count", "1", "--reject"]).await?;
+        succeed(cluster, &["consume", "numbered", "--count", "1", "--reject", "--yes"]).await?;
     }
 
     let (_, json) = run_json(cluster, &["discard", "numbered", "--number", "1", "--yes"]).await?;

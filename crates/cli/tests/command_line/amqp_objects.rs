@@ -53,7 +53,7 @@ fn only_the_type_decides_the_defaults_of_a_queue() {
         dev.run(&publish);
         dev.run(&publish);
         dev.assert_refused(&publish, "BACKLOG_FULL");
-        dev.run(&format!("consume {name} --reject --count 1"));
+        dev.run(&format!("consume {name} --reject --yes --count 1"));
 
         assert_eq!(dev.json(&format!("queue describe {name}"))["type"], "standard", "{name}");
         assert_eq!(dev.counters(name)["dead"], 1, "{name}");
@@ -110,7 +110,7 @@ fn commands_for_dead_letters_work_on_a_dead_letter_queue() {
         "queue create work --argument x-dead-letter-exchange= --argument x-dead-letter-routing-key=dlq",
         "publish work a --queue",
         "publish work b --queue",
-        "consume work --reject --count 2",
+        "consume work --reject --yes --count 2",
     ]);
     let have_arrived = (0..500).any(|_| dev.counters("dlq")["ready"] == 2);
     assert!(have_arrived, "the dead letters did not arrive");

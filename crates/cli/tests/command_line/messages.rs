@@ -50,7 +50,7 @@ fn text_output_shows_key_and_dead_letter_reason() {
     dev.run("queue create repair failed");
     dev.run("queue create packing orders --dead-letter-exchange failed");
     dev.run("publish orders book --routing-key paid --key c7");
-    assert_eq!(dev.run("consume packing --reject --count 1"), "orders@0  paid  key=c7  book\n");
+    assert_eq!(dev.run("consume packing --reject --yes --count 1"), "orders@0  paid  key=c7  book\n");
     for command in ["read failed", "queue peek repair", "consume repair --count 1"] {
         let text = dev.run(command);
         assert!(text.contains("failed@0  paid  key=c7  dead-letter=rejected  book"), "{command}: {text}");
@@ -78,7 +78,7 @@ fn peek_without_messages_says_so_and_points_to_dead_letters() {
     assert_eq!(note(" --position 9"), "queue `packing` has no unsettled messages from position 9 on\n");
     let output = dev.command("queue peek packing --linearizable").output().unwrap();
     assert!(!output.stdout.is_empty() && output.stderr.is_empty(), "{output:?}");
-    dev.run("consume packing --reject --count 1");
+    dev.run("consume packing --reject --yes --count 1");
     assert_eq!(
         note(""),
         "queue `packing` has no unsettled messages; show its dead letters with `--state dead`\n"
@@ -104,7 +104,7 @@ fn pause_holds_messages_and_purge_and_discard_delete_only_selected_ones() {
     assert_eq!(dev.run("queue purge packing --before-position 2 --yes"), "purged 2 messages from packing\n");
     dev.run("queue resume packing");
     assert!(!dev.run("queue describe packing").contains("paused"));
-    dev.run("consume packing --reject --count 2");
+    dev.run("consume packing --reject --yes --count 2");
     assert_eq!(dev.run("discard repair --queued --number 0 --yes"), "deleted 1 dead letter from repair\n");
     assert_eq!(dev.run("consume repair --count 1 --raw"), "d\n");
 }

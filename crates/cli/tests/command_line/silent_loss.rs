@@ -12,7 +12,7 @@ fn seek_after_a_change_of_the_filter_keeps_redriven_messages_and_asks_about_the_
     let dev = Dev::prepare(&[
         "queue create s t old",
         "publish t failed --routing-key old",
-        "consume s --reject --count 1",
+        "consume s --reject --yes --count 1",
         "redrive s --yes",
         "publish t waiting --routing-key old",
         "queue configure s --topic t --filter new",
@@ -29,19 +29,15 @@ fn reject_asks_before_it_can_delete_a_message() {
     let dev = Dev::prepare(&[
         "queue create dropping t --type classic",
         "queue create keeping t --type classic --keep-rejected",
-        "queue create careless t --type quorum --dead-letter-exchange amq.direct",
-        "queue create small t --dead-letter-messages-max 1",
         "publish t first",
         "publish t second",
     ]);
 
-    for (name, reason) in [("dropping", "keep-rejected"), ("careless", "at-most-once"), ("small", "limits")] {
-        dev.assert_refused(&format!("consume {name} --reject --count 2"), reason);
+    for name in ["dropping", "keeping"] {
+        dev.assert_refused(&format!("consume {name} --reject --count 2"), "--yes");
         assert_eq!(dev.counters(name)["ready"], 2, "{name}");
+        dev.run(&format!("consume {name} --reject --count 2 --yes"));
     }
-
-    dev.run("consume keeping --reject --count 2");
-    dev.run("consume dropping --reject --count 2 --yes");
     assert_eq!([&dev.counters("keeping")["dead"], &dev.counters("dropping")["dropped"]], [2, 2]);
 }
 
@@ -51,7 +47,7 @@ fn seek_asks_before_its_replay_overflows_the_backlog() {
         "topic create t --retention-age 1d",
         "queue create s t --max-length 1 --overflow drop-head",
         "publish t failed",
-        "consume s --reject --count 1",
+        "consume s --reject --yes --count 1",
         "publish t done",
         "consume s --count 1",
     ]);
@@ -65,7 +61,7 @@ fn time_to_live_follows_the_original_in_a_replay_and_an_export() {
     let dev = Dev::prepare(&[
         "queue create s t",
         "publish t failed --ttl 2s",
-        "consume s --reject --count 1",
+        "consume s --reject --yes --count 1",
         "queue create other u",
         "publish u waiting",
         "queue configure other --message-ttl 2s",

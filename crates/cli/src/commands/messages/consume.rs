@@ -28,7 +28,7 @@ Examples:
   quorate consume packing --count 1 --raw            only the payload
   quorate consume packing --idle 2s --output json    all waiting messages, one JSON object per line
   quorate consume packing --no-ack --count 10        print messages without consuming them
-  quorate consume packing --reject --count 1         make a message a dead letter
+  quorate consume packing --reject --count 1 --yes   reject one message
   quorate consume questions --reply-with 42          reply to `quorate request`";
 
 /// The arguments of `quorate consume`.
@@ -54,9 +54,10 @@ pub(crate) struct ConsumeArgs {
     /// Nack each message, so that it is redelivered after the backoff.
     #[arg(long, group = "failing", conflicts_with = "no_ack")]
     nack: bool,
-    /// Reject each message, so that it becomes a dead letter.
+    /// Reject each message, which deletes it or makes it a dead letter.
     ///
-    /// Needs --yes unless the queue is certain to keep the messages, or to pass them to its dead-letter exchange.
+    /// Needs --yes. A queue without a dead-letter exchange keeps a rejected message only if it has keep-rejected, and only
+    /// within its limits on dead letters.
     #[arg(long, group = "failing", conflicts_with = "no_ack")]
     reject: bool,
     /// Reject the messages even if that deletes them.
@@ -89,6 +90,13 @@ pub(crate) fn run(args: ConsumeArgs, output: Output) -> Work<'static> {
 }
 
 async fn execute(args: ConsumeArgs, output: Output) -> Result<(), Failure> {
+    // Even a queue that keeps rejected messages can reach its limits while the command runs.
+    if args.reject && !args.yes {
+        let text = "--reject can delete messages: `quorate queue describe` shows whether the queue has keep-rejected or a \
+                    dead-letter exchange. Add --yes to reject them";
+        return Err(Failure::Usage(text.to_owned()));
+    }
+
     let signals = Signals::catch()?;
     if args.no_ack {
         return signals.cancel_on_signal(peek_messages(&args, &signals, output)).await.unwrap_or(Ok(()));
@@ -99,13 +107,8 @@ async fn execute(args: ConsumeArgs, output: Output) -> Result<(), Failure> {
         messages_max: args.count.unwrap_or_default(),
         ..ConsumerOptions::default()
     };
-    let attach = async {
-        let client = args.client.connect().await?;
-        if args.reject && !args.yes {
-            refuse_deletion(&client.describe_queue(&args.queue).await?, &args)?;
-        }
-        Ok::<_, Failure>(client.consume(&args.queue, options).await?)
-    };
+    let attach =
+        async { Ok::<_, Failure>(args.client.connect().await?.consume(&args.queue, options).await?) };
     let Some(mut consumer) = signals.cancel_on_signal(attach).await.transpose()? else { return Ok(()) };
     let (acks, settling) = mpsc::unbounded_channel();
     let unsettled_task = tokio::spawn(count_unsettled(settling));
@@ -122,25 +125,6 @@ async fn execute(args: ConsumeArgs, output: Output) -> Result<(), Failure> {
         Ok(unsettled) => Err(Failure::NotSettled { unsettled, printed }),
         Err(_) => Err(Failure::Interrupted),
     }
-}
-
-/// Fails if the rejections can delete a message.
-fn refuse_deletion(queue: &v1::Queue, args: &ConsumeArgs) -> Result<(), Failure> {
-    let config = queue.config();
-    let counters = queue.counters();
-    let rejected = args.count.unwrap_or(u64::MAX).min(counters.unsettled());
-    let is_full = queue.stats().dead_letters.is_some_and(|dead_letters| dead_letters.full);
-
-    let reason = match config.dead_letter_topic {
-        Some(_) if config.dead_letter_at_least_once => return Ok(()),
-        Some(_) => "drops rejected messages if their destination is full or missing (at-most-once)",
-        None if !config.keep_rejected => "drops rejected messages unless keep-rejected is set",
-        None if is_full || counters.dead + rejected.max(1) > config.dead_letters.messages_max => {
-            "drops the dead letters that exceed its limits"
-        }
-        None => return Ok(()),
-    };
-    Err(Failure::Usage(format!("queue {} {reason}: add --yes to reject them anyway", args.queue)))
 }
 
 /// Limits `--credit` to `--count`. Other consumers should get the remaining messages, with no attempt used up.

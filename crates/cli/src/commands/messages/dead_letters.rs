@@ -19,8 +19,8 @@ use serde::Serialize;
 const RANGES_MAX: usize = 10_000;
 
 const REDRIVE_EXAMPLES: &str = "\
-A message that was rejected or has used its last attempt stays in its queue as a dead letter. A
-redrive appends it to the queue exactly once. Other queues do not receive it.
+A message that has used its last attempt stays in its queue as a dead letter. With keep-rejected, so does a
+rejected one. A redrive appends it to the queue exactly once. Other queues do not receive it.
 
 Examples:
   quorate queue peek packing --state dead            show the dead letters
