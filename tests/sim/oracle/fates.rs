@@ -65,8 +65,10 @@ pub(crate) struct QueueRecord {
     pub(crate) emptied_at: Duration,
     /// The queue did not exist at the end.
     pub(crate) is_gone: bool,
-    /// If the user of a session has ever lost its permission, the messages that had arrived before.
-    pub(crate) permitted: Option<Vec<usize>>,
+    /// The user of the session has lost its permission at some time.
+    pub(crate) was_forbidden: bool,
+    /// Number of messages that the queue reports as `unauthorized`.
+    pub(crate) unauthorized: u64,
 }
 
 impl QueueRecord {
@@ -92,6 +94,12 @@ impl Ledger {
             self.queues.iter().map(|(name, queue)| (*name, queue.declarations_with_policies())),
         );
 
+        // The clients cannot know which deliveries were forbidden, so each reported one excuses any one message.
+        let forbidden = self.queues.iter().filter(|(_, queue)| queue.was_forbidden);
+        let mut excuses = BTreeMap::from_iter(forbidden.map(|(name, queue)| (name, queue.unauthorized)));
+        let mut use_excuse =
+            |name| excuses.get_mut(name).filter(|left| **left > 0).map(|left| *left -= 1).is_some();
+
         for (number, sent) in self.messages.iter().enumerate().filter(|(_, sent)| sent.is_confirmed) {
             for (topic, TopicRecord { config, witnessed }) in &self.topics {
                 let queues = self.queues.iter().filter(|(_, queue)| queue.topic == *topic);
@@ -100,11 +108,14 @@ impl Ledger {
                 let by_hash = config.routing == Routing::Hash;
 
                 let lost_in = if witnessed.contains(&number) {
-                    fates.find(|(_, is_known)| !is_known && !by_hash).map(|(name, _)| name)
+                    fates
+                        .find(|(name, is_known)| !is_known && !by_hash && !use_excuse(*name))
+                        .map(|(name, _)| name)
                 } else {
-                    let is_elsewhere = by_hash && fates.any(|(_, is_known)| is_known);
+                    let is_elsewhere = by_hash && fates.clone().any(|(_, is_known)| is_known);
                     let is_duplicate = sent.is_repeated && config.message_id_window.is_some();
-                    (sent.topic == *topic && !is_elsewhere && !is_duplicate).then_some(topic)
+                    let is_missing = sent.topic == *topic && !is_elsewhere && !is_duplicate;
+                    (is_missing && !(by_hash && fates.any(|(name, _)| use_excuse(name)))).then_some(topic)
                 };
 
                 if let Some(name) = lost_in {
@@ -126,7 +137,6 @@ impl Ledger {
         let sent = &self.messages[number];
         if queue.acked.contains(&number)
             || sent.at <= queue.emptied_at
-            || queue.permitted.as_ref().is_some_and(|permitted| !permitted.contains(&number))
             || self.moved.contains(&(name.to_owned(), number))
         {
             return true;

@@ -171,6 +171,10 @@ impl Mixture {
         let queue = described.ok()?;
         let counters = queue.counters();
 
+        let losses = queue.stats().activity.iter().flat_map(|activity| &activity.losses);
+        let unauthorized = losses.filter(|loss| loss.cause == "unauthorized").map(|loss| loss.count).sum();
+        self.record(name, |queue| queue.unauthorized = queue.unauthorized.max(unauthorized));
+
         // The device has replaced an expired session with one that has no subscription.
         if name == SESSION && queue.bindings.is_empty() {
             self.record(name, |queue| queue.is_gone = true);
@@ -214,12 +218,7 @@ impl Mixture {
         if !self.shared.workload.users {
             return;
         }
-        if !may_read {
-            let witnessed = self.ledger.borrow().topics[FRONT].witnessed.clone();
-            self.record(SESSION, |queue| {
-                queue.permitted.get_or_insert(witnessed);
-            });
-        }
+        self.record(SESSION, |queue| queue.was_forbidden |= !may_read);
 
         let permission = v1::TopicPermission {
             vhost: "/".to_owned(),
