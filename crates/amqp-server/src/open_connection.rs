@@ -13,6 +13,7 @@ use quorate_types::{ConsumerId, simulation};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 /// An open connection's use of its virtual host. Dropping it detaches the consumers and deletes the exclusive queues.
 pub(crate) struct OpenConnection {
@@ -117,11 +118,9 @@ impl OpenConnection {
         }
     }
 
-    /// Lets the protocol check its unacked messages against the timeouts in the local replica.
-    pub(crate) fn check_ack_timeouts(&self, protocol: &mut Connection) {
-        protocol.check_ack_timeouts(|queue| {
-            self.vhost().read(|vhost| vhost.config_of_queue(queue.as_str())?.consumer_timeout).ok().flatten()
-        });
+    /// The consumer timeout of a queue, according to the local replica.
+    pub(crate) fn consumer_timeout(&self, queue: &str) -> Option<Duration> {
+        self.vhost().read(|vhost| vhost.config_of_queue(queue)?.consumer_timeout).ok().flatten()
     }
 
     /// Whether the next request, which may be a call, can start now.

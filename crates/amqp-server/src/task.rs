@@ -140,10 +140,12 @@ impl ConnectionTask {
         }
         self.protocol.tick(now - self.started_at);
 
+        // A closing connection must do this too, or the deadline of the check would stay in the past.
+        self.protocol.check_ack_timeouts(|queue| self.open.as_ref()?.consumer_timeout(queue.as_str()));
+
         let mut has_progressed = self.poll_events(context);
         if let Some(open) = &mut self.open {
             has_progressed |= open.poll_answers(&mut self.protocol, context);
-            open.check_ack_timeouts(&mut self.protocol);
             open.check_new_bindings(&mut self.protocol);
             open.check_pressure(&mut self.protocol);
         }
