@@ -193,10 +193,10 @@ impl Migration {
 
     /// Deletes the links, and restores the delivery limits. The messages stay where they are.
     pub(super) async fn cancel(&self) -> Result<(), Failure> {
-        self.delete_links().await?;
-
         // A link returns the messages that it holds, which must happen while the limits are lifted.
         loop {
+            // A run that is still open can create a link until it notices the deletions.
+            self.delete_links().await?;
             sleep(SETTLE_TIME).await;
 
             let open: u64 =
