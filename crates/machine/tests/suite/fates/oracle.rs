@@ -281,6 +281,7 @@ impl Change<'_> {
 
         // A requeue in a key-ordered queue revokes other leases too.
         queue.copies.iter().any(has_same_holder)
+            && queue.consumers.contains(&consumer)
             && !queue.view.config.kind.has_sticky_keys()
             && self.verdict_on(queue.view.id, copy).is_none()
             && until.is_none_or(|until| until > self.now)

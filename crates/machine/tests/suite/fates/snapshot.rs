@@ -3,7 +3,7 @@
 use super::message::number_of;
 use crate::common::Driver;
 use quorate_machine::{Death, PeekStates, PeekedState, QueueView, TopicView, block};
-use quorate_types::{Millis, QueueId, TopicId};
+use quorate_types::{ConsumerId, Millis, QueueId, TopicId};
 
 #[derive(Default)]
 pub(super) struct Snapshot {
@@ -14,6 +14,8 @@ pub(super) struct Snapshot {
 pub(super) struct QueueContent {
     pub(super) view: QueueView,
     pub(super) copies: Vec<QueuedCopy>,
+    /// The attached consumers. A closed one can still hold messages, which return over several entries.
+    pub(super) consumers: Vec<ConsumerId>,
 }
 
 pub(super) struct TopicContent {
@@ -88,7 +90,8 @@ impl QueueContent {
                 }
             }
         }
-        Self { view, copies }
+        let attached = driver.state().consumers_of_queue(&view.stats.name);
+        Self { view, copies, consumers: attached.iter().map(|one| one.consumer).collect() }
     }
 }
 
