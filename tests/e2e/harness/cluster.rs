@@ -242,10 +242,9 @@ impl Cluster {
                 let voters: BTreeSet<u64> = voters.map(|r| r.node).collect();
                 let target: BTreeSet<u64> = group.target_voters.iter().copied().collect();
                 ensure!(voters == target, "group {} has the voters {voters:?}", group.id);
-                // All founding nodes vote in the system group.
-                let has_all_nodes = target == nodes && (nodes.len() <= 3 || group.id == 0);
-                let replicas = usize::try_from(group.required_replicas)?.max(3);
-                let is_complete = has_all_nodes || (nodes.len() > 3 && target.len() == replicas);
+                let is_large_system_group = group.id == 0 && nodes.len() >= 5;
+                let replicas = if is_large_system_group { 5 } else { group.required_replicas.max(3) };
+                let is_complete = target.len() == nodes.len().min(usize::try_from(replicas)?);
                 ensure!(
                     is_complete && target.is_subset(&nodes),
                     "group {} has the target voters {target:?}",

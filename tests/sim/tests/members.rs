@@ -79,6 +79,7 @@ fn growing_to_five_nodes_and_shrinking_to_three_loses_no_message() {
         assert_eq!((scenario.join(), scenario.join()), (4, 5));
         scenario.wait_until(|scenario| scenario.is_ready(4) && scenario.is_ready(5));
         scenario.wait_until(|scenario| is_placed_on(scenario, 3, &[1, 2, 3, 4, 5]));
+        assert_eq!(scenario.members(3, GroupId::SYSTEM).0, [1, 2, 3, 4, 5]);
         for removed in [1, 2] {
             scenario.retire(removed);
             scenario.run_client(async move |client: Client| client.remove_node(removed).await).unwrap();

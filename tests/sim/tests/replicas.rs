@@ -1,7 +1,7 @@
-//! Scenarios that change the replica count while clients run.
+//! Scenarios that change the number of voters.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use crate::members::{consume, prepare, publish_steadily};
+use crate::members::{consume, is_member, prepare, publish_steadily};
 use crate::{first_seeds, one_core};
 use quorate_client::Client;
 use quorate_sim::Scenario;
@@ -19,14 +19,17 @@ fn set_replicas(scenario: &mut Scenario, count: u32) {
 }
 
 fn wait_for_voters(scenario: &mut Scenario, count: usize) {
-    scenario.wait_until(|scenario| {
-        voter_count(scenario, DEFAULT_GROUP) == count && voter_count(scenario, GroupId::SYSTEM) >= count
-    });
+    scenario.wait_until(|scenario| voter_count(scenario, DEFAULT_GROUP) == count);
+}
+
+fn add_two_nodes(scenario: &mut Scenario) {
+    assert_eq!((scenario.join(), scenario.join()), (4, 5));
+    scenario.wait_until(|scenario| scenario.is_ready(4) && scenario.is_ready(5));
+    scenario.wait_until(|scenario| voter_count(scenario, GroupId::SYSTEM) == 5);
 }
 
 fn grow_to_five(scenario: &mut Scenario) {
-    assert_eq!((scenario.join(), scenario.join()), (4, 5));
-    scenario.wait_until(|scenario| scenario.is_ready(4) && scenario.is_ready(5));
+    add_two_nodes(scenario);
 
     set_replicas(scenario, 5);
     wait_for_voters(scenario, 5);
@@ -71,6 +74,38 @@ fn lower_replica_count_does_not_cost_the_majority_while_two_nodes_are_down() {
             .run_client(async |client: Client| client.create_topic("u", Default::default()).await)
             .unwrap();
         scenario.run_client(async |client: Client| client.set_replicas(None, 3).await).unwrap();
+    };
+    first_seeds(3).for_each(|seed| Scenario::run(seed, |_| {}, script));
+}
+
+#[test]
+fn system_group_of_five_nodes_survives_two_lost_founders() {
+    let _core = one_core();
+    let script = |scenario: &mut Scenario| {
+        add_two_nodes(scenario);
+        scenario.advance(Duration::from_secs(1));
+        [1, 2].into_iter().for_each(|node| scenario.kill(node));
+        scenario.advance(Duration::from_secs(4));
+
+        scenario.run_client(async |client: Client| client.create_vhost("orders").await).unwrap();
+    };
+    first_seeds(3).for_each(|seed| Scenario::run(seed, |_| {}, script));
+}
+
+#[test]
+fn lost_voter_of_the_system_group_is_removed_while_another_is_down() {
+    let _core = one_core();
+    let script = |scenario: &mut Scenario| {
+        add_two_nodes(scenario);
+        scenario.advance(Duration::from_secs(1));
+        scenario.retire(4);
+        [1, 4].into_iter().for_each(|node| scenario.kill(node));
+        scenario.advance(Duration::from_secs(4));
+
+        scenario.run_client(async |client: Client| client.remove_node(4).await).unwrap();
+
+        scenario.wait_until(|scenario| !is_member(scenario, 3, 4));
+        assert_eq!(scenario.members(3, GroupId::SYSTEM).0, [2, 3, 5]);
     };
     first_seeds(3).for_each(|seed| Scenario::run(seed, |_| {}, script));
 }

@@ -140,7 +140,7 @@ impl NodeStatus {
 
     fn group_unready_reason(&self, group: &Group) -> Option<String> {
         let (id, me, liveness) = (group.id(), self.gateway.me(), self.gateway.liveness());
-        let must_vote = self.state.read(|system| should_vote(system, group, me.node)).unwrap_or(true);
+        let must_vote = self.should_vote(group).unwrap_or(true);
         if !must_vote && id != GroupId::SYSTEM {
             // The replica is being built or removed, and other nodes serve the group.
             return None;
@@ -170,6 +170,20 @@ impl NodeStatus {
         let lag = liveness.leader_index(id).saturating_sub(applied);
         (applied < liveness.required_index(id))
             .then(|| format!("this node is {lag} entries behind the leader of group {id}"))
+    }
+
+    /// Whether this node should vote in a group of which it has a replica. Group 0 has a limited number of voters, and all other nodes
+    /// are learners. A node to which a group is moving is a learner too. `None` while the placement is unknown.
+    fn should_vote(&self, group: &Group) -> Option<bool> {
+        let me = self.me();
+        if group.id() != GroupId::SYSTEM {
+            return self
+                .state
+                .read(|system| system.placement(group.id()).is_some_and(|p| p.nodes.contains(&me)));
+        }
+
+        let silent_nodes = self.gateway.silent_nodes();
+        self.state.read(|system| system.system_voters(&group.voting_nodes(), &silent_nodes).contains(&me))
     }
 
     /// Answers count as well as heartbeats, because the others may not know this node's new address yet. A node that has returned
@@ -336,15 +350,6 @@ fn membership_unready_reason(
         }
     }
     None
-}
-
-/// Whether a node should vote in a group of which it has a replica. Group 0 has a limited number of voters, and all
-/// other nodes are learners. A node to which a group is moving is a learner too.
-fn should_vote(system: &System, group: &Group, node: NodeId) -> bool {
-    match group.id() {
-        GroupId::SYSTEM => system.system_voters(&group.voting_nodes()).contains(&node),
-        id => system.placement(id).is_some_and(|placement| placement.nodes.contains(&node)),
-    }
 }
 
 /// The groups, without group 0, that are placed on a node.

@@ -5,7 +5,6 @@
 //! a time, so that the group always keeps enough live voters.
 
 use super::handover::{Handover, is_caught_up};
-use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use quorate_consensus::Group;
 use quorate_machine::NodeRecord;
@@ -62,9 +61,9 @@ pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Hando
 /// learner must catch up first, or the placement is unknown.
 fn pending_change(group: &Group, handover: &Handover) -> Option<Change> {
     let members = group.members();
-    let mut desired = desired_members(&handover.state, group.id(), &members.voting_nodes())?;
+    let mut desired = desired_members(handover, group.id(), &members.voting_nodes())?;
     desired.postpone_lost_nodes(&members.voting_nodes(), |node| handover.is_lost(node));
-    desired.has_silent_voter = desired.voters.iter().any(|record| handover.is_silent(record.node));
+    desired.silent_voters = desired.voters.iter().filter(|record| handover.is_silent(record.node)).count();
 
     let change = next_change(&members.voters, &members.learners, members.is_changing, &desired, |v| {
         is_caught_up(&group.status(), v)
@@ -79,16 +78,23 @@ fn pending_change(group: &Group, handover: &Handover) -> Option<Change> {
 
 /// Returns a group's desired membership. Every node has a replica of group 0, so that it knows all placements, but only
 /// a few vote in it. The standbys are learners of every group.
-fn desired_members(state: &ClusterState, group: GroupId, voting: &[NodeId]) -> Option<DesiredMembers> {
-    state.read(|system| {
+fn desired_members(handover: &Handover, group: GroupId, voting: &[NodeId]) -> Option<DesiredMembers> {
+    handover.state.read(|system| {
         let is_system = group == GroupId::SYSTEM;
-        let voters = if is_system { system.system_voters(voting) } else { system.voters_of(group)?.to_vec() };
+        let voters = if is_system {
+            let nodes = system.nodes().into_iter().map(|record| record.node);
+            let silent_nodes: Vec<NodeId> = nodes.filter(|node| handover.is_silent(*node)).collect();
+            system.system_voters(voting, &silent_nodes)
+        } else {
+            system.voters_of(group)?.to_vec()
+        };
+
         let is_voter = |r: &NodeRecord| voters.contains(&r.node);
         let (voters, mut learners): (Vec<_>, Vec<_>) = system.nodes().into_iter().partition(is_voter);
         learners.retain(|other| {
             is_system || (system.is_standby(other.node) && system.has_replica_on(group, other.node))
         });
-        Some(DesiredMembers { voters, learners, has_silent_voter: false })
+        Some(DesiredMembers { voters, learners, silent_voters: 0 })
     })?
 }
 
@@ -113,8 +119,8 @@ struct DesiredMembers {
     voters: Vec<NodeRecord>,
     /// The nodes that should receive the log without voting.
     learners: Vec<NodeRecord>,
-    /// Whether one of the `voters` has sent no recent heartbeat.
-    has_silent_voter: bool,
+    /// How many of the `voters` have sent no recent heartbeat.
+    silent_voters: usize,
 }
 
 impl DesiredMembers {
@@ -156,7 +162,8 @@ fn next_change(
     let target: BTreeSet<Voter> = desired.voters.iter().map(NodeRecord::voter).collect();
     let is_ready = |v: &Voter| voters.contains(v) || (learners.contains(v) && has_caught_up(*v));
     // Five voters with two silent ones have a majority, but three of them might not.
-    let may_begin = target != *voters && !(target.len() < voters.len() && desired.has_silent_voter);
+    let loses_majority = target.len() < voters.len() && desired.silent_voters * 2 >= target.len();
+    let may_begin = target != *voters && !loses_majority;
     if !target.is_empty() && target.iter().all(is_ready) && (is_changing || may_begin) {
         return Some(Change::SetVoters(target));
     }
@@ -295,15 +302,16 @@ mod tests {
     }
 
     #[test]
-    fn five_voters_become_three_only_while_all_three_answer() {
+    fn five_voters_become_three_only_while_two_of_the_three_answer() {
         let five = (1..=5).map(|node| voter(node, 1)).collect();
         let three = set(&[voter(1, 1), voter(2, 1), voter(3, 1)]);
         let mut desired = wanted(&[record(1, 1), record(2, 1), record(3, 1)]);
         desired.learners.push(record(9, 1));
+        desired.silent_voters = 1;
         assert_eq!(next_change(&five, &set(&[]), false, &desired, |_| true), Some(Change::SetVoters(three)));
 
         // Other changes do not wait.
-        desired.has_silent_voter = true;
+        desired.silent_voters = 2;
         assert_eq!(
             next_change(&five, &set(&[]), false, &desired, |_| true),
             Some(Change::AddLearner(record(9, 1)))
@@ -316,7 +324,7 @@ mod tests {
         let desired = DesiredMembers {
             voters: vec![record(1, 1), record(2, 1), record(3, 1)],
             learners: vec![record(4, 4), record(5, 5)],
-            has_silent_voter: false,
+            silent_voters: 0,
         };
         let next = |learners: &[Voter]| next_change(&voters, &set(learners), false, &desired, |_| false);
         assert_eq!(next(&[voter(4, 4)]), Some(Change::AddLearner(record(5, 5))));

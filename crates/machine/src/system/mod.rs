@@ -9,6 +9,7 @@ pub(crate) mod quota;
 mod replica_count;
 mod replica_selection;
 pub(crate) mod sign_ins;
+mod system_voters;
 pub(crate) mod users;
 
 pub use moves::Move;

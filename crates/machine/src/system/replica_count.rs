@@ -49,7 +49,8 @@ impl System {
     /// The replica count that an operator has chosen for a group, or that the group had before a recovery. Without one, the
     /// group has three replicas, or one in a smaller cluster.
     ///
-    /// The system group has the highest count of all, because every virtual host depends on it.
+    /// The system group has the highest count of all, because every virtual host depends on it. It can have
+    /// [more voters](Self::system_voters).
     pub fn required_replicas(&self, group: GroupId) -> Option<ReplicaCount> {
         if group == GroupId::SYSTEM {
             return self.vhosts.values().filter_map(|vhost| vhost.replicas).chain(self.replicas).max();

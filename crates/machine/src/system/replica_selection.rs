@@ -1,7 +1,7 @@
 //! Chooses nodes for new replicas: prefers zones in which the group has no replica, then nodes with few replicas.
 
 use super::{ReplicaCount, System};
-use quorate_types::{GroupId, NodeId};
+use quorate_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of replicas on each node.
@@ -77,7 +77,7 @@ impl System {
     }
 
     /// Counts the nodes of `existing` that are in the same zone as `node`.
-    fn count_in_same_zone(&self, node: NodeId, existing: &[NodeId]) -> usize {
+    pub(super) fn count_in_same_zone(&self, node: NodeId, existing: &[NodeId]) -> usize {
         let zone = self.zone(node);
         let is_same = |other: &&NodeId| **other == node || (!zone.is_empty() && self.zone(**other) == zone);
         existing.iter().filter(is_same).count()
@@ -88,17 +88,5 @@ impl System {
         let zones: BTreeSet<&str> =
             nodes.iter().map(|n| self.zone(*n)).filter(|zone| !zone.is_empty()).collect();
         zones.len() + nodes.iter().filter(|n| self.zone(**n).is_empty()).count()
-    }
-
-    /// The nodes that should be voters of the system group: the `current_voters` that are not being removed, plus
-    /// others up to its replica count. All other nodes are learners.
-    ///
-    /// A lower count takes no vote away. Every node has a replica of this group, so fewer voters would save nothing.
-    pub fn system_voters(&self, current_voters: &[NodeId]) -> Vec<NodeId> {
-        let staying = self.staying_nodes();
-        let count = self.wanted_replicas(GroupId::SYSTEM).limited_to(staying.len());
-        let voters = current_voters.iter().copied().filter(|n| staying.contains(n)).collect();
-
-        self.fill_up(voters, count, &staying, &Load::new())
     }
 }

@@ -400,7 +400,7 @@ fn uneven_zones(status: &StatusResponse, nodes: &BTreeMap<u64, &Node>) -> Option
     }
     let text =
         format!("groups {} have several replicas in one zone, while another has none", join_ids(&groups));
-    let advice = "check for nodes that are down: groups are placed on the available nodes. The voters of group 0 change only when one of them is replaced";
+    let advice = "check for nodes that are down: groups are placed on the available nodes";
     Some(problem(Severity::Warning, "ZONES_UNEVEN", text, advice))
 }
 

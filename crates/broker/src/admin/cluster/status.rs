@@ -60,7 +60,9 @@ impl ClusterService {
         let names: BTreeMap<_, _> = vhosts.map(|n| (n.id, n.name.to_string())).collect();
         let all_nodes: Vec<NodeId> = records.iter().map(|record| record.node).collect();
         let voters = self.local.registry.group(GroupId::SYSTEM).map(|group| group.voting_nodes());
-        let target_voters = system.system_voters(&voters.unwrap_or_default());
+        let silent_nodes: Vec<NodeId> =
+            all_nodes.iter().copied().filter(|node| reports.get(*node).is_none()).collect();
+        let target_voters = system.system_voters(&voters.unwrap_or_default(), &silent_nodes);
         let mut groups =
             vec![group_to_proto(GroupId::SYSTEM, String::new(), &all_nodes, &target_voters, reports)];
         for placement in system.groups() {

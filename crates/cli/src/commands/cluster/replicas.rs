@@ -175,7 +175,7 @@ fn is_settled(group: &v1::Group, nodes: usize) -> bool {
     let actual = group.voters.len();
     let is_changing = group.moving || actual != group.target_voters.len();
 
-    // Group 0 keeps its surplus voters.
+    // Group 0 has five voters in a large cluster, whatever its replica count.
     let has_count = actual == wanted || (actual > wanted && group.id == 0);
 
     !is_changing && (has_count || (actual < wanted && nodes < wanted))

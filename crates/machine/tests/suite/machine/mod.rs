@@ -33,6 +33,7 @@ mod scenarios;
 mod script;
 mod send_window;
 mod stats;
+mod system_voters;
 mod takeover;
 mod timelines;
 mod vhosts;

@@ -7,22 +7,22 @@ use quorate_fuzz::cases;
 use quorate_machine::{Move, ReplicaCount, Reply, SystemOp, VhostRestore};
 use quorate_types::{NodeId, Reason, VhostName};
 
-const FIVE: Option<ReplicaCount> = Some(ReplicaCount::Five);
+pub(super) const FIVE: Option<ReplicaCount> = Some(ReplicaCount::Five);
 
 fn name(vhost: &str) -> VhostName {
     VhostName::parse(vhost).unwrap()
 }
 
-fn set_replicas(driver: &mut Driver, vhost: Option<&str>, count: Option<ReplicaCount>) -> Reply {
+pub(super) fn set_replicas(driver: &mut Driver, vhost: Option<&str>, count: Option<ReplicaCount>) -> Reply {
     driver.run_leader(SystemOp::SetReplicas { vhost: vhost.map(name), count }).0
 }
 
-fn join_as_standby(driver: &mut Driver, node: u64) -> Reply {
+pub(super) fn join_as_standby(driver: &mut Driver, node: u64) -> Reply {
     let node = node_record(node, node);
     driver.run_leader(SystemOp::JoinNode { node, zone: String::new(), allow_new: true, standby: true }).0
 }
 
-fn remove(driver: &mut Driver, node: u64) -> Reply {
+pub(super) fn remove(driver: &mut Driver, node: u64) -> Reply {
     driver.run_leader(SystemOp::RemoveNode { node: id(node) }).0
 }
 
@@ -46,18 +46,13 @@ fn five_replicas_need_five_nodes_that_can_vote() {
 }
 
 #[test]
-fn system_group_has_five_voters_while_one_vhost_has() {
+fn vhost_has_its_own_replica_count() {
     let mut driver = Driver::formed_cluster(5);
     create_vhost(&mut driver, "orders");
     set_replicas(&mut driver, Some("orders"), FIVE).unwrap();
     rebalance(&mut driver, &[1, 2, 3, 4, 5]);
 
     assert_eq!((voters(&driver, "/").len(), voters(&driver, "orders").len()), (3, 5));
-    assert_eq!(system(&driver).system_voters(&ids(&[2, 3, 4])).len(), 5);
-
-    set_replicas(&mut driver, Some("orders"), None).unwrap();
-    assert_eq!(system(&driver).system_voters(&ids(&[2, 3, 4])).len(), 3);
-    assert_eq!(system(&driver).system_voters(&ids(&[1, 2, 3, 4, 5])).len(), 5);
 }
 
 #[test]
@@ -172,7 +167,7 @@ proptest! {
 
             let system = system(&driver);
             let placed = system.groups().into_iter().flat_map(|placement| placement.nodes);
-            let mut voting = placed.chain(system.moves().values().flatten().copied()).chain(system.system_voters(&[]));
+            let mut voting = placed.chain(system.moves().values().flatten().copied()).chain(system.system_voters(&[], &[]));
             prop_assert!(voting.all(|node| system.node(node).is_some() && !system.is_standby(node)));
         }
 
@@ -182,7 +177,7 @@ proptest! {
 
         let system = system(&driver);
         let staying = system.serving_nodes().iter().filter(|record| !system.is_leaving(record.node)).count();
-        let system_voters = system.system_voters(&[]).len();
+        let system_voters = system.system_voters(&[], &[]).len();
         for vhost in system.vhosts() {
             let wanted = usize::from(vhost.replicas.unwrap_or(system.default_replicas()).get());
 
