@@ -15,6 +15,7 @@
 
 mod access;
 mod amqp;
+mod as_node;
 mod attacks;
 mod backup;
 mod commands;

@@ -29,7 +29,7 @@ const FOLDERS: &[(&str, &[&str])] = &[
             "lifecycle",
         ],
     ),
-    ("cli", &["output", "process", "connect", "config", "commands", "app", "main.rs"]),
+    ("cli", &["output", "process", "config", "connect", "commands", "app", "main.rs"]),
     ("dashboard", &["view", "monitor", "diagnosis", "visit", "pages", "actions", "server"]),
 ];
 

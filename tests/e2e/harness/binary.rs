@@ -99,10 +99,25 @@ pub async fn run(arguments: &[&str]) -> Result<CommandOutput> {
 
 /// Like [`run`], with a custom timeout.
 pub async fn run_with_timeout(limit: Duration, arguments: &[&str]) -> Result<CommandOutput> {
+    run_command(limit, &[], arguments).await
+}
+
+/// Like [`run`], with these environment variables.
+pub async fn run_with_variables(variables: &[(String, String)], arguments: &[&str]) -> Result<CommandOutput> {
+    run_command(COMMAND_TIMEOUT, variables, arguments).await
+}
+
+async fn run_command(
+    limit: Duration,
+    variables: &[(String, String)],
+    arguments: &[&str],
+) -> Result<CommandOutput> {
     let mut command = tokio::process::Command::new(quorate());
     let inherited_env =
         std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("QUORATE_"));
     command.args(arguments).env_clear().envs(inherited_env).stdin(Stdio::null()).kill_on_drop(true);
+    command.envs(variables.iter().cloned());
+
     let output = timeout(limit, command.output()).await;
     let output = output.with_context(|| format!("quorate {} timed out", arguments.join(" ")))??;
     Ok(CommandOutput {

@@ -15,7 +15,7 @@ mod test_lock;
 mod traffic;
 mod wait;
 
-pub use binary::{quorate, run, run_with_timeout};
+pub use binary::{CommandOutput, quorate, run, run_with_timeout, run_with_variables};
 pub use certificates::Authority;
 pub use cluster::{Cluster, DEFAULT_GROUP, group};
 pub use http::{HttpClient, get, get_at};

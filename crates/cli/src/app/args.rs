@@ -8,7 +8,6 @@ use crate::commands::topology::{binding, mqtt, policy, queue, search, topic, vho
 use crate::commands::transfer::{
     backup, definitions, export, import, link, migrate, move_messages, restore, webhook,
 };
-use crate::connect::clients::ClientArgs;
 use crate::output::{COMMON_OPTIONS, Format};
 use clap::{Parser, Subcommand};
 
@@ -107,7 +106,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// The same as `cluster status`.
-    Status(ClientArgs),
+    Status(cluster::StatusArgs),
     /// Save virtual hosts to a file while they are in use.
     Backup(backup::BackupArgs),
     /// Restore virtual hosts from a backup.

@@ -1,6 +1,7 @@
 //! `quorate user`: manages users, with their passwords, roles, tags and personal grants.
 
 use super::role::format_grant;
+use crate::connect::as_node::AsNodeArgs;
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output};
@@ -22,6 +23,7 @@ Examples:
   quorate user add shovel --tag impersonator      then see `quorate permission`
   quorate user password ann
   quorate user password ann --close-connections      if the old password was stolen
+  quorate user password admin --as-node /etc/quorate/quorate.toml      on a node, if the password is lost
   quorate user roles ann clerk reader
   quorate user tags ann monitoring
   quorate user revoke ann shop
@@ -124,6 +126,8 @@ pub(crate) enum UserCommand {
         /// Also close the connections that logged in with an old password.
         #[arg(long)]
         close_connections: bool,
+        #[command(flatten)]
+        as_node: AsNodeArgs,
     },
     /// Replace a user's roles.
     Roles {
@@ -187,8 +191,8 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
             client.create_user_from(request.clone()).await?;
             source.report(text, request, password, output)
         }
-        UserCommand::Password { name, password: source, close_connections } => {
-            let client = args.lazy_client()?;
+        UserCommand::Password { name, password: source, close_connections, as_node } => {
+            let client = as_node.lazy_client(&args)?;
             let password = source.read(&name, &client)?;
 
             let request = v1::UpdateUserRequest {

@@ -1,15 +1,14 @@
 //! `quorate cluster drain` and `undrain`. Draining moves leadership and clients off a node, so that it can be stopped
 //! safely.
 
-use crate::config::{RawSettings, Settings, read};
+use crate::connect::as_node::{AsNodeArgs, client_as_node};
 use crate::connect::clients::ClientArgs;
 use crate::output::Output;
 use crate::output::failure::Failure;
-use clap::{Args, Command, FromArgMatches};
-use quorate_client::{Client, ClientOptions, is_certificate_error, v1};
-use quorate_node::{WAITING_TO_DRAIN, connect_as_node};
+use clap::Args;
+use quorate_client::{Client, is_certificate_error, v1};
+use quorate_node::WAITING_TO_DRAIN;
 use serde::Serialize;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -25,19 +24,15 @@ const CHECKS_TO_AGREE: u32 = 4;
 
 /// The node to drain or undrain.
 #[derive(Args, Debug)]
-#[group(required = true, multiple = false)]
+#[group(required = true, multiple = false, args = ["node", "local", "as_node"])]
 pub(crate) struct Target {
     /// The node's id.
     node: Option<u64>,
     /// Use the first node of --nodes, by default the local one.
     #[arg(long)]
     local: bool,
-    /// Use the node of this configuration file, and its identity.
-    ///
-    /// Needs no user: the command calls the node's peer port with the node's own certificate. Environment variables override the
-    /// file, as for `quorate serve`.
-    #[arg(long, value_name = "PATH")]
-    as_node: Option<PathBuf>,
+    #[command(flatten)]
+    as_node: AsNodeArgs,
 }
 
 #[derive(Args, Debug)]
@@ -92,8 +87,8 @@ pub(super) async fn undrain(target: &Target, client: ClientArgs, output: Output)
 /// Returns a client and the id of the target node. With `--local`, the client calls only that node, because the other
 /// nodes may be unable to reach it.
 async fn connect_to(target: &Target, mut client: ClientArgs) -> Result<(Client, u64), Failure> {
-    if let Some(file) = &target.as_node {
-        return connect_with_settings(file, client.timeout);
+    if let Some(config) = target.as_node.config()? {
+        return Ok((client_as_node(&config, &client)?, config.node.get()));
     }
     if target.local {
         client.nodes.truncate(1);
@@ -105,20 +100,6 @@ async fn connect_to(target: &Target, mut client: ClientArgs) -> Result<(Client, 
         None => cluster.status().await?.node,
     };
     Ok((cluster, node))
-}
-
-fn connect_with_settings(file: &Path, call_timeout: Duration) -> Result<(Client, u64), Failure> {
-    let variables = RawSettings::augment_args(Command::new("serve"))
-        .try_get_matches_from(["serve"])
-        .and_then(|matches| RawSettings::from_arg_matches(&matches));
-    let variables = variables.map_err(|error| Failure::Usage(error.to_string()))?;
-    let config = Settings::resolve(variables.or(read(file)?))?.node;
-
-    let services = connect_as_node(&config).map_err(|error| Failure::Usage(error.to_string()))?;
-    Ok((
-        Client::in_process(services, ClientOptions { call_timeout, ..ClientOptions::default() }),
-        config.node.get(),
-    ))
 }
 
 /// Connects in attempts of growing length, up to `--timeout`. A drain often has a timeout of many minutes, and retrying

@@ -18,6 +18,7 @@ mod status;
 mod status_document;
 pub(crate) mod top;
 
+use crate::connect::as_node::AsNodeArgs;
 use crate::connect::clients::ClientArgs;
 use crate::output::Output;
 use crate::output::failure::Failure;
@@ -43,7 +44,7 @@ Examples:
 #[command(after_help = EXAMPLES)]
 pub(crate) enum ClusterCommand {
     /// Show nodes, leaders, replication lag and any problems.
-    Status(ClientArgs),
+    Status(StatusArgs),
     /// Create the certificates and configuration files of a new cluster.
     ///
     /// Writes a certificate authority, the password of the user admin, and one directory for each node, with a script
@@ -120,6 +121,14 @@ pub(crate) enum ClusterCommand {
     },
 }
 
+#[derive(Args, Debug)]
+pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    as_node: AsNodeArgs,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
 /// The options of a subcommand that waits for a background operation of the cluster.
 #[derive(Args, Debug)]
 pub(crate) struct WaitArgs {
@@ -139,8 +148,8 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<(), Failure> {
     match command {
-        ClusterCommand::Status(client) => {
-            let status = client.connect().await?.status().await?;
+        ClusterCommand::Status(StatusArgs { as_node, client }) => {
+            let status = as_node.lazy_client(&client)?.status().await?;
             output.result(status::text(&status), &StatusDocument(&status))?;
             status::check_problems(&status)
         }
