@@ -45,6 +45,7 @@ mod quorum;
 mod quotas;
 mod refusals;
 mod rejoin;
+mod restored_permissions;
 mod shutdown;
 mod slow_consumer;
 mod stalled_clients;

@@ -4,6 +4,7 @@ use super::fields::Fields;
 use super::file::File;
 use super::identity::Object;
 use super::native::parse_quota;
+use super::restored_user::{KEPT, plan_restore};
 use super::steps::{Report, Step, final_outcome};
 use super::users::{
     add_permissions, add_topic_permission, parse_user, permissions_json, topic_permissions_json,
@@ -18,8 +19,6 @@ use quorate_types::{Refusal, RoleName, UserName, VhostName};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-const KEPT: &str = "it already exists with other settings, and a restore overwrites nothing";
 
 /// RabbitMQ's first user, whose password is its name.
 const GUEST: &str = "guest";
@@ -232,6 +231,8 @@ impl Planner<'_> {
         let current = self.current.users.get(&name).map(Arc::as_ref);
 
         let old = current.cloned().unwrap_or_else(|| UserRecord::new(name.clone(), None, Vec::new()));
+        let is_kept = current.is_some() && self.origin == Origin::Backup;
+        let change = if is_kept { plan_restore(&old, &change, self.report) } else { change };
         let new = old.with(&change);
 
         let mut lines = Vec::new();
@@ -257,15 +258,6 @@ impl Planner<'_> {
         let access_change = if current.is_none() {
             lines.push(object.created());
             AccessChange::CreateUser { user: new, only_if_first: false }
-        } else if self.origin == Origin::Backup {
-            // A permission that the backup lacks is a difference too.
-            let saved = UserRecord::new(name, None, Vec::new()).with(&change);
-            let size =
-                |user: &UserRecord| [user.roles.len(), user.grants.len(), user.topic_permissions.len()];
-            if new != old || size(&saved) != size(&old) {
-                self.report.skip(object, KEPT);
-            }
-            return None;
         } else if new == old {
             return None;
         } else {

@@ -17,6 +17,7 @@ pub mod link_plan;
 mod native;
 pub mod objects;
 pub mod policies;
+mod restored_user;
 mod steps;
 pub mod users;
 mod vhost_plan;

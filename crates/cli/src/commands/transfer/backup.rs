@@ -1,6 +1,7 @@
 //! `quorate backup`: writes a copy of virtual hosts to a file or to standard output.
 
 use super::restore::verify;
+use super::saved_access::SavedAccess;
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Output, terminal};
@@ -23,8 +24,8 @@ const PIPE_BYTES: usize = 1 << 20;
 
 const EXAMPLES: &str = "\
 A backup contains a virtual host's topics, retained messages, queues, counters, bindings,
-producers and message ids. Messages that consumers hold are delivered again after a restore. Each virtual
-host is copied at one point in time, while publishing and consuming continue.
+producers, message ids and permissions. Messages that consumers hold are delivered again after a restore. Each
+virtual host is copied at one point in time, while publishing and consuming continue.
 
 Examples:
   quorate backup --file shop.backup --vhost shop
@@ -128,18 +129,22 @@ async fn write_backup<W: AsyncWrite + Unpin>(
     let now = SystemClock.now().get();
     let mut backup = BackupWriter::begin(out, &cluster, now).await.map_err(BackupError::from)?;
 
-    if args.all {
-        let request = v1::ExportDefinitionsRequest {
-            access_only: true,
-            from_replica: args.from_replica,
-            ..Default::default()
-        };
-        backup.access(&client.export_definitions(request).await?).await.map_err(BackupError::from)?;
+    let vhosts = selected_vhosts(args, &client).await?;
+    let request = v1::ExportDefinitionsRequest {
+        access_only: true,
+        from_replica: args.from_replica,
+        ..Default::default()
+    };
+
+    let mut access = SavedAccess::parse(&client.export_definitions(request).await?)?;
+    if !args.all {
+        access.keep_only_permissions(|vhost| vhosts.iter().any(|name| name == vhost));
     }
+    backup.access(&access.to_bytes()).await.map_err(BackupError::from)?;
 
     let source = if args.from_replica { BackupSource::Replica } else { BackupSource::Majority };
     let spinner = output.spinner("backing up");
-    for vhost in selected_vhosts(args, &client).await? {
+    for vhost in vhosts {
         let progress = |bytes: u64| {
             spinner.set_message(terminal::escape_line(&format!("{vhost}: {}", format_rounded_size(bytes))))
         };

@@ -8,4 +8,5 @@ pub(crate) mod link;
 pub(crate) mod migrate;
 pub(crate) mod move_messages;
 pub(crate) mod restore;
+mod saved_access;
 pub(crate) mod webhook;

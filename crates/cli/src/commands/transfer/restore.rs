@@ -3,12 +3,15 @@
 use super::backup::vhost_line;
 use super::definitions::format_report;
 use super::migrate::definitions::{Definitions, Selection, import, only_lists, only_new};
+use super::saved_access::SavedAccess;
 use crate::connect::clients::ClientArgs;
 use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::process::input;
 use clap::Args;
-use quorate_client::{BackupItem, BackupReader, Client, RestoreError, RestoredVhost, VhostSummary, v1};
+use quorate_client::{
+    BackupItem, BackupReader, Client, Reason, RestoreError, RestoredVhost, VhostSummary, v1,
+};
 use quorate_node::BackupCheck;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +23,7 @@ The target virtual host must not exist, or must be empty. It refuses requests wi
 the restore is complete. Each restored virtual host is compared with the backup. A failed restore leaves
 no data behind.
 
+Existing users get their permissions back for each virtual host that keeps its name, unless they have some there.
 If you name no virtual host, the users, roles and quotas of `backup --all` are restored too. Existing ones stay as they are.
 
 Examples:
@@ -61,7 +65,7 @@ struct Restored<'a> {
     cluster_id: &'a str,
     created_ms: u64,
     vhosts: Vec<RestoredVhost>,
-    /// The users, roles, quotas and other definitions that were imported.
+    /// The permissions, users, roles, quotas and other definitions that were imported or left out.
     objects: Vec<v1::ImportedObject>,
 }
 
@@ -81,11 +85,13 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
     }
 
     let mut backup = BackupReader::begin(input).await.map_err(RestoreError::from)?;
-    let access = backup.access().await.map_err(RestoreError::from)?.filter(|_| names.is_empty()).cloned();
-    let access_request =
-        access.map(|file| v1::ImportDefinitionsRequest { file, is_restore: true, ..Default::default() });
-    if let Some(request) = access_request.clone().filter(|_| !args.keep_users) {
-        check_users(&client, request).await?;
+    let saved_file = backup.access().await.map_err(RestoreError::from)?;
+    let mut saved = saved_file.map(|file| SavedAccess::parse(file)).transpose()?.unwrap_or_default();
+    if !names.is_empty() {
+        saved.keep_only_permissions(|vhost| names.contains_key(vhost));
+    }
+    if saved.has_users() && !args.keep_users {
+        check_users(&client, saved.import_request()).await?;
     }
     let declared = Definitions::export(&client).await;
 
@@ -102,13 +108,10 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
     let restored = restored?;
 
     let mut lines: String = restored.iter().map(|r| vhost_line(&r.vhost, &r.source)).collect();
-    let mut access = v1::ImportDefinitionsResponse::default();
-    if let Some(request) = access_request {
-        let imported = client.import_definitions(request).await;
-        access = imported.inspect_err(|_| {
-            output.note("the virtual hosts are restored, but the users, roles and quotas are not")
-        })?;
-    }
+    let objects = restore_access(&client, saved, &restored).await.inspect_err(|_| {
+        output.note("the virtual hosts are restored, but the permissions, users, roles and quotas are not");
+    })?;
+    let mut access = v1::ImportDefinitionsResponse { objects, ..Default::default() };
 
     let targets = restored.iter().map(|target| target.vhost.as_str()).collect();
     match async { declare_again(&client, &declared?, targets).await }.await {
@@ -128,6 +131,31 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
         objects: access.objects,
     };
     output.result(format!("restored{lines}"), &document)
+}
+
+/// Imports the saved users, roles and quotas, and the permissions for the virtual hosts that were restored under their own names.
+/// Returns what was imported and what was left out.
+async fn restore_access(
+    client: &Client,
+    mut saved: SavedAccess,
+    restored: &[RestoredVhost],
+) -> Result<Vec<v1::ImportedObject>, Failure> {
+    let has_own_name = |name: &str| restored.iter().any(|r| r.vhost == name && r.source.vhost == name);
+    let left_out =
+        saved.leave_out(|vhost| !has_own_name(vhost), "its virtual host was not restored under this name");
+    if saved.is_empty() {
+        return Ok(left_out);
+    }
+
+    let objects = match client.import_definitions(saved.import_request()).await {
+        Ok(report) => report.objects,
+        // The administrator of one virtual host may restore its messages, but may not grant permissions.
+        Err(error) if error.refusal().reason == Reason::PermissionDenied && !saved.has_users() => {
+            saved.leave_out(|_| true, "granting it needs administer@*")
+        }
+        Err(error) => return Err(error.into()),
+    };
+    Ok([objects, left_out].concat())
 }
 
 /// Fails if a user or role differs from the backup. The settings of a new cluster can bring a revoked password back.

@@ -90,7 +90,7 @@ def test_applications_continue_after_a_restore(start_cluster, admin, open_channe
         copy_admin.command("restore --keep-users --file", backup)
 
         assert [copy_admin.get("users/admin"), copy_admin.get("users/tug")] == existing_users
-        assert copy_admin.get("users/tug/permissions") == []
+        assert copy_admin.get("users/tug/permissions") == admin.get("users/tug/permissions") != []
         assert copy_admin.get("definitions")["quorate"] == admin.get("definitions")["quorate"]
 
         ann = open_channel(User(copy, "ann", "password-of-ann"))

@@ -172,7 +172,7 @@ pub(crate) async fn import(
     Ok(client.import_definitions(request).await?)
 }
 
-pub(super) fn field<'a>(object: &'a Json, name: &str) -> &'a str {
+pub(crate) fn field<'a>(object: &'a Json, name: &str) -> &'a str {
     object[name].as_str().unwrap_or_default()
 }
 
