@@ -71,7 +71,12 @@ fn with_serde(mut builder: Builder, api: &DescriptorPool) -> Builder {
 
     for enumeration in api.all_enums() {
         let path = format!(".{}", enumeration.full_name());
-        builder = builder.type_attribute(path, format!("{serialize} {deserialize}"));
+
+        // The path of a message also selects its enums.
+        if enumeration.parent_message().is_none() {
+            builder = builder.type_attribute(&path, serialize);
+        }
+        builder = builder.type_attribute(path, deserialize);
     }
 
     for message in api.all_messages().filter(|message| !contains_user_messages(message)) {
@@ -113,7 +118,9 @@ fn serde_options(field: &FieldDescriptor) -> Option<String> {
             Some(serialize_with(&format!("serialize_enums::<{}, _>", inner.name())))
         }
         Kind::Enum(inner) => {
-            let name = inner.name();
+            // A nested enum is in a module that has the name of its message.
+            let module = inner.parent_message().map(|parent| format!("{}::", parent.name().to_lowercase()));
+            let name = module.unwrap_or_default() + inner.name();
             let serialize = serialize_with(&format!("serialize_enum::<{name}, _>"));
             Some(format!(r#"{serialize}, deserialize_with = "crate::json::deserialize_enum::<{name}, _>""#))
         }

@@ -409,7 +409,7 @@ async fn vhost_that_lost_two_disks_is_recovered_while_five_nodes_keep_running() 
         node.start()?;
     }
     wait_until("the advice to recover the group", async || {
-        ensure!(wait_for_problem(&client, "NO_MAJORITY").await?.contains("cluster recover --group 1"));
+        ensure!(wait_for_problem(&client, "NO_MAJORITY").await?.contains("`quorate cluster recover`"));
         Ok(())
     })
     .await?;

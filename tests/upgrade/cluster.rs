@@ -171,7 +171,7 @@ impl Cluster {
     }
 
     pub(crate) async fn status(&self) -> Result<StatusResponse> {
-        let status = self.client()?.status().await?;
+        let status = self.client()?.serving_status().await?;
         check_state_hashes(&status)?;
         Ok(status)
     }

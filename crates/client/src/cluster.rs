@@ -3,8 +3,8 @@
 use crate::client::Client;
 use crate::error::{CallError, is_refused};
 use crate::options::millis;
-use quorate_types::Reason;
-use quorate_wire::v1;
+use quorate_types::{Reason, Refusal};
+use quorate_wire::{status_of, v1};
 use std::time::Duration;
 
 /// Added to the timeout of a drain, so that the node's response arrives before the client times out.
@@ -13,10 +13,28 @@ const DRAIN_TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
 impl Client {
     /// Returns the state and the problems of the cluster, as seen by the responding node.
     ///
+    /// A node that cannot serve answers too, with the next step but without groups.
+    ///
     /// # Errors
     /// [`CallError::TimedOut`] when no node answers.
     pub async fn status(&self) -> Result<v1::StatusResponse, CallError> {
         self.call(v1::StatusRequest {}, async |node, r| node.cluster().status(r).await).await
+    }
+
+    /// Like [`Self::status`], but only accepts the answer of a node that serves.
+    ///
+    /// # Errors
+    /// [`CallError::TimedOut`] when no such node answers.
+    pub async fn serving_status(&self) -> Result<v1::StatusResponse, CallError> {
+        self.call(v1::StatusRequest {}, async |node, request| {
+            let response = node.cluster().status(request).await?;
+            if response.get_ref().groups.is_empty() {
+                let text = "the node does not serve: see `quorate cluster status`";
+                return Err(status_of(&Refusal::new(Reason::NotReady, text)));
+            }
+            Ok(response)
+        })
+        .await
     }
 
     /// Returns the statistics of every node. Each node reports up to `limit` topics and as many queues, divided evenly

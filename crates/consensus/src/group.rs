@@ -361,7 +361,7 @@ impl Group {
         self.read_membership(|membership| membership.nodes().any(|(member, _)| member.node == node))
     }
 
-    fn read_membership<T>(&self, query: impl FnOnce(&Membership) -> T) -> T {
+    pub(crate) fn read_membership<T>(&self, query: impl FnOnce(&Membership) -> T) -> T {
         let metrics = self.inner.raft.server_metrics();
         // Release the borrow at once, because it blocks openraft from updating its metrics.
         let stored = Arc::clone(&metrics.borrow_watched().membership_config);

@@ -15,13 +15,13 @@ use crate::status::Leadership;
 use crate::supervisor::spawn_supervised;
 use crate::tick_schedule::TickSchedule;
 use crate::timers;
-use crate::type_config::{Raft, TypeConfig};
+use crate::type_config::{Membership, Raft, TypeConfig};
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::{Fatal, InitializeError, RaftError};
 use openraft::metrics::RaftServerMetrics;
 use parking_lot::Mutex;
-use quorate_storage::Storage;
+use quorate_storage::{Storage, StorageError};
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{ClusterId, GroupId, Voter};
 use quorate_wire::Connect;
@@ -201,6 +201,21 @@ impl Registry {
     /// Returns all groups that run on this node, ordered by id.
     pub fn groups(&self) -> Vec<Group> {
         self.shared.groups()
+    }
+
+    /// Returns the voters according to this node's log of a group: one set, or two while they change. Reads the end of
+    /// the log if the group is not running.
+    ///
+    /// # Errors
+    /// If the storage has failed.
+    pub async fn voter_sets(&self, id: GroupId) -> Result<Vec<BTreeSet<Voter>>, StorageError> {
+        let voter_sets = |membership: &Membership| membership.get_joint_config().clone();
+        if let Some(group) = self.group(id) {
+            return Ok(group.read_membership(voter_sets));
+        }
+
+        let stored = repair::stored_membership(&self.shared.storage, id).await?;
+        Ok(stored.as_ref().map(voter_sets).unwrap_or_default())
     }
 
     /// Returns a watch that changes whenever a group starts on this node.

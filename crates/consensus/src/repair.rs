@@ -28,7 +28,7 @@ use crate::registry::RegistryState;
 use crate::status::Members;
 use crate::type_config::{Membership, Payload, log_id};
 use futures::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
-use quorate_storage::{DamagedEntry, FoundEntry, StorageError};
+use quorate_storage::{DamagedEntry, FoundEntry, Storage, StorageError};
 use quorate_types::{GroupId, LogId, Voter};
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::{Arc, Weak};
@@ -281,7 +281,19 @@ async fn members(registry: &RegistryState, id: GroupId) -> Result<Members, Stora
     if let Some(group) = registry.get(id) {
         return Ok(group.members());
     }
-    let storage = registry.storage.group(id);
+    if let Some(membership) = stored_membership(&registry.storage, id).await? {
+        return Ok(members_of(&membership));
+    }
+    let addresses = registry.initial_voters.lock().get(&id).cloned().unwrap_or_default();
+    Ok(Members { voters: addresses.keys().copied().collect(), addresses, ..Members::default() })
+}
+
+/// Reads the newest membership of a group from the disk. `None` if damage hides it.
+pub(crate) async fn stored_membership(
+    storage: &Storage,
+    id: GroupId,
+) -> Result<Option<Membership>, StorageError> {
+    let storage = storage.group(id);
     let (applied, meta) = storage.checkpoint_metadata().await;
     let stored = meta.and_then(|meta| codec::decode_snapshot_meta(meta.into()).ok());
     let mut membership: Option<Membership> = stored.map(|meta| meta.last_membership.membership().clone());
@@ -293,9 +305,5 @@ async fn members(registry: &RegistryState, id: GroupId) -> Result<Members, Stora
             membership = Some(newer);
         }
     }
-    if let Some(membership) = membership {
-        return Ok(members_of(&membership));
-    }
-    let addresses = registry.initial_voters.lock().get(&id).cloned().unwrap_or_default();
-    Ok(Members { voters: addresses.keys().copied().collect(), addresses, ..Members::default() })
+    Ok(membership)
 }

@@ -1,8 +1,7 @@
 //! Passes each administrative call to the broker, which checks its permissions.
 
-use crate::call::service;
+use crate::call::{RpcResult, client_of, service};
 use quorate_broker::Broker;
-use quorate_wire::CLIENT_BYTES_MAX;
 use quorate_wire::v1::access_server::{Access, AccessServer};
 use quorate_wire::v1::admin_server::{Admin, AdminServer};
 use quorate_wire::v1::cluster_server::{Cluster, ClusterServer};
@@ -11,7 +10,10 @@ use quorate_wire::v1::links_server::{Links, LinksServer};
 use quorate_wire::v1::mqtt_server::{Mqtt, MqttServer};
 use quorate_wire::v1::quotas_server::{Quotas, QuotasServer};
 use quorate_wire::v1::virtual_hosts_server::{VirtualHosts, VirtualHostsServer};
+use quorate_wire::v1::{StatusRequest, StatusResponse};
+use quorate_wire::{CLIENT_BYTES_MAX, status_of};
 use tonic::service::Routes;
+use tonic::{Request, Response};
 
 /// The administrative services of a node.
 pub fn admin_routes(broker: &Broker) -> Routes {
@@ -81,9 +83,13 @@ service! {
 }
 
 service! {
-    impl Cluster for Services {}
+    impl Cluster for Services {
+        async fn status(&self, request: Request<StatusRequest>) -> RpcResult<StatusResponse> {
+            let client = client_of(request.metadata(), request.extensions());
+            self.broker.status(client).await.map(Response::new).map_err(|refusal| status_of(&refusal))
+        }
+    }
 
-    status(StatusRequest) -> StatusResponse;
     stats(StatsRequest) -> StatsResponse;
     transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse;
     rebalance(RebalanceRequest) -> RebalanceResponse;

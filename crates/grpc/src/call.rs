@@ -89,7 +89,8 @@ pub(crate) fn respond_with_stream<T: 'static>(
     Ok(Response::new(Box::pin(responses.map_err(move |refusal| refuse(&client, &refusal)))))
 }
 
-fn client_of(metadata: &MetadataMap, extensions: &Extensions) -> Client {
+/// The sender of a request, who may not be authenticated.
+pub(crate) fn client_of(metadata: &MetadataMap, extensions: &Extensions) -> Client {
     let caller = extensions.get().cloned().unwrap_or(Caller::Anonymous);
     // Only the calls that nodes make to each other arrive without an admission.
     let mut client = match extensions.get() {

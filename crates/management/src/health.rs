@@ -45,7 +45,7 @@ pub(crate) async fn check(request: &ApiRequest<'_>, path: &[&str]) -> Reply {
             .or_else(|| why_no_connections(request))
             .map(failure),
         ["metadata-store", "initialized"] => {
-            status(request).await?.nodes.is_empty().then(|| failure(NO_CLUSTER))
+            status(request).await?.groups.is_empty().then(|| failure(NO_CLUSTER))
         }
         ["metadata-store", "initialized", "with-data"] => {
             (status(request).await?.vhosts == 0).then(|| failure("the node knows no virtual host yet"))

@@ -83,7 +83,7 @@ pub(crate) async fn check_consistency(
     }
     let started = Instant::now();
     loop {
-        let (diverged_groups, are_comparable) = compare_replicas(&client.status().await?.groups);
+        let (diverged_groups, are_comparable) = compare_replicas(&client.serving_status().await?.groups);
         if diverged_groups > 0 || are_comparable || started.elapsed() >= CONVERGENCE_TIMEOUT {
             violations.replicas_differ += diverged_groups;
             return Ok(are_comparable);

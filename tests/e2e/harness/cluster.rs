@@ -195,7 +195,7 @@ impl Cluster {
     /// Fetches the cluster status from a running node.
     pub async fn status(&self) -> Result<StatusResponse> {
         let running = self.nodes.iter().position(Node::is_running).context("no node is running")?;
-        Ok(self.client(running)?.status().await?)
+        Ok(self.client(running)?.serving_status().await?)
     }
 
     /// Waits until a running node leads the default virtual host, and returns its index.

@@ -3,7 +3,9 @@
 use super::{Admin, Proxy};
 use crate::admin::access::AccessService;
 use crate::admin::cluster::ClusterService;
+use crate::admin::cluster::survey_status::status_of_survey;
 use crate::auth::{AccessControl, Caller, Login, LoginCredentials};
+use crate::cluster::survey::Surveyor;
 use crate::config::Config;
 use crate::data::gateway::Gateway;
 use crate::environment::Environment;
@@ -11,8 +13,9 @@ use crate::limits::pressure::Watermarks;
 use crate::messaging::Vhost;
 use crate::net::{BoundPort, Client};
 use crate::observe::metrics::AmqpMeter;
+use futures::future::BoxFuture;
 use quorate_types::{Entropy, Reason, Refusal};
-use quorate_wire::{Connect, ConnectionInfo};
+use quorate_wire::{Connect, ConnectionInfo, v1};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -28,6 +31,8 @@ pub(crate) struct Shared {
     pub(super) connect: Arc<dyn Connect>,
     pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) ports: OnceLock<Vec<BoundPort>>,
+    /// Set once the node has opened its data directory.
+    pub(crate) surveyor: OnceLock<Surveyor>,
     pub(crate) services: OnceLock<Arc<Services>>,
     pub(crate) stop: CancellationToken,
 }
@@ -63,6 +68,7 @@ impl Broker {
             connect: Arc::clone(connect),
             entropy: Arc::clone(entropy),
             ports: OnceLock::new(),
+            surveyor: OnceLock::new(),
             services: OnceLock::new(),
             stop: CancellationToken::new(),
         }))
@@ -129,6 +135,27 @@ impl Broker {
     pub fn admin(&self, client: Client) -> Result<Admin, Refusal> {
         self.admit(&client)?;
         Ok(Admin { services: Arc::clone(self.services()?), client })
+    }
+
+    /// The status of the cluster. Unlike all other calls, it also works on a node that cannot serve.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED`, or `NOT_READY` if the node is about to serve.
+    pub fn status(&self, client: Client) -> BoxFuture<'_, Result<v1::StatusResponse, Refusal>> {
+        Box::pin(async move {
+            let Some(surveyor) = self.0.surveyor.get().filter(|_| self.services().is_err()) else {
+                return self.admin(client)?.status(&v1::StatusRequest {}).await;
+            };
+            client.caller.with_cache().check_authenticated()?;
+
+            if surveyor.own_report().await.is_starting {
+                return Err(Refusal::new(
+                    Reason::NotReady,
+                    "the node is starting: try again, or use another node",
+                ));
+            }
+            Ok(status_of_survey(&surveyor.collect().await, self.config().node))
+        })
     }
 
     /// Checks that the client may start a call, even one that needs no permission.

@@ -1,5 +1,6 @@
 //! The node's knowledge about itself and the other nodes: identity, addresses, connections, liveness and clocks.
 
+pub(crate) mod advice;
 pub(crate) mod callers;
 pub(crate) mod drain_wait;
 pub(crate) mod exit_watch;
@@ -12,3 +13,4 @@ pub(crate) mod peer_pool;
 pub(crate) mod recovery;
 pub(crate) mod relays;
 pub(crate) mod state;
+pub(crate) mod survey;

@@ -20,6 +20,7 @@ use crate::admin::node_status::NodeStatus;
 use crate::admin::rabbitmq_reporter::RabbitMqReporter;
 use crate::api::{Broker, Proxy, Services};
 use crate::auth::{AccessControl, Passwords};
+use crate::cluster::callers::Callers;
 use crate::cluster::drain_wait::DrainWait;
 use crate::cluster::formation::{
     Candidates, ForeignPeer, PeerList, find_cluster, wait_for_foreign_peer, wait_for_promotion,
@@ -29,6 +30,7 @@ use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::liveness::Liveness;
 use crate::cluster::peer_pool::PeerPool;
 use crate::cluster::state::ClusterState;
+use crate::cluster::survey::{OwnReplicas, Surveyor};
 use crate::config::Config;
 use crate::data::delivery::{BlockCache, EffectRouter};
 use crate::data::gateway::{Gateway, GatewayParts, RequestLimits};
@@ -79,7 +81,12 @@ pub(super) async fn start(
     let me = own_record(&config, &identity, ports);
     let mut peer_list = config.peers.clone();
     peer_list.entry(config.node).or_insert_with(|| me.peer_address.clone());
-    let peers = PeersService::new(me.clone(), peer_list.clone());
+    let pool = Arc::new(PeerPool::new(Arc::clone(&environment.connect)));
+    let callers = Callers::default();
+    let replicas = OwnReplicas { identity: identity.clone(), storage: storage.clone(), registry: None };
+    let surveyor = Surveyor::new(Arc::new(replicas), Arc::clone(&pool), peer_list.clone(), callers.clone());
+    let surveyor = broker.0.surveyor.get_or_init(|| surveyor).clone();
+    let peers = PeersService::new(me.clone(), peer_list.clone(), callers, surveyor);
     peers.set_identity(&identity);
 
     let tls = [("client", &environment.client_tls), ("peer", &environment.peer_tls)];
@@ -110,7 +117,7 @@ pub(super) async fn start(
     };
 
     let mut tasks = startup.listen(listeners, protocols);
-    tasks.push(failure.supervisor().spawn("startup and placement", startup.run()));
+    tasks.push(failure.supervisor().spawn("startup and placement", startup.run(pool)));
     Ok(RunningBroker { broker, storage, failure, tasks })
 }
 
@@ -184,8 +191,7 @@ impl Startup {
     }
 
     /// Finds or forms the cluster, then serves until the node stops.
-    async fn run(mut self) {
-        let pool = Arc::new(PeerPool::new(Arc::clone(&self.environment.connect)));
+    async fn run(mut self, pool: Arc<PeerPool>) {
         let stop = self.stop.clone();
         let (disk, entropy) = (&*self.environment.disk, &*self.environment.entropy);
         if self.identity.cluster.is_none() && self.peer_list.len() <= 1 && !self.config.is_isolated() {
@@ -275,6 +281,11 @@ impl Startup {
     /// When a group cannot start.
     async fn serve(&self, cluster: ClusterId, pool: Arc<PeerPool>) -> Result<(), GroupStartError> {
         let plane = self.data_plane(cluster, pool);
+        self.peers.surveyor.set_source(Arc::new(OwnReplicas {
+            identity: self.identity.clone(),
+            storage: self.storage.clone(),
+            registry: Some(plane.registry.clone()),
+        }));
         spawn_supervised(
             "consensus watch",
             stop_on_consensus_failure(plane.registry.clone(), self.failure.clone()),
@@ -395,7 +406,8 @@ impl Startup {
         spawn_supervised("proxy placement", Arc::clone(&proxy).follow_placement());
         let stores = Arc::clone(&self.environment.store);
         spawn_supervised("store cleanup", clean_up_stores(Arc::clone(&status), stores, self.stop.clone()));
-        let cluster = ClusterService { local: Arc::clone(&status), handover };
+        let cluster =
+            ClusterService { local: Arc::clone(&status), handover, surveyor: self.peers.surveyor.clone() };
         let access = AccessService { gateway: gateway.clone(), passwords: self.passwords() };
         let services = Services { gateway: gateway.clone(), access, cluster, proxy };
 

@@ -67,11 +67,7 @@ mod tests {
         };
         let is_equal = |other| {
             let all = [(NodeId::new(1), report(7, 70)), (NodeId::new(2), other)];
-            matches_another_replica(
-                &Reports { by_node: all.into(), ..Reports::default() },
-                NodeId::new(1),
-                GroupId::new(3),
-            )
+            matches_another_replica(&Reports { by_node: all.into() }, NodeId::new(1), GroupId::new(3))
         };
         assert!(is_equal(report(7, 70)));
         assert!(!is_equal(report(7, 71)) && !is_equal(report(8, 70)) && !is_equal(None));

@@ -21,6 +21,7 @@ use crate::cluster::formation::{
 };
 use crate::cluster::identity::Identity;
 use crate::cluster::liveness::has_fresh_quorum;
+use crate::cluster::survey::Surveyor;
 use crate::limits::pressure::Shortage;
 use forward::forward;
 use futures::stream::BoxStream;
@@ -33,7 +34,7 @@ use quorate_wire::{peer, status_of, voter};
 use std::sync::{Arc, OnceLock};
 use tonic::{Request, Response, Status, Streaming};
 
-/// Implements `quorate.peer.v1.Peers`. Until [`Self::serve`] is called, it answers only `Identify`.
+/// Implements `quorate.peer.v1.Peers`. Until [`Self::serve`] is called, it answers only `Identify` and `Inspect`.
 #[derive(Clone)]
 pub(crate) struct PeersService {
     me: NodeRecord,
@@ -43,16 +44,18 @@ pub(crate) struct PeersService {
     identity: Arc<OnceLock<Identity>>,
     serving: Arc<OnceLock<Arc<NodeStatus>>>,
     pub(crate) callers: Callers,
+    pub(crate) surveyor: Surveyor,
 }
 
 impl PeersService {
-    pub(crate) fn new(me: NodeRecord, peer_list: PeerList) -> Self {
+    pub(crate) fn new(me: NodeRecord, peer_list: PeerList, callers: Callers, surveyor: Surveyor) -> Self {
         Self {
             me,
             peer_list: Arc::new(peer_list),
             identity: Arc::default(),
             serving: Arc::default(),
-            callers: Callers::default(),
+            callers,
+            surveyor,
         }
     }
 
@@ -169,6 +172,10 @@ impl Peers for PeersService {
             response.former_cluster_ids = identity.former_clusters.iter().map(ToString::to_string).collect();
         }
         Ok(Response::new(response))
+    }
+
+    async fn inspect(&self, _: Request<peer::InspectRequest>) -> RpcResult<peer::InspectResponse> {
+        self.surveyor.answer().await.map(Response::new).map_err(|r| status_of(&r))
     }
 
     async fn register(&self, request: Request<peer::RegisterRequest>) -> RpcResult<peer::RegisterResponse> {

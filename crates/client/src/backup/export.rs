@@ -61,7 +61,7 @@ impl Client {
 
     /// Checks that a virtual host exists, using the cluster status, which a node can provide without a majority.
     async fn check_vhost_in_status(&self, vhost: &str) -> Result<(), CallError> {
-        if self.status().await?.groups.iter().any(|group| group.vhost == vhost) {
+        if self.serving_status().await?.groups.iter().any(|group| group.vhost == vhost) {
             return Ok(());
         }
 

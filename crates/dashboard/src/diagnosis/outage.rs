@@ -24,14 +24,14 @@ pub(crate) struct Outage {
 impl Outage {
     /// `None` if all nodes except the standbys answer, and all groups have a majority.
     pub(crate) fn of(status: &v1::StatusResponse) -> Option<Self> {
-        // A node that has lost its data counts as unreachable, but it runs, and needs other advice.
+        // A node that answers without serving counts as unreachable too.
         let silent: Vec<u64> = serving_nodes(status)
-            .filter(|node| !node.reachable && !node.data_lost)
+            .filter(|node| !node.reachable && !node.data_lost && node.not_ready_reason.is_empty())
             .map(|node| node.id)
             .collect();
 
-        if status.nodes.is_empty() {
-            Some(Self::without_status())
+        if status.groups.is_empty() {
+            Some(Self::without_groups(status))
         } else if !status.groups.iter().all(v1::Group::has_majority) {
             Some(Self::without_majority(status, &silent))
         } else {
@@ -39,14 +39,14 @@ impl Outage {
         }
     }
 
-    fn without_status() -> Self {
+    fn without_groups(status: &v1::StatusResponse) -> Self {
         Self {
             level: Level::Bad,
             headline: "This node cannot report the state of its cluster.".to_owned(),
             effect: "It is starting, has not joined its cluster yet, or is overloaded.".to_owned(),
-            remedy: "Check its log, or open the dashboard of another node.".into(),
+            remedy: next_step(status),
             caveat: String::new(),
-            symptoms: &["NOT_JOINED"],
+            symptoms: &["NOT_SERVING"],
         }
     }
 
@@ -65,17 +65,11 @@ impl Outage {
             effect += " One more failure can cause an outage.";
         }
 
-        let lost = if let [only] = silent { only.to_string() } else { "OLD".to_owned() };
-        let remedy = format!(
-            "start {}, or repair the network. To replace a lost machine, start a new node with `--join` and run `quorate cluster replace {lost} NEW`",
-            name_nodes(silent)
-        );
-
         Self {
             level: Level::Warning,
             headline: Sentence::from_message(&describe_silence(silent)).plain(),
             effect,
-            remedy: Sentence::from_message(&remedy),
+            remedy: next_step(status),
             caveat: String::new(),
             symptoms: &["NODE_DOWN", "NO_LEADER", "UNDER_REPLICATED"],
         }
@@ -105,26 +99,29 @@ impl Outage {
                 level: Level::Bad,
                 headline: format!("Outage: {cause}."),
                 effect,
-                remedy: "Read the advice on the page Nodes before you change anything.".into(),
+                remedy: next_step(status),
                 caveat: String::new(),
-                symptoms: &["NODE_UNREADY", "UNDER_REPLICATED"],
+                symptoms: &["NODE_UNREADY", "NO_MAJORITY", "UNDER_REPLICATED"],
             };
         }
 
-        let nodes = name_nodes(silent);
         Self {
             level: Level::Bad,
             headline: format!("Outage: {}.", describe_silence(silent)),
             effect,
-            remedy: format!(
-                "Start {nodes} with the existing data, or repair the network. Work resumes as soon as a majority is back, and no confirmed message is lost if the disks are intact."
-            )
-            .into(),
+            remedy: next_step(status),
             caveat: format!(
                 "Node {me} cannot tell a stopped node from a broken network. If it is only cut off, the others may still work: try their dashboards."
             ),
             symptoms: &["NODE_DOWN", "NODE_UNREADY", "NO_MAJORITY", "NO_LEADER", "UNDER_REPLICATED"],
         }
+    }
+}
+
+fn next_step(status: &v1::StatusResponse) -> Sentence {
+    match &status.next_step {
+        Some(step) => Sentence::from_message(&step.text),
+        None => "Check the log of this node, or open the dashboard of another node.".into(),
     }
 }
 
@@ -176,12 +173,23 @@ mod tests {
     }
 
     #[test]
-    fn advice_on_recovery_is_kept_if_a_restart_cannot_help() {
+    fn headline_names_lost_data_if_a_restart_cannot_help() {
         let mut status = cluster(&[2, 3], &[]);
         status.nodes[1].data_lost = true;
         assert_eq!(Outage::of(&status).unwrap().headline, "Outage: node 3 does not answer.");
 
         status.nodes[2].data_lost = true;
-        assert!(!Outage::of(&status).unwrap().symptoms.contains(&"NO_MAJORITY"));
+        assert_eq!(Outage::of(&status).unwrap().headline, "Outage: nodes have lost their data.");
+    }
+
+    #[test]
+    fn remedy_of_every_outage_is_the_next_step() {
+        let mut wiped = cluster(&[2, 3], &[]);
+        wiped.nodes[1..].iter_mut().for_each(|node| node.data_lost = true);
+
+        for mut status in [cluster(&[2], &[]), cluster(&[2, 3], &[]), wiped, v1::StatusResponse::default()] {
+            status.next_step = Some(v1::Step { text: "do this".to_owned(), ..Default::default() });
+            assert_eq!(Outage::of(&status).unwrap().remedy.plain(), "Do this.");
+        }
     }
 }

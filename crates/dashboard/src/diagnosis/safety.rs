@@ -113,6 +113,7 @@ impl NodeState {
     pub(crate) fn of(node: &v1::Node) -> Self {
         let states = [
             (node.data_lost, "data lost", Level::Bad),
+            (!node.reachable && !node.not_ready_reason.is_empty(), "not serving", Level::Bad),
             (!node.reachable, "no answer", Level::Bad),
             (node.disk_low, "disk low", Level::Bad),
             (node.memory_high, "memory high", Level::Bad),

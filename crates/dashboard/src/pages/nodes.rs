@@ -74,7 +74,7 @@ fn heading(status: &v1::StatusResponse) -> String {
 
 /// The answer and the evidence.
 fn answer(status: &v1::StatusResponse) -> (String, String) {
-    if status.nodes.is_empty() || !status.groups.iter().all(v1::Group::has_majority) {
+    if status.groups.is_empty() || !status.groups.iter().all(v1::Group::has_majority) {
         return ("No. Keep the remaining nodes running.".to_owned(), String::new());
     }
 

@@ -46,8 +46,19 @@ pub(super) fn of_cluster(status: &v1::StatusResponse, viewer: &Viewer) -> Vec<Ad
         let advice = Sentence::from_message(&problem.advice).text(more.unwrap_or_default());
         Advice::new(Sentence::from_message(text_for(viewer, problem, status)), advice).level(level)
     };
+
+    // The banner or a problem usually shows the next step already.
+    let is_shown = |step: &&v1::Step| {
+        !symptoms.is_empty() || problems.iter().any(|(problem, _)| problem.advice == step.text)
+    };
+    let step =
+        status.next_step.as_ref().filter(|step| step.action() != v1::step::Action::Wait && !is_shown(step));
+    let step = step.map(|step| {
+        Advice::new("The nodes need your action.", Sentence::from_message(&step.text)).level(Level::Warning)
+    });
+
     let mut advice: Vec<Advice> =
-        problems.into_iter().map(advise).chain(over_share(status, viewer)).collect();
+        step.into_iter().chain(problems.into_iter().map(advise)).chain(over_share(status, viewer)).collect();
 
     advice.sort_by_key(|advice| Reverse(advice.level));
     advice

@@ -200,6 +200,11 @@ impl System {
         self.quotas.values().cloned().collect()
     }
 
+    /// The ID that the next new group gets.
+    pub fn next_group(&self) -> GroupId {
+        GroupId::new(self.last_group + 1)
+    }
+
     /// A group's placement. The system group has none.
     pub fn placement(&self, group: GroupId) -> Option<&Placement> {
         self.placements.get(&group)

@@ -151,6 +151,11 @@ impl Log {
         is_new
     }
 
+    /// Whether a damaged entry is [marked as lost](Self::mark_lost).
+    pub fn is_lost(&self, entry: &DamagedEntry) -> bool {
+        self.state.lock().lost.contains(&(entry.group, entry.id.index))
+    }
+
     /// Waits until the entry at `index` is marked as lost, and returns the error for its reader.
     pub(super) async fn wait_until_lost(&self, group: GroupId, index: u64) -> StorageError {
         let mut changes = self.damage_changes.subscribe();

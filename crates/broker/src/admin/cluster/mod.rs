@@ -10,11 +10,13 @@ pub(crate) mod reports;
 mod standby_problems;
 pub(crate) mod stats;
 mod status;
+pub(crate) mod survey_status;
 mod transfer;
 
 use crate::admin::node_status::NodeStatus;
 use crate::admin::remote_result;
 use crate::auth::AsNode;
+use crate::cluster::survey::Surveyor;
 use crate::leader::Handover;
 use quorate_machine::{OpError, ReplicaCount, SystemOp};
 use quorate_types::{GroupId, NodeId, Reason, Refusal};
@@ -34,6 +36,7 @@ type RemoteCluster = ClusterClient<InterceptedService<Channel, AsNode>>;
 pub(crate) struct ClusterService {
     pub(crate) local: Arc<NodeStatus>,
     pub(crate) handover: Handover,
+    pub(crate) surveyor: Surveyor,
 }
 
 impl ClusterService {

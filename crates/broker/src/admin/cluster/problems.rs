@@ -17,19 +17,13 @@ const TIME_AHEAD_MS_MAX: u64 = 5_000;
 /// A certificate that expires within seven days is reported, as in the alert `QuorateCertificateExpires`.
 const CERTIFICATE_REMAINING_MS_MIN: u64 = 7 * 24 * 3_600_000;
 
-const DIVERGED_ADVICE: &str = "the node that differs may have the only copy of confirmed messages, so it keeps its data. Stop it and run `quorate cluster rebuild` there: see docs/operations/recovery.md";
-
 /// All problems of the cluster, most severe first.
 pub(crate) fn problems(status: &StatusResponse, now: Millis) -> Vec<Problem> {
-    if status.nodes.is_empty() {
-        let text =
-            format!("node {} has no data yet, so it does not know the state of its cluster", status.node);
-        let advice = "query the other nodes with `quorate cluster status --nodes ADDRESS`. A node that still has its data can give advice";
-        return vec![problem(Severity::Critical, "NOT_JOINED", text, advice)];
-    }
-    let of_node = |node: &Node| if node.standby { standby_problems(node) } else { node_problems(node) };
+    let step = step_advice(status);
+    let of_node =
+        |node: &Node| if node.standby { standby_problems(node, step) } else { node_problems(node, step) };
     let mut problems: Vec<Problem> = status.nodes.iter().flat_map(of_node).collect();
-    problems.extend(status.nodes.iter().flat_map(data_problems));
+    problems.extend(status.nodes.iter().flat_map(|node| data_problems(node, step)));
     problems.extend(status.nodes.iter().filter_map(|node| expiring_certificate(node, now)));
     problems.extend(status.nodes.iter().filter_map(refused_certificate));
     let nodes_by_id: BTreeMap<u64, &Node> = status.nodes.iter().map(|node| (node.id, node)).collect();
@@ -51,7 +45,42 @@ pub(super) fn problem(severity: Severity, code: &str, text: String, advice: impl
     Problem { severity: severity.into(), code: code.to_owned(), text, advice: advice.into() }
 }
 
-fn node_problems(node: &Node) -> Vec<Problem> {
+/// The advice for all problems of missing nodes, missing data and lost majorities. Only the next step says how to solve them.
+pub(super) fn step_advice(status: &StatusResponse) -> &str {
+    status.next_step.as_ref().map_or("check the status again in a few seconds", |step| &step.text)
+}
+
+/// Reports a node that does not run its groups.
+pub(super) fn absence(node: &Node, step: &str) -> Option<Problem> {
+    if node.reachable {
+        return None;
+    }
+
+    let name = match node.peer_address.as_str() {
+        "" => format!("node {}", node.id),
+        address => format!("node {} at {address}", node.id),
+    };
+    let (code, text) = if node.data_lost {
+        (
+            "DATA_LOST",
+            format!("{name} has lost its data: it runs with an empty data directory and has not joined yet"),
+        )
+    } else if !node.not_ready_reason.is_empty() {
+        ("NOT_SERVING", format!("{name} does not serve: {}", node.not_ready_reason))
+    } else if let Some(ms) = node.since_last_contact_ms {
+        ("NODE_DOWN", format!("{name} does not answer, and was last seen {} ago", format_rounded_ms(ms)))
+    } else {
+        (
+            "NODE_DOWN",
+            format!("{name} does not answer, and has not been seen since the reporting node started"),
+        )
+    };
+
+    let is_expected = (node.draining || node.leaving) && !node.data_lost;
+    Some(problem(if is_expected { Severity::Notice } else { Severity::Warning }, code, text, step))
+}
+
+fn node_problems(node: &Node, step: &str) -> Vec<Problem> {
     let id = node.id;
     let mut problems = Vec::new();
     if node.draining {
@@ -66,33 +95,15 @@ fn node_problems(node: &Node) -> Vec<Problem> {
         let advice = "if possible, keep the node running until it is no longer listed";
         problems.push(problem(Severity::Notice, "LEAVING", text, advice));
     }
-    if node.data_lost {
-        let text = format!(
-            "node {id} at {} has lost its data: it runs with an empty data directory and has not joined yet",
-            node.peer_address
-        );
-        let advice =
-            "wait: the node copies its data from the other nodes as soon as a majority of them is up";
-        problems.push(problem(Severity::Warning, "DATA_LOST", text, advice));
-    } else if let Some(fault) = Fault::from_code(&node.fault) {
+    if let Some(fault) = Fault::from_code(&node.fault).filter(|_| !node.data_lost) {
         problems.push(problem(
             Severity::Warning,
             fault.code(),
             format!("node {id} {}", fault.description()),
             fault.advice(),
         ));
-    } else if !node.reachable {
-        let since = node.since_last_contact_ms.map_or_else(
-            || "and has not been seen since the reporting node started".to_owned(),
-            |ms| format!("and was last seen {} ago", format_rounded_ms(ms)),
-        );
-        let text = format!("node {id} at {} does not answer, {since}", node.peer_address);
-        let advice = format!(
-            "start the node, or check its network; if it is lost, start a new node with --join and run `quorate cluster replace {id} NEW`"
-        );
-        let is_expected = node.draining || node.leaving;
-        let severity = if is_expected { Severity::Notice } else { Severity::Warning };
-        problems.push(problem(severity, "NODE_DOWN", text, advice));
+    } else if let Some(absence) = absence(node, step) {
+        problems.push(absence);
     } else if !["", WAITING_TO_DRAIN].contains(&node.not_ready_reason.as_str()) && !node.draining {
         let text = format!("node {id} is not ready: {}", node.not_ready_reason);
         let advice = "wait if the node has just started; otherwise check its log";
@@ -123,30 +134,28 @@ fn node_problems(node: &Node) -> Vec<Problem> {
 }
 
 /// Reports damaged entries and diverged replicas.
-fn data_problems(node: &Node) -> Vec<Problem> {
+fn data_problems(node: &Node, step: &str) -> Vec<Problem> {
     let id = node.id;
     let mut problems = Vec::new();
 
     let repairable = node.damaged_entries.saturating_sub(node.lost_entries);
     if repairable > 0 {
         let text = format!("{repairable} entries are damaged on the disk of node {id}");
-        let advice = "start all other nodes, so that the entries can be repaired from their copies. Then check the disk of this node";
-        problems.push(problem(Severity::Warning, "LOG_DAMAGED", text, advice));
+        problems.push(problem(Severity::Warning, "LOG_DAMAGED", text, step));
     }
     if node.lost_entries > 0 {
         let text = format!(
             "{} entries are damaged on the disk of node {id}, and no node has a copy: reads of their messages fail",
             node.lost_entries
         );
-        let advice = "check the disk. To give up the content of these messages and keep all others, stop all nodes and run `quorate cluster recover`: see docs/operations/recovery.md";
-        problems.push(problem(Severity::Critical, "ENTRIES_LOST", text, advice));
+        problems.push(problem(Severity::Critical, "ENTRIES_LOST", text, step));
     }
     if !node.diverged_groups.is_empty() {
         let text = format!(
             "node {id} has stopped serving groups {}, because its state differs from that of the other replicas",
             join_ids(&node.diverged_groups)
         );
-        problems.push(problem(Severity::Critical, "STATE_DIFFERS", text, DIVERGED_ADVICE));
+        problems.push(problem(Severity::Critical, "STATE_DIFFERS", text, step));
     }
     problems
 }
@@ -186,17 +195,15 @@ fn group_problems(status: &StatusResponse, group: &Group, nodes: &BTreeMap<u64, 
     let mut problems = Vec::new();
     if !group.has_majority() {
         let text = format!(
-            "{name} has no majority: {} of its {} voters answer, and {} are needed; its data is unavailable, but not lost",
+            "{name} has no majority: {} of its {} voters answer, and {} are needed",
             group.running_voters().count(),
             group.current_voters().len(),
             group.majority()
         );
-        problems.push(problem(Severity::Critical, "NO_MAJORITY", text, no_majority_advice(group, nodes)));
+        problems.push(problem(Severity::Critical, "NO_MAJORITY", text, step_advice(status)));
     } else if !group.replicas.iter().any(|replica| replica.role() == Role::Leader) {
         let text = format!("{name} currently has no leader");
-        let advice =
-            "check again in a few seconds; if the problem persists, check the logs of the group's nodes";
-        problems.push(problem(Severity::Critical, "NO_LEADER", text, advice));
+        problems.push(problem(Severity::Critical, "NO_LEADER", text, step_advice(status)));
     } else if voting < replicas && !group.moving {
         let missing: Vec<u64> =
             group.target_voters.iter().copied().filter(|node| !has_voting_replica(group, *node)).collect();
@@ -242,7 +249,7 @@ fn group_problems(status: &StatusResponse, group: &Group, nodes: &BTreeMap<u64, 
     problems.extend(mqtt_problems(group, &name));
     problems.extend(group.paused_links.iter().map(|link| paused_link(link, &name)));
     problems.extend(group.near_limits.iter().map(|limit| near_limit(limit, &name)));
-    problems.extend(state_mismatch(group, &name));
+    problems.extend(state_mismatch(group, &name, step_advice(status)));
     problems
 }
 
@@ -314,49 +321,12 @@ fn too_few_replicas(status: &StatusResponse) -> Option<Problem> {
     Some(problem(Severity::Warning, "TOO_FEW_REPLICAS", text, advice))
 }
 
-/// Advice for a group without a majority. If a majority of its nodes still have their data, they must be restarted.
-/// Recovery from a minority or from a backup is advised only if at least half of the voters have lost their data.
-fn no_majority_advice(group: &Group, nodes: &BTreeMap<u64, &Node>) -> String {
-    // A node that has rejoined with an empty disk runs the replica, but is not the voter that the group knows.
-    let has_rejoined = |node: u64| {
-        group
-            .replicas
-            .iter()
-            .any(|replica| replica.node == node && replica.role() == Role::Learner && replica.last_index == 0)
-    };
-    let has_lost = |node: &u64| has_rejoined(*node) || nodes.get(node).is_some_and(|node| node.data_lost);
-    let (lost, intact_nodes): (Vec<u64>, Vec<u64>) = group.target_voters.iter().copied().partition(has_lost);
-    if intact_nodes.len() > group.target_voters.len() / 2 {
-        let missing_nodes: Vec<u64> =
-            intact_nodes.into_iter().filter(|node| !has_voting_replica(group, *node)).collect();
-        let alternative = if nodes.values().any(|node| node.standby && node.reachable) {
-            ". If their region is lost, promote the standby: see docs/operations/standby.md"
-        } else {
-            ""
-        };
-        return format!("start its nodes {} again, with their data{alternative}", join_ids(&missing_nodes));
-    }
-    let last_resort = match intact_nodes.as_slice() {
-        [] => "restore a backup".to_owned(),
-        _ if group.id != 0 && lost.iter().copied().all(has_rejoined) => {
-            format!("run `quorate cluster recover --group {}`", group.id)
-        }
-        intact_nodes => {
-            format!("stop node {}, and run `quorate cluster recover` there", join_ids(intact_nodes))
-        }
-    };
-    format!(
-        "if the data of nodes {} still exists somewhere, stop these nodes and start them with it. If it is lost for good, {last_resort}: see docs/operations/recovery.md",
-        join_ids(&lost)
-    )
-}
-
 fn has_voting_replica(group: &Group, node: u64) -> bool {
     group.replicas.iter().any(|replica| replica.node == node && replica.is_voting())
 }
 
 /// Reports replicas that have applied the same entries but have different state hashes.
-fn state_mismatch(group: &Group, name: &str) -> Option<Problem> {
+fn state_mismatch(group: &Group, name: &str, step: &str) -> Option<Problem> {
     let replicas = group.replicas.iter().filter(|replica| replica.applied_index > 0);
     let mut hashes: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
     for replica in replicas {
@@ -365,7 +335,7 @@ fn state_mismatch(group: &Group, name: &str) -> Option<Problem> {
     let (index, _) = hashes.into_iter().find(|(_, hashes)| hashes.len() > 1)?;
     let text =
         format!("replicas of {name} have different states after entry {index}: this must never happen");
-    Some(problem(Severity::Critical, "STATE_DIFFERS", text, DIVERGED_ADVICE))
+    Some(problem(Severity::Critical, "STATE_DIFFERS", text, step))
 }
 
 fn mixed_versions(status: &StatusResponse) -> Option<Problem> {

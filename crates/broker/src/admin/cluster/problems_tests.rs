@@ -1,6 +1,7 @@
 //! Tests that each kind of cluster problem is reported with its code.
 
 use super::*;
+use quorate_wire::v1::Step;
 
 const NOW: Millis = Millis::new(1_000_000);
 
@@ -85,29 +86,27 @@ fn each_problem_has_its_code() {
 }
 
 #[test]
-fn recovery_is_advised_only_when_most_of_the_data_is_lost() {
-    let advice = |data_lost: &[usize]| {
-        let mut status = healthy();
-        make_unreachable(&mut status, 1);
-        make_unreachable(&mut status, 2);
-        data_lost.iter().for_each(|node| status.nodes[*node].data_lost = true);
-        let found = problems(&status, NOW);
-        found.into_iter().find(|problem| problem.code == "NO_MAJORITY").unwrap().advice
-    };
-    assert!(advice(&[]).contains("start its nodes 2, 3 again"), "{}", advice(&[]));
-    assert!(!advice(&[2]).contains("cluster recover"), "{}", advice(&[2]));
-    assert!(
-        advice(&[1, 2]).contains("stop node 1, and run `quorate cluster recover`"),
-        "{}",
-        advice(&[1, 2])
-    );
+fn problems_of_nodes_and_disks_have_the_next_step_as_their_advice() {
+    let mut status = healthy();
+    status.next_step = Some(Step { text: "the step".to_owned(), ..Step::default() });
+    status.nodes.push(Node { standby: true, reachable: false, ..node(9) });
+    status.nodes[0] = Node { damaged_entries: 2, lost_entries: 1, diverged_groups: vec![2], ..node(1) };
+    make_unreachable(&mut status, 1);
+    make_unreachable(&mut status, 2);
+    status.nodes[2].data_lost = true;
+
+    let found = problems(&status, NOW);
+    assert_eq!(found.len(), 7);
+    assert!(found.iter().all(|problem| problem.advice == "the step"), "{found:?}");
 }
 
 #[test]
-fn node_without_data_refers_to_the_other_nodes() {
-    let status = StatusResponse { node: 2, groups: vec![Group::default()], ..StatusResponse::default() };
-    let codes: Vec<String> = problems(&status, NOW).into_iter().map(|problem| problem.code).collect();
-    assert_eq!(codes, ["NOT_JOINED"]);
+fn node_that_answers_without_serving_is_not_called_down() {
+    let found = codes(|status| {
+        make_unreachable(status, 2);
+        status.nodes[2].not_ready_reason = "its data is damaged".to_owned();
+    });
+    assert_eq!(found, ["NOT_SERVING", "UNDER_REPLICATED"]);
 }
 
 #[test]
@@ -166,14 +165,4 @@ fn promoted_node_warns_that_a_confirm_means_one_disk() {
     status.groups[0].required_replicas = 3;
     let found = problems(&status, NOW);
     assert!(matches!(&found[..], [only] if only.text.ends_with("a confirm means one disk")), "{found:?}");
-}
-
-#[test]
-fn standby_that_reaches_no_voter_mentions_its_promotion() {
-    let mut status = healthy();
-    status.groups[0].replicas.iter_mut().for_each(|replica| replica.set_role(Role::Unknown));
-    assert!(!problems(&status, NOW)[0].advice.contains("promote"));
-
-    status.nodes.push(Node { standby: true, ..node(9) });
-    assert!(problems(&status, NOW)[0].advice.contains("promote the standby"));
 }

@@ -151,7 +151,7 @@ mod tests {
             .map(|replica| Some(ReportResponse { replicas: vec![replica], ..ReportResponse::default() }));
         let by_node = (1..).map(NodeId::new).zip(reports).collect();
 
-        survivor(GROUP, &Reports { by_node, ..Reports::default() }).unwrap().get()
+        survivor(GROUP, &Reports { by_node }).unwrap().get()
     }
 
     #[test]
@@ -174,7 +174,7 @@ mod tests {
     fn replica_that_does_not_run_prevents_a_recovery_unless_it_has_diverged() {
         let node = NodeId::new(1);
         let check = |report| {
-            let reports = Reports { by_node: [(node, report)].into(), ..Reports::default() };
+            let reports = Reports { by_node: [(node, report)].into() };
             check_replicas_answer(GROUP, [node].into_iter(), &reports)
         };
         let diverged = ReportResponse { diverged_groups: vec![GROUP.get()], ..ReportResponse::default() };

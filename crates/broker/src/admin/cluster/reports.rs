@@ -11,7 +11,7 @@ use quorate_machine::{LimitUse, Machine, NodeRecord, System};
 use quorate_types::{GroupId, LogId, NodeId, Reason};
 use quorate_wire::peer::peers_client::PeersClient;
 use quorate_wire::{peer, v1};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::transport::Channel;
@@ -45,14 +45,9 @@ async fn collect_from(local: &NodeStatus, records: &[NodeRecord]) -> Reports {
         let request = |link| peer::ReportRequest { link };
         call_peer(local, record, |mut peer, link| async move { peer.report(request(link)).await }).await
     });
-    let mut reports = Reports::default();
-    for (record, report) in records.iter().zip(join_all(pending).await) {
-        if matches!(report, Err(Some(Reason::WrongIncarnation))) {
-            reports.data_lost.insert(record.node);
-        }
-        reports.by_node.insert(record.node, report.ok());
-    }
-    reports
+    let answers = join_all(pending).await.into_iter().map(Result::ok);
+
+    Reports { by_node: records.iter().map(|record| record.node).zip(answers).collect() }
 }
 
 /// Calls another node, with a timeout. `call` receives a client and the request's link.
@@ -75,8 +70,6 @@ pub(super) async fn call_peer<R, F: Future<Output = RpcResult<R>>>(
 pub(crate) struct Reports {
     /// `None` for a node that did not answer.
     pub(crate) by_node: BTreeMap<NodeId, Option<peer::ReportResponse>>,
-    /// Nodes that run with a different data directory from the one that the cluster knows, and have not rejoined yet.
-    pub(crate) data_lost: BTreeSet<NodeId>,
 }
 
 impl Reports {

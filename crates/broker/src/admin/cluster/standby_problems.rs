@@ -1,13 +1,13 @@
 //! The problems of a standby. No client depends on a standby, so none of them is critical.
 
-use super::problems::problem;
+use super::problems::{absence, problem};
 use quorate_types::units::format_rounded_ms;
 use quorate_wire::v1::{Node, Problem, Severity};
 
 /// A standby that lags by more than this is reported, as in the alert `QuorateStandbyBehind`.
 const LAG_MS_MAX: u64 = 60_000;
 
-pub(super) fn standby_problems(node: &Node) -> Vec<Problem> {
+pub(super) fn standby_problems(node: &Node, step: &str) -> Vec<Problem> {
     let id = node.id;
     if node.leaving {
         return vec![problem(
@@ -17,12 +17,13 @@ pub(super) fn standby_problems(node: &Node) -> Vec<Problem> {
             "no action is needed",
         )];
     }
-    if !node.reachable {
-        let text = format!("standby {id} at {} does not answer", node.peer_address);
-        let advice = format!(
-            "start the standby, or check its network. An upgrade cannot finish while it is down; if it is lost, run `quorate cluster remove {id}`"
-        );
-        return vec![problem(Severity::Warning, "STANDBY_DOWN", text, advice)];
+    if !node.reachable && node.not_ready_reason.is_empty() {
+        let text =
+            format!("standby {id} at {} does not answer, so an upgrade cannot finish", node.peer_address);
+        return vec![problem(Severity::Warning, "STANDBY_DOWN", text, step)];
+    }
+    if let Some(absence) = absence(node, step) {
+        return vec![absence];
     }
 
     let mut problems = Vec::new();

@@ -1,11 +1,14 @@
 //! Builds the cluster status from the state of the system group (group 0) and the reports of all nodes.
 
 use super::reports::{Reports, collect_reports_with_standbys};
+use super::survey_status::{explain_absence, status_of_survey};
 use super::{ClusterService, problems};
 use crate::admin::hidden_names::as_seen_by;
 use crate::admin::millis;
 use crate::auth::Caller;
+use crate::cluster::advice::advise;
 use crate::cluster::health::Fault;
+use futures::future::join;
 use quorate_machine::{NodeRecord, System};
 use quorate_types::{GroupId, NodeId, Refusal};
 use quorate_wire::{peer, v1};
@@ -18,9 +21,17 @@ impl ClusterService {
         _: &v1::StatusRequest,
         caller: Caller,
     ) -> Result<v1::StatusResponse, Refusal> {
-        let reports = collect_reports_with_standbys(&self.local).await;
-        let mut status =
-            self.local.state.read(|system| self.build_status(system, &reports)).unwrap_or_default();
+        let (reports, survey) =
+            join(collect_reports_with_standbys(&self.local), self.surveyor.collect()).await;
+        let status = self.local.state.read(|system| self.build_status(system, &reports));
+        let Some(mut status) = status.filter(|status| !status.nodes.is_empty()) else {
+            return Ok(status_of_survey(&survey, self.local.me()));
+        };
+
+        status.next_step = advise(&survey).map(|step| step.to_proto());
+        for node in status.nodes.iter_mut().filter(|node| !node.reachable) {
+            explain_absence(node, &survey);
+        }
         status.cluster_id = self.local.gateway.cluster().to_string();
         status.node = self.local.me().get();
 
@@ -139,7 +150,7 @@ impl ClusterService {
             draining: drain.is_some(),
             drain_remaining_ms: remaining_ms.unwrap_or_default(),
             not_ready_reason: report.not_ready_reason,
-            data_lost: reports.data_lost.contains(&record.node),
+            data_lost: false,
             since_last_contact_ms: silence.map(millis),
             certificate_expires_at_ms: report.certificate_expires_at_ms,
             certificate_error: report.certificate_error,

@@ -42,7 +42,7 @@ pub(super) async fn wait_until_joined(
 
     poll_until(time_limit, async || {
         let waited = started_at.elapsed();
-        let status = client.status().await?;
+        let status = client.serving_status().await?;
         Ok(match status.nodes.iter().find(|node| node.id == id) {
             None => Err(format!(
                 "node {id} has not joined; start it with `quorate serve --node {id} --join --peers …`"
@@ -65,7 +65,7 @@ pub(super) async fn wait_until_joined(
 pub(super) async fn remove(client: &Client, id: u64, time_limit: Duration) -> Result<(), Failure> {
     client.remove_node(id).await?;
     poll_until(time_limit, async || {
-        let status = client.status().await?;
+        let status = client.serving_status().await?;
         if !status.nodes.iter().any(|node| node.id == id) {
             return Ok(Ok(()));
         }
@@ -86,13 +86,13 @@ pub(super) async fn rebalance(
     client: &Client,
     time_limit: Duration,
 ) -> Result<v1::RebalanceResponse, Failure> {
-    let before = client.status().await?.groups;
+    let before = client.serving_status().await?.groups;
     let mut all_moves = client.rebalance().await?;
     if all_moves.moves.is_empty() && all_moves.next.is_none() {
         return Ok(all_moves);
     }
     let after = poll_until(time_limit, async || {
-        let groups = client.status().await?.groups;
+        let groups = client.serving_status().await?.groups;
         let moving: Vec<u64> = groups.iter().filter(|group| group.moving).map(|group| group.id).collect();
         if !moving.is_empty() {
             return Ok(Err(format!("groups {moving:?} are still moving")));
@@ -100,7 +100,7 @@ pub(super) async fn rebalance(
         let response = client.rebalance().await?;
         all_moves.leaders.extend(response.leaders);
         Ok(if response.next.is_none() && response.moves.is_empty() {
-            Ok(client.status().await?.groups)
+            Ok(client.serving_status().await?.groups)
         } else {
             Err("the next group is about to move".to_owned())
         })

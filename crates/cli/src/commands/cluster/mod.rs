@@ -183,7 +183,7 @@ pub(crate) async fn run(
         ClusterCommand::Rebalance(WaitArgs { wait, client }) => {
             let client = client.connect().await?;
             let moves = membership::rebalance(&client, wait).await?;
-            let empty_nodes = membership::empty_nodes(&client.status().await?);
+            let empty_nodes = membership::empty_nodes(&client.serving_status().await?);
 
             let text = membership::format_moves(&moves, &empty_nodes);
             output.result(text, &membership::Rebalanced { moves, empty_nodes })

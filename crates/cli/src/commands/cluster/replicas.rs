@@ -50,7 +50,7 @@ pub(super) async fn run(args: ReplicasArgs, vhost: Option<&str>, output: Output)
 
     let change = Change { vhost, count };
     let status = poll_until(args.waiting.wait, async || {
-        let status = client.status().await?;
+        let status = client.serving_status().await?;
         Ok(change.pending(&status).map_or(Ok(status), Err))
     })
     .await?;
@@ -99,7 +99,7 @@ async fn show(client: &Client, only: Option<&str>, output: Output) -> Result<(),
             return Err(Failure::Refused(Refusal::new(Reason::VhostNotFound, text)));
         }
     }
-    let status = client.status().await?;
+    let status = client.serving_status().await?;
 
     let mut rows = Vec::new();
     for vhost in vhosts {

@@ -13,7 +13,8 @@ const PRECISE_LAG_MS_MAX: u64 = 10_000;
 pub(super) fn text(status: &v1::StatusResponse) -> String {
     let id = if status.cluster_id.is_empty() { "not formed yet" } else { &status.cluster_id };
     let nodes = status.nodes.iter().map(|n| {
-        let if_reachable = |text: String| if n.reachable { text } else { String::new() };
+        let if_reachable =
+            |text: String| if n.reachable && !status.groups.is_empty() { text } else { String::new() };
         vec![
             n.id.to_string(),
             state_name(n).to_owned(),
@@ -51,7 +52,14 @@ pub(super) fn text(status: &v1::StatusResponse) -> String {
     let replicas = table(&header, replicas.collect());
 
     let title = format!("cluster {id}, as seen by node {}", status.node);
-    [title, nodes, replicas, redundancy_text(status), problems_text(status)].join("\n\n")
+    let mut parts = vec![title, nodes];
+    // A node that does not serve knows nothing of the groups.
+    if !status.groups.is_empty() {
+        parts.extend([replicas, redundancy_text(status)]);
+    }
+    parts.push(problems_text(status));
+    parts.extend(status.next_step.as_ref().map(|step| format!("NEXT STEP: {}", step.text)));
+    parts.join("\n\n")
 }
 
 /// Says how many nodes can fail, how far each standby is behind, and where the largest backlog is.
@@ -75,13 +83,17 @@ fn redundancy_text(status: &v1::StatusResponse) -> String {
     lines.join("\n")
 }
 
-/// Formats each problem with its advice.
+/// Formats each problem with its advice, unless that is the next step.
 fn problems_text(status: &v1::StatusResponse) -> String {
     if status.problems.is_empty() {
         return "no problems found".to_owned();
     }
-    let format_problem =
-        |p: &v1::Problem| format!("{}: {}\n  → {}", severity_name(p.severity()), p.text, p.advice);
+    let format_problem = |problem: &v1::Problem| {
+        let line = format!("{}: {}", severity_name(problem.severity()), problem.text);
+        let is_next_step = status.next_step.as_ref().is_some_and(|step| step.text == problem.advice);
+
+        if is_next_step { line } else { format!("{line}\n  → {}", problem.advice) }
+    };
     status.problems.iter().map(format_problem).collect::<Vec<_>>().join("\n")
 }
 
@@ -98,6 +110,7 @@ fn format_memory(node: &v1::Node) -> String {
 fn state_name(node: &v1::Node) -> &'static str {
     match node {
         v1::Node { data_lost: true, .. } => "DATA LOST",
+        v1::Node { reachable: false, not_ready_reason, .. } if !not_ready_reason.is_empty() => "NOT SERVING",
         v1::Node { reachable: false, .. } => "UNREACHABLE",
         v1::Node { fault, .. } if !fault.is_empty() => "FAULTY",
         v1::Node { draining: true, .. } => "draining",
@@ -217,6 +230,19 @@ mod tests {
         assert_eq!(format_memory(&v1::Node::default()), "");
         let status = v1::StatusResponse { nodes: vec![node], ..Default::default() };
         assert_eq!(document(&status)["nodes"][0]["memory_high"], true);
+    }
+
+    #[test]
+    fn next_step_is_printed_once_and_last() {
+        let step =
+            v1::Step { action: v1::step::Action::Wait.into(), text: "wait".to_owned(), ..Default::default() };
+        let problem =
+            v1::Problem { text: "no leader".to_owned(), advice: step.text.clone(), ..Default::default() };
+        let status =
+            v1::StatusResponse { problems: vec![problem], next_step: Some(step), ..Default::default() };
+
+        assert!(text(&status).ends_with("no leader\n\nNEXT STEP: wait"), "{}", text(&status));
+        assert_eq!(document(&status)["next_step"]["action"], "wait");
     }
 
     #[test]

@@ -21,6 +21,7 @@ struct Status {
     #[serde(serialize_with = "serialize_groups")]
     groups: Vec<v1::Group>,
     problems: Vec<v1::Problem>,
+    next_step: Option<v1::Step>,
 }
 
 #[derive(Serialize)]

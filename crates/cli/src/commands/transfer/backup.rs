@@ -125,7 +125,7 @@ async fn write_backup<W: AsyncWrite + Unpin>(
     output: Output,
 ) -> Result<(Vec<VhostSummary>, W), Failure> {
     let client = args.client.connect().await?;
-    let cluster = client.status().await?.cluster_id;
+    let cluster = client.serving_status().await?.cluster_id;
     let now = SystemClock.now().get();
     let mut backup = BackupWriter::begin(out, &cluster, now).await.map_err(BackupError::from)?;
 
@@ -156,7 +156,7 @@ async fn write_backup<W: AsyncWrite + Unpin>(
 
 async fn selected_vhosts(args: &BackupArgs, client: &Client) -> Result<Vec<String>, Failure> {
     if args.all && args.from_replica {
-        let vhosts = client.status().await?.groups.into_iter().map(|group| group.vhost);
+        let vhosts = client.serving_status().await?.groups.into_iter().map(|group| group.vhost);
         return Ok(vhosts.filter(|name| !name.is_empty()).collect::<BTreeSet<_>>().into_iter().collect());
     }
     if args.all {

@@ -79,7 +79,7 @@ impl Migration {
             return Err(Failure::Usage(format!("RabbitMQ has no virtual host{name}")));
         }
 
-        let cluster_id = client.status().await?.cluster_id;
+        let cluster_id = client.serving_status().await?.cluster_id;
         let own_user = client.who_am_i().await?.user;
         let record = ImportRecord::read(definitions, &cluster_id, only.as_deref());
         Ok(Self { source, only, hosts, record, cluster_id, own_user, client, output })

@@ -1,0 +1,201 @@
+//! [`advise`] turns a survey into the operator's next step.
+//!
+//! A survey cannot tell a stopped node from a destroyed one, or a wiped disk from one that was not mounted. So a step names
+//! the disks that are missing, and its action applies only if the operator knows that they are lost.
+
+mod step;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use step::{Action, Pending, Recovery, Step, Vacancy};
+
+use super::survey::{ClusterView, Halt, NodeReport, Survey};
+use quorate_types::{GroupId, NodeId};
+use std::collections::BTreeSet;
+
+/// The next step towards a cluster in which every group has all its voters. `None` if the nodes and disks need nothing.
+pub(crate) fn advise(survey: &Survey) -> Option<Step> {
+    let survey = &*survey.of_current_cluster();
+    let Some(view) = survey.view() else { return Some(without_data(survey)) };
+    let cluster = Cluster { survey, view };
+
+    // Each rule relies on the ones before it having found nothing.
+    cluster
+        .wait_for_nodes()
+        .or_else(|| cluster.replace_foreign_data())
+        .or_else(|| cluster.recover())
+        .or_else(|| cluster.wait_for_leaders())
+        .or_else(|| cluster.rebuild_left_behind())
+        .or_else(|| cluster.replace_silent())
+        .or_else(|| cluster.rebuild_diverged())
+        .or_else(|| cluster.fill_vacancies())
+        .or_else(|| cluster.wait_for_replicas())
+}
+
+fn without_data(survey: &Survey) -> Step {
+    if survey.silent.is_empty() && survey.reports.values().all(NodeReport::is_empty) {
+        return Step::wait(Pending::Formation);
+    }
+
+    let empty = survey.reports.values().filter(|report| report.is_empty()).map(|report| report.voter.node);
+    Step { missing_disks: empty.chain(survey.silent.iter().copied()).collect(), action: Action::Restore }
+}
+
+/// A cluster of which at least one node has answered with data.
+struct Cluster<'a> {
+    survey: &'a Survey,
+    view: &'a ClusterView,
+}
+
+impl Cluster<'_> {
+    /// Waits for the nodes whose reports are about to change.
+    fn wait_for_nodes(&self) -> Option<Step> {
+        let starting = nodes_of(self.survey.survivors().filter(|report| report.is_starting));
+        let switching = self.answers().filter(|report| {
+            self.survey.is_of_former_cluster(report) && matches!(report.halt, None | Some(Halt::Recovery))
+        });
+        let starting = &starting | &nodes_of(switching);
+        if !starting.is_empty() {
+            return Some(Step::wait(Pending::Start(starting)));
+        }
+
+        // A command that names such a node as lost would race with its join.
+        let empty = nodes_of(self.answers().filter(|report| report.is_empty()));
+        let can_join = self.survey.has_majority_without(GroupId::SYSTEM, &self.halted(Halt::Recovery));
+        (!empty.is_empty() && can_join).then(|| Step::wait(Pending::Join(empty)))
+    }
+
+    fn replace_foreign_data(&self) -> Option<Step> {
+        let nodes =
+            &nodes_of(self.answers().filter(|report| self.survey.is_foreign(report))) & &self.view.nodes;
+
+        (!nodes.is_empty())
+            .then(|| Step { missing_disks: nodes.clone(), action: Action::Start(nodes, Vacancy::Foreign) })
+    }
+
+    fn recover(&self) -> Option<Step> {
+        let survey = self.survey;
+        let stuck: Vec<GroupId> = self.view.groups().filter(|group| !survey.has_majority(*group)).collect();
+        let is_interrupted = !self.halted(Halt::Recovery).is_empty();
+        let is_left_behind = !self.halted(Halt::LeftBehind).is_empty();
+        if !is_interrupted && !is_left_behind && stuck.iter().all(|group| self.is_being_repaired(*group)) {
+            return (!stuck.is_empty()).then(|| Step::wait(Pending::Repair));
+        }
+
+        let lost: BTreeSet<NodeId> =
+            self.view.nodes.iter().copied().filter(|node| survey.survivor(*node).is_none()).collect();
+        // A node that has rejoined with an empty disk is not lost, but its former disk would bring a majority back.
+        let former = stuck.iter().flat_map(|group| survey.absent_voters(*group)).map(|voter| voter.node);
+        let former = former.filter(|node| self.view.nodes.contains(node));
+        let unseen =
+            lost.iter().copied().filter(|node| survey.reports.get(node).is_none_or(NodeReport::is_empty));
+
+        let without_replica = stuck.iter().filter(|group| survey.newest(**group).is_none());
+        let sources = nodes_of(stuck.iter().filter_map(|group| Some(survey.newest(*group)?.0)));
+        Some(Step {
+            missing_disks: unseen.chain(former).collect(),
+            action: Action::Recover(Recovery {
+                lost_vhosts: without_replica
+                    .filter_map(|group| self.view.vhosts.get(group).cloned())
+                    .collect(),
+                promoted: &sources & &self.view.standbys,
+                lost,
+                is_interrupted,
+            }),
+        })
+    }
+
+    /// A repair ends only if all voters answer. It then either succeeds, or marks the entry as lost.
+    fn is_being_repaired(&self, group: GroupId) -> bool {
+        self.survey.has_majority_after_repair(group)
+            && self.survey.absent_voters(group).next().is_none()
+            && self
+                .survey
+                .replicas(group)
+                .all(|(report, replica)| report.halt.is_none() && replica.lost_entries == 0)
+    }
+
+    fn wait_for_leaders(&self) -> Option<Step> {
+        let has_leader = |group| self.survey.replicas(group).any(|(_, replica)| replica.is_leader);
+
+        (!self.view.groups().all(has_leader)).then(|| Step::wait(Pending::Election))
+    }
+
+    fn rebuild_left_behind(&self) -> Option<Step> {
+        let is_left_behind =
+            |report: &&NodeReport| report.halt.is_some() && self.survey.is_of_former_cluster(report);
+        let node = self.survey.reports.values().find(is_left_behind)?.voter.node;
+
+        Some(Step::now(Action::Rebuild { node, is_left_behind: true }))
+    }
+
+    fn replace_silent(&self) -> Option<Step> {
+        let silent = &(&self.survey.silent & &self.view.nodes) - &self.view.stopping;
+
+        let action = match silent.difference(&self.view.standbys).next() {
+            Some(node) => Action::Replace(*node),
+            None if silent.is_empty() => return None,
+            None => Action::Start(silent.clone(), Vacancy::Standby),
+        };
+        Some(Step { missing_disks: silent, action })
+    }
+
+    fn rebuild_diverged(&self) -> Option<Step> {
+        let is_dispensable = |node: &NodeId| {
+            let absent = BTreeSet::from([*node]);
+            self.view.groups().all(|group| self.survey.has_majority_without(group, &absent))
+        };
+        let node = self.diverged().into_iter().find(is_dispensable)?;
+
+        Some(Step::now(Action::Rebuild { node, is_left_behind: false }))
+    }
+
+    fn fill_vacancies(&self) -> Option<Step> {
+        let nodes = &self.view.vacant & &self.survey.silent;
+
+        (!nodes.is_empty()).then(|| Step::now(Action::Start(nodes, Vacancy::Removed)))
+    }
+
+    /// Waits for the work that the cluster does by itself, once every group has a leader.
+    fn wait_for_replicas(&self) -> Option<Step> {
+        let stopped = &self.survey.silent & &self.view.stopping;
+        let damaged = nodes_of(self.answers().filter(|report| report.halt == Some(Halt::Damaged)));
+        let replaced = self.view.groups().flat_map(|group| self.survey.absent_voters(group));
+        let copying = &damaged | &replaced.map(|voter| voter.node).collect();
+        let diverged = self.diverged();
+        let mut replicas = self.survey.survivors().flat_map(|report| report.replicas.values());
+
+        let pending = if !stopped.is_empty() {
+            Pending::Stop(stopped)
+        } else if !copying.is_empty() {
+            Pending::Copy(copying)
+        } else if !diverged.is_empty() {
+            Pending::Voters(diverged)
+        } else if replicas.any(|replica| replica.damaged_entries > 0) {
+            Pending::Repair
+        } else {
+            return None;
+        };
+        Some(Step::wait(pending))
+    }
+
+    /// The reports of the nodes that belong to the cluster, or should join it.
+    fn answers(&self) -> impl Iterator<Item = &NodeReport> {
+        self.view.nodes.union(&self.view.vacant).filter_map(|node| self.survey.reports.get(node))
+    }
+
+    fn halted(&self, cause: Halt) -> BTreeSet<NodeId> {
+        nodes_of(self.survey.survivors().filter(|report| report.halt == Some(cause)))
+    }
+
+    fn diverged(&self) -> BTreeSet<NodeId> {
+        let differs = |report: &&NodeReport| {
+            report.halt == Some(Halt::Diverged) || report.replicas.values().any(|replica| replica.is_diverged)
+        };
+        nodes_of(self.survey.survivors().filter(differs))
+    }
+}
+
+fn nodes_of<'a>(reports: impl Iterator<Item = &'a NodeReport>) -> BTreeSet<NodeId> {
+    reports.map(|report| report.voter.node).collect()
+}

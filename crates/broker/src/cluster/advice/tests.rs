@@ -1,0 +1,187 @@
+//! Tests of single rules of the advice, and of its words.
+
+use super::*;
+use crate::cluster::survey::ReplicaReport;
+use quorate_types::{ClusterId, Incarnation, LogId, Voter};
+use quorate_wire::v1::step::Action as Kind;
+
+const SHOP: GroupId = GroupId::new(1);
+
+fn voters() -> BTreeSet<Voter> {
+    [1, 2, 3].map(Voter::from).into()
+}
+
+/// Three nodes with one virtual host, led by node 1.
+fn healthy() -> Survey {
+    let cluster = Some(ClusterId::new(1));
+    let view = ClusterView {
+        nodes: voters().iter().map(|voter| voter.node).collect(),
+        vhosts: [(SHOP, "shop".to_owned())].into(),
+        first_voters: [(SHOP, voters())].into(),
+        next_group: GroupId::new(2),
+        ..ClusterView::default()
+    };
+    let report = |voter: Voter| {
+        let replica = ReplicaReport {
+            last: LogId { term: 1, index: 9 },
+            voters: vec![voters()],
+            is_leader: voter.node.get() == 1,
+            ..ReplicaReport::default()
+        };
+        let replicas = view.groups().map(|group| (group, replica.clone())).collect();
+        (voter.node, NodeReport { voter, cluster, view: view.clone(), replicas, ..NodeReport::default() })
+    };
+
+    Survey { cluster, reports: voters().into_iter().map(report).collect(), silent: BTreeSet::new() }
+}
+
+impl Survey {
+    fn with(mut self, nodes: &[u64], change: impl Fn(&mut NodeReport)) -> Self {
+        self.reports.values_mut().filter(|report| nodes.contains(&report.voter.node.get())).for_each(change);
+        self
+    }
+
+    fn with_shop(self, nodes: &[u64], change: impl Fn(&mut ReplicaReport)) -> Self {
+        self.with(nodes, |report| change(report.replicas.get_mut(&SHOP).unwrap()))
+    }
+
+    fn with_silent(mut self, nodes: &[u64]) -> Self {
+        self.silent.extend(nodes.iter().copied().map(NodeId::new));
+        self.reports.retain(|node, _| !self.silent.contains(node));
+        self
+    }
+
+    fn with_empty(self, nodes: &[u64]) -> Self {
+        self.with(nodes, |report| {
+            let voter = Voter { incarnation: Incarnation::new(99), ..report.voter };
+            *report = NodeReport { voter, ..NodeReport::default() };
+        })
+    }
+
+    #[track_caller]
+    fn assert_step(&self, missing_disks: &[u64], action: Kind, nodes: &[u64]) -> String {
+        let step = advise(self).unwrap().to_proto();
+
+        assert_eq!((&step.missing_disks[..], step.action(), &step.nodes[..]), (missing_disks, action, nodes));
+        step.text
+    }
+
+    #[track_caller]
+    fn assert_waits_for(&self, pending: Pending) {
+        assert_eq!(advise(self), Some(Step::wait(pending)));
+    }
+}
+
+fn node(id: u64) -> BTreeSet<NodeId> {
+    [NodeId::new(id)].into()
+}
+
+#[test]
+fn healthy_cluster_needs_no_step() {
+    assert_eq!(advise(&healthy()), None);
+}
+
+#[test]
+fn replacement_is_advised_only_with_a_majority() {
+    healthy().with_silent(&[3]).assert_step(&[3], Kind::Replace, &[3]);
+
+    assert_eq!(
+        healthy().with_silent(&[3]).with_empty(&[2]).assert_step(&[2, 3], Kind::Recover, &[2, 3]),
+        "if the data of any of nodes 2, 3 still exists, start that node with it or repair its network, and check the status \
+         again. Only if all of it is lost for good, run `quorate cluster recover --lost 2,3` on a node with data. It shows \
+         its plan first, because it can lose confirmed messages"
+    );
+}
+
+#[test]
+fn empty_node_gives_the_advice_of_its_cluster() {
+    let survey = Survey { cluster: None, ..healthy().with_empty(&[2, 3]) };
+
+    survey.assert_step(&[2, 3], Kind::Recover, &[2, 3]);
+}
+
+#[test]
+fn states_of_a_moment_need_no_action() {
+    healthy().with_empty(&[3]).assert_waits_for(Pending::Join(node(3)));
+    healthy().with_empty(&[1, 2, 3]).assert_waits_for(Pending::Formation);
+    healthy().with_shop(&[1], |replica| replica.is_leader = false).assert_waits_for(Pending::Election);
+    healthy().with_shop(&[1, 2, 3], |replica| replica.damaged_entries = 1).assert_waits_for(Pending::Repair);
+
+    let starting = healthy().with_silent(&[2, 3]).with(&[1], |report| report.is_starting = true);
+    starting.assert_waits_for(Pending::Start(node(1)));
+
+    let drained = healthy().with_silent(&[3]).with(&[1, 2], |report| report.view.stopping = node(3));
+    drained.assert_waits_for(Pending::Stop(node(3)));
+}
+
+#[test]
+fn group_that_is_being_created_has_a_majority() {
+    for blank in [&[2, 3][..], &[1, 2, 3]] {
+        let survey = healthy().with_shop(&[1], |replica| replica.is_leader = false);
+        survey.with(blank, |report| drop(report.replicas.remove(&SHOP))).assert_waits_for(Pending::Election);
+    }
+
+    let founders = healthy()
+        .with(&[2, 3], |report| *report = NodeReport { voter: report.voter, ..NodeReport::default() });
+    assert!(founders.has_majority(GroupId::SYSTEM));
+}
+
+#[test]
+fn replica_that_was_deleted_after_a_move_does_not_vote() {
+    let moved = healthy().with(&[1, 2, 3], |report| report.view.first_voters.clear());
+
+    assert!(!moved.with(&[2, 3], |report| drop(report.replicas.remove(&SHOP))).has_majority(SHOP));
+}
+
+#[test]
+fn entries_that_no_node_has_need_a_recovery() {
+    let damaged = healthy().with_shop(&[1, 2, 3], |replica| replica.damaged_entries = 1);
+    let text =
+        damaged.with_shop(&[1], |replica| replica.lost_entries = 1).assert_step(&[], Kind::Recover, &[]);
+
+    assert!(text.starts_with("only if no other disk has"), "{text}");
+}
+
+#[test]
+fn node_of_another_cluster_is_neither_empty_nor_lost() {
+    let survey = healthy().with(&[2, 3], |report| report.cluster = Some(ClusterId::new(2)));
+    let text = survey.assert_step(&[2, 3], Kind::Start, &[2, 3]);
+
+    assert!(text.contains("Keep the present one"), "{text}");
+}
+
+#[test]
+fn node_is_rebuilt_only_if_no_group_needs_it() {
+    let diverged = healthy().with_shop(&[3], |replica| replica.is_diverged = true);
+
+    diverged.assert_step(&[], Kind::Rebuild, &[3]);
+    diverged.with_silent(&[2]).assert_step(&[2], Kind::Recover, &[2]);
+}
+
+#[test]
+fn node_that_a_recovery_left_behind_advises_its_own_rebuild() {
+    let recovered = healthy().with(&[1, 2], |report| {
+        report.former_clusters.extend(report.cluster.replace(ClusterId::new(2)));
+        report.view.nodes.remove(&NodeId::new(3));
+    });
+
+    recovered.with(&[3], |report| report.halt = Some(Halt::LeftBehind)).assert_step(&[], Kind::Rebuild, &[3]);
+}
+
+#[test]
+fn standby_advises_its_promotion_only_under_the_condition() {
+    let mut survey = healthy().with(&[1], |report| {
+        report.view.nodes.extend(node(9));
+        report.view.standbys = node(9);
+    });
+    let standby = NodeReport { voter: Voter::from(9), ..survey.reports[&NodeId::new(1)].clone() };
+    survey.reports.insert(standby.voter.node, standby);
+
+    let text = survey.with_silent(&[1, 2, 3]).assert_step(&[1, 2, 3], Kind::Recover, &[1, 2, 3]);
+    assert!(text.starts_with("if the data") && text.ends_with("It promotes the standby on node 9"), "{text}");
+}
+
+#[test]
+fn restore_is_advised_only_if_the_silent_disks_are_lost() {
+    healthy().with_empty(&[1]).with_silent(&[2, 3]).assert_step(&[1, 2, 3], Kind::Restore, &[]);
+}

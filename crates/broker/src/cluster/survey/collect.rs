@@ -1,0 +1,118 @@
+//! Asks all nodes for their reports, and answers the same question of other nodes.
+
+use super::{NodeReport, Survey};
+use crate::cluster::callers::Callers;
+use crate::cluster::formation::PeerList;
+use crate::cluster::peer_pool::PeerPool;
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
+use quorate_types::{NodeId, Reason, Refusal};
+use quorate_wire::peer::{InspectRequest, InspectResponse};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The format version of a [`NodeReport`].
+const VERSION: u32 = 1;
+/// A node that takes longer to answer counts as silent.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Describes the disk of this node.
+pub(crate) trait ReportSource: Send + Sync {
+    /// The current report.
+    fn report(&self) -> BoxFuture<'_, NodeReport>;
+}
+
+/// Makes surveys. It works in every state of a node. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Surveyor {
+    source: Arc<Mutex<Arc<dyn ReportSource>>>,
+    pool: Arc<PeerPool>,
+    peers: Arc<PeerList>,
+    callers: Callers,
+}
+
+impl Surveyor {
+    /// `peers` are the addresses of the configuration.
+    pub(crate) fn new(
+        source: Arc<dyn ReportSource>,
+        pool: Arc<PeerPool>,
+        peers: PeerList,
+        callers: Callers,
+    ) -> Self {
+        Self { source: Arc::new(Mutex::new(source)), pool, peers: Arc::new(peers), callers }
+    }
+
+    /// Replaces the source of this node's report.
+    pub(crate) fn set_source(&self, source: Arc<dyn ReportSource>) {
+        *self.source.lock() = source;
+    }
+
+    /// This node's report.
+    pub(crate) async fn own_report(&self) -> NodeReport {
+        let source = Arc::clone(&self.source.lock());
+        source.report().await
+    }
+
+    /// This node's answer to the call `Inspect`.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if the report cannot be encoded.
+    pub(crate) async fn answer(&self) -> Result<InspectResponse, Refusal> {
+        let report = serde_json::to_vec(&self.own_report().await);
+        let report = report.map_err(|error| Refusal::new(Reason::Unavailable, error.to_string()))?;
+
+        Ok(InspectResponse { version: VERSION, report: report.into() })
+    }
+
+    /// Asks all nodes that this node knows, and all that their answers name.
+    pub(crate) async fn collect(&self) -> Survey {
+        let own = self.own_report().await;
+        let configured = self.callers.with(&self.peers);
+
+        // The configuration may still list nodes that were removed, so it counts only if the node knows no better.
+        let knows_cluster = own.halt.is_none() && own.view.is_complete();
+        let mut wanted: Vec<NodeId> = configured.keys().copied().filter(|_| !knows_cluster).collect();
+        wanted.extend(own.view.nodes.union(&own.view.vacant));
+
+        let mut asked = BTreeSet::from([own.voter.node]);
+        let mut addresses = configured;
+        addresses.extend(own.view.addresses.clone());
+        let mut survey =
+            Survey { cluster: own.cluster, reports: [(own.voter.node, own)].into(), ..Survey::default() };
+
+        let mut calls = FuturesUnordered::new();
+        loop {
+            for node in wanted.drain(..).filter(|node| asked.insert(*node)) {
+                let address = addresses.get(&node).cloned();
+                calls.push(async move { (node, self.inspect(node, address).await) });
+            }
+
+            let Some((node, answer)) = calls.next().await else { return survey };
+            let Some(report) = answer else {
+                survey.silent.insert(node);
+                continue;
+            };
+            if survey.cluster.is_none() || report.cluster == survey.cluster || report.succeeds(survey.cluster)
+            {
+                wanted.extend(report.view.nodes.union(&report.view.vacant));
+                addresses.extend(report.view.addresses.clone());
+            }
+            survey.reports.insert(node, report);
+        }
+    }
+
+    /// `None` unless that node answers in time, in a format that this node knows.
+    async fn inspect(&self, node: NodeId, address: Option<String>) -> Option<NodeReport> {
+        let mut client = self.pool.client(&address?).ok()?;
+        let answer =
+            timeout(INSPECT_TIMEOUT, client.inspect(InspectRequest {})).await.ok()?.ok()?.into_inner();
+        if answer.version != VERSION {
+            return None;
+        }
+
+        serde_json::from_slice(&answer.report).ok().filter(|report: &NodeReport| report.voter.node == node)
+    }
+}

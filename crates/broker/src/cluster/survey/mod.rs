@@ -1,0 +1,95 @@
+//! What the nodes of a cluster have on their disks. The advice of the status and the plan of a recovery are pure functions of it.
+
+mod collect;
+mod election;
+mod own_report;
+mod report;
+
+pub(crate) use collect::{ReportSource, Surveyor};
+pub(crate) use own_report::OwnReplicas;
+pub(crate) use report::{ClusterView, Halt, NodeReport, ReplicaReport};
+
+use quorate_types::{ClusterId, GroupId, NodeId};
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The reports of all nodes, as one node has collected them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Survey {
+    /// The cluster of the node that has asked. `None` if it has none yet.
+    pub(crate) cluster: Option<ClusterId>,
+    /// The nodes that have answered, whichever cluster they belong to.
+    pub(crate) reports: BTreeMap<NodeId, NodeReport>,
+    /// The nodes that were asked, and have not answered.
+    pub(crate) silent: BTreeSet<NodeId>,
+}
+
+impl Survey {
+    /// The nodes that have answered with data of this cluster.
+    pub(crate) fn survivors(&self) -> impl Iterator<Item = &NodeReport> {
+        self.reports.values().filter(|report| self.is_survivor(report))
+    }
+
+    /// The report of a node, if it is one of the [survivors](Self::survivors).
+    pub(crate) fn survivor(&self, node: NodeId) -> Option<&NodeReport> {
+        self.reports.get(&node).filter(|report| self.is_survivor(report))
+    }
+
+    /// The survivors' replicas of a group.
+    pub(crate) fn replicas(&self, group: GroupId) -> impl Iterator<Item = (&NodeReport, &ReplicaReport)> {
+        self.survivors().filter_map(move |report| Some((report, report.replicas.get(&group)?)))
+    }
+
+    /// The replica with the newest log. One that differs comes last. Among equal logs, an intact one and then a voter's comes first.
+    pub(crate) fn newest(&self, group: GroupId) -> Option<(&NodeReport, &ReplicaReport)> {
+        self.replicas(group).max_by_key(|(report, replica)| rank(report, replica))
+    }
+
+    /// The newest view of the cluster. `None` if no survivor has a replica of the system group.
+    pub(crate) fn view(&self) -> Option<&ClusterView> {
+        let replicas = self.replicas(GroupId::SYSTEM);
+        let newest =
+            replicas.max_by_key(|(report, replica)| (report.view.is_complete(), rank(report, replica)));
+
+        newest.map(|(report, _)| &report.view)
+    }
+
+    /// The survey of the cluster that the asking node should belong to. That is another than its own if it is empty, or if
+    /// a recovery has given its cluster a new ID.
+    pub(crate) fn of_current_cluster(&self) -> Cow<'_, Self> {
+        let with_data = || self.reports.values().filter(|report| !report.replicas.is_empty());
+        let is_replaced = |report: &NodeReport| with_data().any(|other| other.succeeds(report.cluster));
+        let is_own = |report: &NodeReport| report.cluster == self.cluster || report.succeeds(self.cluster);
+        let size = |report: &NodeReport| with_data().filter(|other| other.cluster == report.cluster).count();
+
+        let current = with_data().filter(|report| !is_replaced(report));
+        match current.max_by_key(|report| (is_own(report), size(report))) {
+            Some(report) if report.cluster != self.cluster => {
+                Cow::Owned(Self { cluster: report.cluster, ..self.clone() })
+            }
+            _ => Cow::Borrowed(self),
+        }
+    }
+
+    /// Whether a node has answered with data from before a recovery of this cluster.
+    pub(crate) fn is_of_former_cluster(&self, report: &NodeReport) -> bool {
+        !report.replicas.is_empty() && self.survivors().any(|survivor| survivor.succeeds(report.cluster))
+    }
+
+    /// Whether a node has answered with data that has nothing to do with this cluster.
+    pub(crate) fn is_foreign(&self, report: &NodeReport) -> bool {
+        !report.replicas.is_empty() && report.cluster != self.cluster && !self.is_of_former_cluster(report)
+    }
+
+    fn is_survivor(&self, report: &NodeReport) -> bool {
+        report.cluster == self.cluster && !report.replicas.is_empty()
+    }
+}
+
+fn rank(report: &NodeReport, replica: &ReplicaReport) -> impl Ord + use<> {
+    let is_intact = replica.damaged_entries == 0 && !replica.has_lost_writes;
+    let is_standby = report.view.standbys.contains(&report.voter.node);
+
+    (!replica.is_diverged, replica.last, is_intact, !is_standby, Reverse(report.voter.node))
+}

@@ -1,0 +1,97 @@
+//! The report of a node that is not halted.
+
+use super::{ClusterView, NodeReport, ReplicaReport, ReportSource};
+use crate::cluster::identity::Identity;
+use futures::future::BoxFuture;
+use quorate_consensus::Registry;
+use quorate_machine::{Machine, System};
+use quorate_storage::Storage;
+use quorate_types::GroupId;
+use std::collections::BTreeMap;
+
+/// Reports the replicas of a node that serves, or is about to.
+pub(crate) struct OwnReplicas {
+    pub(crate) identity: Identity,
+    pub(crate) storage: Storage,
+    /// `None` until the node has found its cluster.
+    pub(crate) registry: Option<Registry>,
+}
+
+impl ReportSource for OwnReplicas {
+    fn report(&self) -> BoxFuture<'_, NodeReport> {
+        Box::pin(async move {
+            let mut replicas = self.read_logs();
+            let is_starting = self.is_starting(&replicas);
+
+            // The voters of a replica that does not run are read from its log, which takes too long for all groups.
+            if let Some(registry) = self.registry.as_ref().filter(|_| !is_starting) {
+                for (id, replica) in &mut replicas {
+                    replica.voters = registry.voter_sets(*id).await.unwrap_or_default();
+
+                    if let Some(group) = registry.group(*id) {
+                        replica.is_leader = group.leading_term().is_some();
+                        replica.written = group.read(Machine::now);
+                    }
+                }
+            }
+
+            NodeReport {
+                voter: self.identity.voter(),
+                cluster: self.identity.cluster,
+                former_clusters: self.identity.former_clusters.clone(),
+                halt: None,
+                is_starting,
+                view: self.view(),
+                replicas,
+            }
+        })
+    }
+}
+
+impl OwnReplicas {
+    /// Everything that is known of a replica without reading from the disk.
+    fn read_logs(&self) -> BTreeMap<GroupId, ReplicaReport> {
+        let diverged =
+            self.registry.as_ref().map(|registry| registry.diverged().borrow().clone()).unwrap_or_default();
+        let read = |id| {
+            let last = self.storage.group(id).last()?;
+            Some((
+                id,
+                ReplicaReport { last, is_diverged: diverged.contains(&id), ..ReplicaReport::default() },
+            ))
+        };
+        let mut replicas: BTreeMap<_, _> = self.storage.groups().into_iter().filter_map(read).collect();
+
+        for entry in self.storage.log().damaged() {
+            if let Some(replica) = replicas.get_mut(&entry.group) {
+                replica.damaged_entries += 1;
+                replica.lost_entries += u64::from(self.storage.log().is_lost(&entry));
+            }
+        }
+        replicas
+    }
+
+    /// Whether a replica does not run yet, and needs nothing but time.
+    fn is_starting(&self, replicas: &BTreeMap<GroupId, ReplicaReport>) -> bool {
+        let is_running = |id| self.registry.as_ref().is_some_and(|registry| registry.group(id).is_some());
+        let is_placed = |id| {
+            id == GroupId::SYSTEM
+                || self.read_system(|system| system.has_replica_on(id, self.identity.node)) == Some(true)
+        };
+
+        replicas.iter().any(|(id, replica)| {
+            !is_running(*id) && !replica.is_diverged && replica.damaged_entries == 0 && is_placed(*id)
+        })
+    }
+
+    fn view(&self) -> ClusterView {
+        let Identity { first, nodes, .. } = &self.identity;
+        let view = self.read_system(ClusterView::of).filter(|view| !view.nodes.is_empty());
+
+        view.unwrap_or_else(|| ClusterView::of_nodes(if nodes.is_empty() { first } else { nodes }))
+    }
+
+    fn read_system<R>(&self, query: impl FnOnce(&System) -> R) -> Option<R> {
+        self.registry.as_ref()?.group(GroupId::SYSTEM)?.read(|machine| machine.system().map(query))
+    }
+}
