@@ -10,7 +10,7 @@ const VHOSTS_NAMED_MAX: usize = 5;
 
 type Nodes = BTreeSet<NodeId>;
 
-/// What the operator should do next.
+/// The operator's next action, with its condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     /// The nodes that are silent or run without their data. If that data exists, the operator starts the node with it
@@ -19,7 +19,7 @@ pub(crate) struct Step {
     pub(crate) action: Action,
 }
 
-/// What to do if none of the missing disks exists any more.
+/// The remedy that applies if all missing disks are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Wait(Pending),
@@ -35,7 +35,7 @@ pub(crate) enum Action {
     Restore,
 }
 
-/// What the cluster is doing by itself.
+/// Work that the cluster finishes by itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Pending {
     Formation,

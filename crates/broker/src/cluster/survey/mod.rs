@@ -1,7 +1,9 @@
-//! What the nodes of a cluster have on their disks. The advice of the status and the plan of a recovery are pure functions of it.
+//! A *survey* describes the disks of all nodes. The advice of the status and the plan of a recovery are pure functions of it.
 
 mod collect;
 mod election;
+#[cfg(test)]
+mod fuzz;
 mod own_report;
 mod report;
 

@@ -49,7 +49,7 @@ impl ReportSource for OwnReplicas {
 }
 
 impl OwnReplicas {
-    /// Everything that is known of a replica without reading from the disk.
+    /// Describes the replicas as far as that needs no read from the disk.
     fn read_logs(&self) -> BTreeMap<GroupId, ReplicaReport> {
         let diverged =
             self.registry.as_ref().map(|registry| registry.diverged().borrow().clone()).unwrap_or_default();

@@ -5,7 +5,7 @@ use quorate_types::{ClusterId, GroupId, LogId, Millis, NodeId, Voter};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What one node has on its disk.
+/// The content of one node's disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodeReport {
     pub(crate) voter: Voter,
