@@ -66,7 +66,7 @@ impl Client {
     ///
     /// # Errors
     /// [`CallError`]: `INVALID_ARGUMENT`, `WOULD_DELETE_MESSAGES` and `PERMISSION_DENIED` change nothing, unless the file has more
-    /// than 2 MiB: its users then follow in separate requests. After such an error or a timeout, a part of the file may be imported, and
+    /// than 2 MiB of users: they then follow in separate requests. After such an error or a timeout, a part of the file may be imported, and
     /// you can repeat the call.
     pub async fn import_definitions(
         &self,
@@ -77,6 +77,8 @@ impl Client {
 
         let mut report = v1::ImportDefinitionsResponse::default();
         let parts = request.virtual_host.is_none().then(|| split(&request.file, PART_BYTES)).flatten();
+        // The cluster recognizes the definitions file of its nodes only as a whole.
+        let parts = parts.filter(|parts| parts.len() > 2 || request.file.len() > FILE_BYTES_MAX);
 
         for (index, file) in parts.unwrap_or_else(|| vec![request.file.clone()]).into_iter().enumerate() {
             if file.len() > FILE_BYTES_MAX {

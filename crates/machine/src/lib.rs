@@ -77,7 +77,7 @@ pub use rows::{LoadError, is_page_row};
 pub use sessions::NodeSession;
 pub use sessions::owner::SessionOwner;
 pub use sessions::producers::ProducerView;
-pub use system::definitions::{AppliedDefinitions, Fingerprint};
+pub use system::definitions::{DefinitionFiles, DefinitionsEvent, Fingerprint, NodeStart};
 pub use system::quota::{Quota, QuotaTarget};
 pub use system::sign_ins::{SignIn, SignIns, SigningKey, SigningKeys};
 pub use system::users::{

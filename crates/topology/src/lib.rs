@@ -27,7 +27,7 @@ pub use names::{
     generate_name, generate_queue_name, is_collecting_queue, is_link_queue, is_reply_address, is_reserved,
     is_standard_exchange, is_stream_reader, is_stream_topic, stream_name, stream_topic,
 };
-pub use policy::{AppliedPolicies, Policy, PolicyKind, Upstreams};
+pub use policy::{AppliedPolicies, Policy, PolicyKind, Upstreams, is_mirroring_key};
 pub use settings::{
     Arguments, Combine, Compare, Family, Form, ObjectType, Problem, Reach, Setting, SettingError,
     SettingValue, Settings, ValueKind, parse_age, parse_duration, parse_size,

@@ -125,7 +125,7 @@ impl PolicyKind {
             }
             Some(_) => (self == Self::Operator).then_some("an operator policy cannot have this key"),
             None if ignored_key(key).is_some() => None,
-            None if key.starts_with("ha-") => Some("every queue is replicated, so it needs no mirroring"),
+            None if is_mirroring_key(key) => Some("every queue is replicated, so it needs no mirroring"),
             None if table::ALL.iter().any(|setting| setting.key == key) => {
                 Some("a policy cannot have this setting, so set it on each queue or topic")
             }
@@ -186,6 +186,11 @@ impl AppliedPolicies {
 
 fn policy_setting(key: &str) -> Option<&'static Setting> {
     table::ALL.iter().copied().find(|setting| setting.key == key && setting.policy.is_some())
+}
+
+/// Whether a policy key configures the mirrored queues of RabbitMQ 3.
+pub fn is_mirroring_key(key: &str) -> bool {
+    key.starts_with("ha-")
 }
 
 fn ignored_key(key: &str) -> Option<&'static [ObjectType]> {

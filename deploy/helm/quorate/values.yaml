@@ -49,7 +49,8 @@ config:
 insecure: false
 
 definitions:
-  # A Secret with the key `definitions.json`, which each pod imports before it is ready. Empty: none.
+  # A Secret with the key `definitions.json`, which a pod imports at its start if the file has changed. The file is applied as a
+  # whole or not at all, and `quorate cluster status` says why not. Empty: none.
   secret: ""
 
 links:

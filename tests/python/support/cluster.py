@@ -95,9 +95,9 @@ class Cluster:
             raise CommandFailed(f"`quorate {words}` failed: {result.stderr}{result.stdout}")
         return result.stdout
 
-    def status(self):
+    def status(self, user="admin"):
         """Returns the status of the cluster, also if it lists problems."""
-        result = self._execute("cluster status")
+        result = self._execute("cluster status", user=user)
         if not result.stdout:
             raise CommandFailed(f"`quorate cluster status` failed: {result.stderr}")
         return json.loads(result.stdout)

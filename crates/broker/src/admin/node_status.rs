@@ -15,7 +15,7 @@ use crate::observe::stats::{GroupStats, NodeStats};
 use crate::vhost::links::{LinkReport, LinkState};
 use parking_lot::Mutex;
 use quorate_consensus::{Group, Lag, Members, Registry};
-use quorate_machine::{Machine, NodeRecord, System, VhostState};
+use quorate_machine::{DefinitionFiles, Machine, NodeRecord, System, VhostState};
 use quorate_storage::Storage;
 use quorate_types::{GroupId, Millis, NodeId, Voter};
 use quorate_wire::ServerTls;
@@ -41,6 +41,7 @@ pub(crate) struct NodeStatus {
     /// `None` if authentication is off.
     pub(crate) access: Option<AccessControl>,
     pub(crate) open_files: fn() -> OpenFiles,
+    pub(crate) has_definitions_file: bool,
     /// Why the first user or the definitions file is not in place yet. `None` once both are.
     pub(crate) provisioning: Mutex<Option<String>>,
 }
@@ -88,6 +89,23 @@ impl NodeStatus {
     /// Why the node refuses its current certificate files, if it does.
     pub(crate) fn certificate_error(&self) -> Option<String> {
         self.tls.iter().find_map(ServerTls::reload_error)
+    }
+
+    /// Why the node's definitions file is not in force, if it is not.
+    pub(crate) fn definitions_error(&self) -> Option<String> {
+        self.read_definitions(DefinitionFiles::problem_of)
+    }
+
+    /// The objects that the import of the node's definitions file has skipped, if any.
+    pub(crate) fn definitions_differences(&self) -> Option<String> {
+        self.read_definitions(DefinitionFiles::differences_of)
+    }
+
+    /// The cluster still knows the last file of a node whose settings no longer name one.
+    fn read_definitions(&self, read: fn(&DefinitionFiles, NodeId) -> Option<&str>) -> Option<String> {
+        let text = self.state.read(|system| read(system.definitions(), self.me()).map(str::to_owned))?;
+
+        text.filter(|_| self.has_definitions_file)
     }
 
     /// The earliest expiry time of this node's certificates and their CAs. `None` without TLS.
@@ -240,6 +258,7 @@ impl NodeStatus {
             node: self.me().get(),
             machine_version: Machine::VERSION,
             is_ready: self.unready_reason().is_none(),
+            definitions_not_applied: self.definitions_error().is_some(),
             started_at: (self.wall_clock().get() / 1_000).saturating_sub(self.uptime().as_secs()),
             memory: pressure.memory(),
             disk_low: shortage.disk,

@@ -75,6 +75,10 @@ impl RabbitMqHash<'_> {
         }
     }
 
+    pub(crate) fn is_base64(&self) -> bool {
+        STANDARD.decode(self.base64.trim()).is_ok()
+    }
+
     /// # Errors
     /// `INVALID_ARGUMENT` if the algorithm is unknown, or if no password could match the hash.
     pub(crate) fn to_stored(&self) -> Result<Option<PasswordHash>, Refusal> {

@@ -52,7 +52,7 @@ pub struct Config {
     /// Connections to the ports for clients from these addresses must start with a header of the PROXY protocol, which
     /// names the real client. Default: none.
     pub proxy_protocol_from: Vec<AddressRange>,
-    /// A definitions file whose changes the node imports at its start, before it is ready. Default: none.
+    /// A definitions file that the node imports before it is ready, if the file has changed. Default: none.
     pub definitions_file: Option<PathBuf>,
     /// Allows listening on a non-loopback address without TLS or authentication. Default: off.
     pub insecure: bool,

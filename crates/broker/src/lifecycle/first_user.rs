@@ -1,7 +1,8 @@
 //! Creates the first user of a cluster. Only an administrator can create users, so the node creates the first one itself.
 
 use crate::admin::access::AccessService;
-use crate::admin::definitions::fields::{Fields, decode_json};
+use crate::admin::definitions::fields::Fields;
+use crate::admin::definitions::importable_users;
 use crate::admin::definitions::users::add_permissions;
 use crate::admin::read_system;
 use crate::admin::topology::vhosts::create_and_open_vhost;
@@ -25,7 +26,7 @@ pub(super) async fn create_first_user(
 
     let user = match (&config.admin_password_file, &config.default_user) {
         (Some(file), _) if config.enabled => admin(service, file).await?,
-        (_, Some(user)) => match listed_users(definitions).await? {
+        (_, Some(user)) => match listed_users(service, user, definitions).await? {
             listed if listed.is_empty() => prepare_default_user(service, user).await?,
             // As in RabbitMQ, the file decides the access. Its import accepts `guest` only if that user exists.
             listed if listed.contains(&user.name) => {
@@ -70,13 +71,16 @@ pub(super) async fn follow_users(state: ClusterState, access: AccessControl, nee
         .await;
 }
 
-async fn listed_users(definitions: Option<&Path>) -> Result<Vec<String>, Refusal> {
+async fn listed_users(
+    service: &AccessService,
+    user: &DefaultUser,
+    definitions: Option<&Path>,
+) -> Result<Vec<String>, Refusal> {
     let Some(file) = definitions else { return Ok(Vec::new()) };
     let unreadable = |error| Refusal::invalid(format!("cannot read {}: {error}", file.display()));
-    let json = decode_json(&tokio::fs::read(file).await.map_err(unreadable)?)?;
+    let text = tokio::fs::read(file).await.map_err(unreadable)?;
 
-    let users = json["users"].as_array().into_iter().flatten();
-    Ok(users.filter_map(|user| Some(user["name"].as_str()?.to_owned())).collect())
+    importable_users(&text, user, &service.passwords).await
 }
 
 async fn admin(service: &AccessService, file: &Path) -> Result<UserRecord, Refusal> {

@@ -1,18 +1,14 @@
-//! Creates the first user and imports the changes of the definitions file. The node is not ready until both steps are done.
+//! Creates the first user and imports the definitions file. The node is not ready until both steps are done.
 
 use super::failure::{Failure, FailureSignal};
 use super::first_user::create_first_user;
 use crate::admin::access::AccessService;
-use crate::admin::definitions::{Entries, Object, Origin, unavailable_hosts};
-use crate::admin::node_status::{NodeStatus, placed_groups};
-use crate::admin::topology::listing::catalog::Catalog;
-use crate::admin::{definitions, read_system};
-use crate::auth::Caller;
+use crate::admin::definitions::NodeFile;
+use crate::admin::node_status::NodeStatus;
+use crate::admin::read_system;
 use crate::config::Config;
-use quorate_machine::{AppliedDefinitions, Op, System, SystemOp};
-use quorate_types::{GroupId, Reason, Refusal};
-use quorate_wire::v1;
-use std::collections::BTreeSet;
+use quorate_machine::{NodeStart, System};
+use quorate_types::{Reason, Refusal};
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
@@ -27,10 +23,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The pause grows with the time already spent, so it adds at most a tenth to that time.
 const PAUSE_DIVISOR: u32 = 10;
 
-/// A virtual host without a majority must not keep the file from being imported.
-const SESSION_WAIT_MAX: Duration = Duration::from_secs(5);
-
-/// After this time, an unavailable virtual host no longer keeps a restarted node from serving the others.
+/// After this time, an import no longer keeps a restarted node from serving. It may wait for an unavailable virtual host.
 const IMPORT_WAIT_MAX: Duration = Duration::from_secs(20);
 
 const NOT_IMPORTED: &str = "the definitions have not been imported";
@@ -41,10 +34,7 @@ pub(super) struct Provisioning {
     pub(super) status: Arc<NodeStatus>,
     pub(super) service: AccessService,
     pub(super) config: Config,
-    /// Whether the data directory already belonged to a cluster when this process started.
-    pub(super) is_restart: bool,
-    /// Whether the data directory is one of those with which the cluster was formed.
-    pub(super) is_founder: bool,
+    pub(super) start: NodeStart,
     pub(super) failure: FailureSignal,
     /// Cancelled when logins no longer need to wait.
     pub(super) ready: CancellationToken,
@@ -144,253 +134,54 @@ impl Provisioning {
         }
     }
 
-    /// Only the first file of a cluster must succeed. Otherwise a file that once worked could keep all nodes from serving after a
-    /// power cut.
+    /// Only the file of a new cluster must succeed. Otherwise a file could keep all nodes from serving after a power cut.
     async fn import(&self, path: &Path) {
-        let read = || async {
-            let uses_file = !self.status.gateway.is_standby() && (self.is_founder || self.is_restart);
-            if uses_file { self.read_applied().await.map(Some) } else { Ok(None) }
-        };
-        let Some(applied) = self.repeat(NOT_IMPORTED, read).await else {
-            tracing::info!("this node receives its definitions from the cluster, and not from the file");
+        let Some(is_new_cluster) = self.repeat(NOT_IMPORTED, || self.read_is_new_cluster()).await else {
+            tracing::info!("a standby receives its definitions from the cluster, and not from the file");
             return;
         };
 
-        let mut import = pin!(self.import_every_host(path));
-        if !self.is_first(&applied) {
-            if timeout(IMPORT_WAIT_MAX, &mut import).await.is_ok() {
-                return;
+        let auth = &self.config.auth;
+        let file = NodeFile {
+            service: &self.service,
+            state: &self.status.state,
+            path,
+            node: self.config.node,
+            start: self.start,
+            needs_users: auth.enabled && auth.needs_first_user(),
+        };
+        if is_new_cluster {
+            return self.repeat(NOT_IMPORTED, || file.apply()).await;
+        }
+
+        let mut attempt = pin!(self.repeat(NOT_IMPORTED, || async {
+            match file.apply().await {
+                Err(refusal) if !refusal.is_retryable() => {
+                    tracing::error!(%refusal, "the definitions file is not applied");
+                    Ok(())
+                }
+                outcome => outcome,
             }
+        }));
+        if timeout(IMPORT_WAIT_MAX, &mut attempt).await.is_err() {
             tracing::warn!(
                 "the definitions file is not applied yet: the import continues while the node serves"
             );
             self.report_ready();
-        }
-        import.await;
-    }
-
-    /// An unavailable virtual host delays only its own entries.
-    async fn import_every_host(&self, path: &Path) {
-        loop {
-            let postponed = self.repeat(NOT_IMPORTED, || self.try_import(path)).await;
-            if postponed.is_empty() {
-                return;
-            }
-
-            tracing::warn!(vhosts = ?postponed, "the definitions file waits for unavailable virtual hosts");
-            while unavailable_hosts(&self.service.gateway, postponed.clone()).await == postponed {
-                sleep(PAUSE_MAX).await;
-            }
+            attempt.await;
         }
     }
 
-    async fn read_applied(&self) -> Result<AppliedDefinitions, Refusal> {
-        read_system(&self.service.gateway, |system| system.definitions().clone()).await
+    /// `None` for a standby, which must become ready without a majority.
+    async fn read_is_new_cluster(&self) -> Result<Option<bool>, Refusal> {
+        if self.status.gateway.is_standby() {
+            return Ok(None);
+        }
+
+        read_system(&self.service.gateway, |system| {
+            let is_new = self.start == NodeStart::Founding || system.definitions().awaits_first_import();
+            (!system.is_standby(self.config.node)).then_some(is_new)
+        })
+        .await
     }
-
-    fn is_first(&self, applied: &AppliedDefinitions) -> bool {
-        self.is_founder && applied.is_empty()
-    }
-
-    /// Returns the virtual hosts that were unavailable.
-    async fn try_import(&self, path: &Path) -> Result<BTreeSet<String>, Refusal> {
-        let applied = self.read_applied().await?;
-        if self.is_restart {
-            self.wait_for_sessions().await;
-        }
-
-        match self.import_changes(path, &applied).await {
-            // Messages have arrived since the dry run. The next attempt leaves out the entries that would delete them.
-            Err(refusal) if refusal.reason == Reason::WouldDeleteMessages => Err(refusal),
-            Err(refusal) if !self.is_first(&applied) && !refusal.is_retryable() => {
-                tracing::error!(%refusal, "kept the existing definitions: correct the file, and restart a node");
-                Ok(BTreeSet::new())
-            }
-            outcome => outcome,
-        }
-    }
-
-    /// A new session ends that of a crashed process, and with it the auto-delete queues that the file must declare again.
-    async fn wait_for_sessions(&self) {
-        let gateway = &self.service.gateway;
-        let groups =
-            self.status.state.read(|system| placed_groups(system, self.config.node)).unwrap_or_default();
-        let is_open = |id: &GroupId| {
-            gateway.local_group(*id).is_ok_and(|local| local.forwarder.session().borrow().is_some())
-        };
-
-        let deadline = Instant::now() + SESSION_WAIT_MAX;
-        while !groups.iter().all(is_open) && Instant::now() < deadline {
-            sleep(PAUSE_MIN).await;
-        }
-    }
-
-    async fn import_changes(
-        &self,
-        path: &Path,
-        applied: &AppliedDefinitions,
-    ) -> Result<BTreeSet<String>, Refusal> {
-        let gateway = &self.service.gateway;
-        let unreadable = |error| Refusal::invalid(format!("cannot read {}: {error}", path.display()));
-        let text = tokio::fs::read(path).await.map_err(unreadable)?;
-        let mut entries = Entries::parse(&text, applied, &self.service.passwords).await?;
-
-        let node = self.config.node;
-        let file = entries.fingerprint();
-        let is_change = applied.is_change(node, file);
-
-        let mut postponed = BTreeSet::new();
-        let mut record = Vec::new();
-        if is_change || applied.is_newest(file) {
-            if !self.is_first(applied) {
-                postponed = unavailable_hosts(gateway, entries.hosts()).await;
-                entries.hold_hosts(&postponed);
-            }
-            // A mere restart must not undo a revocation.
-            if !is_change {
-                entries.hold_access();
-            }
-
-            let report = self.import_entries(&mut entries, self.is_first(applied)).await?;
-            let changes = report.iter().filter(|object| !is_skipped(object)).count();
-            if is_change || changes > 0 {
-                tracing::info!(target: "audit", file = %path.display(), changes, "imported the definitions");
-            }
-            record = entries.record_after(&report);
-        } else {
-            tracing::warn!(
-                "ignored the definitions file, because another node has started with a newer one: to return to this file, restart that node with it"
-            );
-        }
-
-        // Without users, the operator must correct the settings. The next start then applies the whole file.
-        let auth = &self.config.auth;
-        if auth.enabled && auth.needs_first_user() && !read_system(gateway, System::has_users).await? {
-            return Ok(BTreeSet::new());
-        }
-        let op = SystemOp::RecordDefinitions { node, file, entries: record };
-        gateway.call(GroupId::SYSTEM, Op::System(op), gateway.deadline()).await?;
-
-        Ok(postponed)
-    }
-
-    /// Returns the lines of the report.
-    async fn import_entries(
-        &self,
-        entries: &mut Entries,
-        is_first: bool,
-    ) -> Result<Vec<v1::ImportedObject>, Refusal> {
-        let mut plan = self.dry_run(entries.candidates()).await?;
-        while entries.set_plan(&plan.objects) {
-            plan = self.dry_run(entries.candidates()).await?;
-        }
-
-        // The first file is tried until it is complete. Its parts would conflict with its correction, or undo changes by hand.
-        if plan.missing_objects > 0 && is_first {
-            return Err(incomplete(&plan.objects));
-        }
-
-        let mut deleting = BTreeSet::new();
-        let report = match self.import_and_recheck(entries.changes_without(&deleting)).await {
-            Err(refusal) if refusal.reason == Reason::WouldDeleteMessages => {
-                deleting = self.find_deleting(entries).await?;
-                self.import_and_recheck(entries.changes_without(&deleting)).await?
-            }
-            outcome => outcome?,
-        };
-        if report.missing_objects > 0 && (!self.is_restart || is_first) {
-            return Err(incomplete(&report.objects));
-        }
-
-        let left_out = deleting.iter().map(|object| ("left out", object));
-        let weakened = entries.weakened().filter(|policy| !deleting.contains(policy));
-
-        for (precaution, object) in left_out.chain(weakened.map(|policy| ("raised the limits of", policy))) {
-            tracing::error!(
-                "the import {precaution} {object} in order to delete no message: correct the file, and run `quorate definitions import`"
-            );
-        }
-        for object in entries.given_up() {
-            tracing::error!(
-                "the import left out {object}, which exists with other settings: change its entry, or run `quorate definitions import`"
-            );
-        }
-        for object in report.objects.iter().filter(|object| is_skipped(object)) {
-            tracing::warn!("the import skipped {}", describe(object));
-        }
-        Ok(report.objects)
-    }
-
-    /// Weakens the policies that would delete messages, and returns the objects whose entries would even then. It bisects, because
-    /// a file can change thousands of queues.
-    async fn find_deleting(&self, entries: &mut Entries) -> Result<BTreeSet<Object>, Refusal> {
-        let risky = entries.risky_objects();
-        let mut left_out = BTreeSet::from_iter(risky.iter().cloned());
-        let mut untested = vec![risky.as_slice()];
-
-        while let Some(group) = untested.pop() {
-            let rest = &left_out - &BTreeSet::from_iter(group.iter().cloned());
-
-            if self.dry_run(entries.changes_without(&rest)).await?.removed_messages == 0 {
-                left_out = rest;
-            } else if group.len() > 1 {
-                untested.extend(group.chunks(group.len().div_ceil(2)).rev());
-            } else if let Some(policy) = group.first().filter(|object| object.is_policy()) {
-                let current = Catalog::fetch_settings(&self.service.gateway, policy.home()).await?;
-
-                if entries.weaken(policy, current.config()) {
-                    untested.push(group);
-                } else {
-                    entries.weaken_below(policy, current.config());
-                }
-            }
-        }
-        Ok(left_out)
-    }
-
-    async fn dry_run(&self, file: String) -> Result<v1::ImportDefinitionsResponse, Refusal> {
-        self.submit(&v1::ImportDefinitionsRequest { file: file.into(), dry_run: true, ..Default::default() })
-            .await
-    }
-
-    /// Nodes that start together import at the same time, and each skips objects that another has just created. A second import
-    /// skips only the objects that are really wrong.
-    async fn import_and_recheck(&self, file: String) -> Result<v1::ImportDefinitionsResponse, Refusal> {
-        let request = &v1::ImportDefinitionsRequest { file: file.into(), ..Default::default() };
-        let mut first = self.submit(request).await?;
-        if !first.objects.iter().any(is_skipped) {
-            return Ok(first);
-        }
-
-        let second = self.submit(request).await?;
-        first.objects.retain(|object| !is_skipped(object));
-        first.objects.extend(second.objects);
-
-        Ok(v1::ImportDefinitionsResponse { missing_objects: second.missing_objects, ..first })
-    }
-
-    async fn submit(
-        &self,
-        request: &v1::ImportDefinitionsRequest,
-    ) -> Result<v1::ImportDefinitionsResponse, Refusal> {
-        definitions::import_from(Origin::Settings, &self.service, &Caller::Unrestricted, request).await
-    }
-}
-
-fn is_skipped(object: &v1::ImportedObject) -> bool {
-    object.action == "skip"
-}
-
-fn incomplete(report: &[v1::ImportedObject]) -> Refusal {
-    /// Keeps the line in the log and in `/readyz` readable.
-    const NAMED_MAX: usize = 10;
-
-    let skipped = report.iter().filter(|object| is_skipped(object)).take(NAMED_MAX);
-    let list = Vec::from_iter(skipped.map(describe)).join("; ");
-
-    Refusal::invalid(format!("correct the file, because the import skips {list}"))
-}
-
-fn describe(line: &v1::ImportedObject) -> String {
-    format!("{} ({})", Object::reported(line), line.detail)
 }

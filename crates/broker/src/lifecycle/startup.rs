@@ -48,7 +48,7 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use quorate_consensus::{Registry, StartError as GroupStartError, spawn_supervised};
 use quorate_journal::Journal;
-use quorate_machine::{NodeRecord, System};
+use quorate_machine::{NodeRecord, NodeStart, System};
 use quorate_storage::Storage;
 use quorate_types::{ClusterId, GroupId};
 use std::sync::Arc;
@@ -398,6 +398,7 @@ impl Startup {
             dashboard_url: self.broker.dashboard_url().unwrap_or_default(),
             access: self.broker.access_control().cloned(),
             open_files: self.environment.open_files,
+            has_definitions_file: self.config.definitions_file.is_some(),
             provisioning: Mutex::new(Provisioning::initial_status(&self.config)),
         });
         self.peers.serve(Arc::clone(&status));
@@ -427,6 +428,11 @@ impl Startup {
         let gateway = status.gateway.clone();
         let state = status.state.clone();
         let is_restart = self.pages.is_restart;
+        let start = match (is_restart, self.identity.is_founder()) {
+            (true, _) => NodeStart::Restart,
+            (false, true) => NodeStart::Founding,
+            (false, false) => NodeStart::Joining,
+        };
         let has_file = self.config.definitions_file.is_some();
         let ready = self.stop.child_token();
         let provisioning = Provisioning {
@@ -434,8 +440,7 @@ impl Startup {
             service: AccessService { gateway: status.gateway.clone(), passwords: self.passwords() },
             status,
             config: self.config.clone(),
-            is_restart,
-            is_founder: !self.identity.first.is_empty(),
+            start,
             failure: self.failure.clone(),
         };
         spawn_supervised(
@@ -448,12 +453,11 @@ impl Startup {
         spawn_supervised("users and roles", async move {
             let deadline = Instant::now() + USERS_WAIT_MAX;
             // An application must find its queues when it can log in.
-            let is_first_file =
-                has_file && state.read(|system| system.definitions().is_empty()) == Some(true);
-            if !is_restart || is_first_file {
-                ready.cancelled().await;
-            } else if has_file {
+            if has_file {
                 tokio::time::timeout_at(deadline, ready.cancelled()).await.ok();
+            }
+            if !is_restart || state.read(|system| system.definitions().awaits_first_import()) == Some(true) {
+                ready.cancelled().await;
             }
             // The disk may still have a deleted user, or an old password.
             gateway.caught_up_replica(GroupId::SYSTEM, deadline).await.ok();

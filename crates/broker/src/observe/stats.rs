@@ -20,6 +20,7 @@ pub(crate) struct NodeStats {
     pub(crate) node: u64,
     pub(crate) machine_version: u32,
     pub(crate) is_ready: bool,
+    pub(crate) definitions_not_applied: bool,
     /// When the node started to serve, in seconds since 1970.
     pub(crate) started_at: u64,
     pub(crate) memory: MemoryUse,

@@ -79,7 +79,7 @@ section! {
         /// Replicas are spread over as many zones as possible.
         #[arg(long, value_name = "NAME", env = "QUORATE_ZONE")]
         zone: String,
-        /// Import the changes of this definitions file before the node is ready.
+        /// Import this definitions file at the start, if it has changed.
         #[arg(long, value_name = "PATH", env = "QUORATE_DEFINITIONS_FILE")]
         definitions_file: PathBuf,
         /// Require the PROXY protocol from these addresses or networks.

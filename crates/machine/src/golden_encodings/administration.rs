@@ -10,7 +10,7 @@ use crate::op::restore::RestoreProgress;
 use crate::op::restore::RestoreStep;
 use crate::op::restore::VhostHeader;
 use crate::op::restore::VhostRestore;
-use crate::system::definitions::{Fingerprint, KnownFiles};
+use crate::system::definitions::{DefinitionFiles, DefinitionsEvent, Fingerprint, NodeStart};
 use crate::{Link, LinkChange, LinkKey, LinkKind, LinkPause, VhostConfig, VhostProperties, VhostSetting};
 use crate::{SignIn, SigningKey, SigningKeys};
 use quorate_topology::{Policy, PolicyKind, QueueType, SettingValue};
@@ -164,7 +164,10 @@ fn ops() -> Vec<SystemOp> {
         SystemOp::SetReplicas { vhost: Some(vhost()), count: Some(ReplicaCount::Three) },
         SystemOp::BeginDrain { node, duration: Duration::from_millis(300_500) },
         SystemOp::EndDrain { node },
-        SystemOp::RecordDefinitions { node, file: Fingerprint(1 << 60), entries: vec![Fingerprint(300)] },
+        SystemOp::RecordDefinitions {
+            file: Fingerprint(1 << 60),
+            event: DefinitionsEvent::Read { node, start: NodeStart::Restart },
+        },
         SystemOp::OfferSigningKey(SigningKey([1, 2, 3, 300])),
         SystemOp::SignOut(SIGN_IN),
     ]
@@ -202,9 +205,7 @@ fn rows() -> Vec<Example> {
     let drain = Drain { node, until: Millis::new(1 << 41) };
     all.extend(Example::plain_row((RowKey::Drain, ""), drain));
     all.extend(Example::plain_row((RowKey::Replicas, ""), ReplicaCount::Five));
-    let files = KnownFiles { by_node: [(node, Fingerprint(7))].into(), history: vec![Fingerprint(1 << 60)] };
-    all.extend(Example::plain_row((RowKey::DefinitionFiles, ""), files));
-    all.extend(Example::plain_row((RowKey::DefinitionEntries(44), ""), vec![Fingerprint(300)]));
+    all.extend(Example::plain_row((RowKey::DefinitionFiles, ""), DefinitionFiles::example(node)));
     all.extend(Example::plain_row(
         (RowKey::SigningKey, ""),
         SigningKeys {

@@ -73,7 +73,7 @@ variants! {
         ExpiredProducers TopicBinding MessageIds KeyIndex BlockPage Restore RestoredVhost User Role Quota NodeStatus GroupMove RemovedNode Drain
         FencedProducers Superseded DeadLetters TopicDeclaration QueueDeclaration Cancelled
         ReadyPage DelayedPage EntryPage
-        QueueMessageIds VhostProperties Policy Link MqttFilter Will Retained Replicas DefinitionFiles DefinitionEntries SigningKey SignOuts
+        QueueMessageIds VhostProperties Policy Link MqttFilter Will Retained Replicas DefinitionFiles SigningKey SignOuts
     }
     "mqtt_op" MqttOp {
         Connect Configure Subscribe Unsubscribe Publish Handshake PublishWill DeleteRetained

@@ -273,9 +273,7 @@ impl Machine {
             SystemOp::DeleteQuota { target } => system.delete_quota(target, ctx),
             SystemOp::OfferSigningKey(key) => system.sign_ins.offer_key(*key, ctx),
             SystemOp::SignOut(sign_in) => system.sign_ins.sign_out(*sign_in, ctx),
-            SystemOp::RecordDefinitions { node, file, entries } => {
-                system.definitions.record(*node, *file, entries, ctx)
-            }
+            SystemOp::RecordDefinitions { file, event } => system.definitions.record(*file, event, ctx),
         }
     }
 

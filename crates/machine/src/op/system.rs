@@ -2,7 +2,7 @@
 
 use super::{NodeRecord, Op};
 use crate::op::restore::VhostRestore;
-use crate::system::definitions::Fingerprint;
+use crate::system::definitions::{DefinitionsEvent, Fingerprint};
 use crate::system::quota::{Quota, QuotaTarget};
 use crate::system::sign_ins::{SignIn, SigningKey};
 use crate::system::users::AccessChange;
@@ -136,14 +136,12 @@ pub enum SystemOp {
         target: QuotaTarget,
     },
 
-    /// Records the definitions file with which a node has started.
+    /// Records what has happened to a definitions file.
     RecordDefinitions {
-        /// The node that has read the file.
-        node: NodeId,
         /// The whole file.
         file: Fingerprint,
-        /// One for each entry, which also says whether it was applied. Ignored unless the file is or becomes the newest.
-        entries: Vec<Fingerprint>,
+        /// Ignored if it concerns the import of a file that is no longer due.
+        event: DefinitionsEvent,
     },
 
     /// Sets the key for the dashboard's cookies, unless the cluster has one.

@@ -165,8 +165,6 @@ pub(crate) enum RowKey {
     Replicas,
     /// The definitions files with which nodes have started. Absent if there were none.
     DefinitionFiles,
-    /// A page of the applied entries of the newest definitions file.
-    DefinitionEntries(u8),
     /// The key for the dashboard's cookies.
     SigningKey,
     /// The sign-ins that one user has ended.

@@ -1,101 +1,214 @@
-//! Remembers the nodes' definitions files, so that each change of a file is applied once.
+//! Decides when a node imports its definitions file: once for each change, and never an older file over a newer one.
 
 use crate::context::Context;
 use crate::op::applied::{Answer, Reply};
 use crate::rows::RowKey;
 use quorate_types::NodeId;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-/// A standby can run through many versions of the file before it first reads its own.
-const HISTORY_MAX: usize = 1_000;
+/// A node can miss this many versions of the file, and still not bring one of them back.
+const HISTORY_MAX: usize = 100;
 
-/// The hash of a definitions file, or of one entry of its lists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// The hash of a definitions file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint(pub u64);
 
-/// The files with which nodes have started, and the outcome of each entry of the newest one.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AppliedDefinitions {
-    pub(super) files: KnownFiles,
-    /// By [`Fingerprint::page`]. No page is empty.
-    pub(super) entries: BTreeMap<u8, BTreeSet<Fingerprint>>,
+/// How the data directory of a node came to its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeStart {
+    /// This process has formed the cluster.
+    Founding,
+    /// This process has joined an existing cluster with an empty disk.
+    Joining,
+    /// The data directory already belonged to the cluster.
+    Restart,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KnownFiles {
-    pub(crate) by_node: BTreeMap<NodeId, Fingerprint>,
-    /// The files that were changes, with the newest last.
-    pub(crate) history: Vec<Fingerprint>,
-}
-
-impl AppliedDefinitions {
-    /// Whether no file has been applied yet.
-    pub fn is_empty(&self) -> bool {
-        self.files.history.is_empty()
-    }
-
-    /// Whether a node that starts with this file brings a change. During a rollout, the nodes have different files.
-    pub fn is_change(&self, node: NodeId, file: Fingerprint) -> bool {
-        match self.files.by_node.get(&node).copied() {
-            Some(previous) => file != previous && !self.is_newest(file),
-            None => !self.files.history.contains(&file),
-        }
-    }
-
-    /// Whether this file has brought the last change.
-    pub fn is_newest(&self, file: Fingerprint) -> bool {
-        self.files.history.last() == Some(&file)
-    }
-
-    /// Whether a node has recorded this fingerprint for an entry of the newest file.
-    pub fn contains(&self, entry: Fingerprint) -> bool {
-        self.entries.get(&entry.page()).is_some_and(|page| page.contains(&entry))
-    }
-
-    pub(crate) fn record(
-        &mut self,
+/// A step in the life of a definitions file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DefinitionsEvent {
+    /// A node has read the file. A standby does not report its file.
+    Read {
+        /// The node whose settings name the file.
         node: NodeId,
-        file: Fingerprint,
-        entries: &[Fingerprint],
-        ctx: &mut Context,
-    ) -> Reply {
-        if self.is_change(node, file) {
-            let history = &mut self.files.history;
-            history.push(file);
-            history.drain(..history.len().saturating_sub(HISTORY_MAX));
+        /// A joining node brings no change.
+        start: NodeStart,
+    },
+    /// The import has failed for this reason.
+    Refused(String),
+    /// A node is about to make the first change of the import.
+    ImportBegan,
+    /// A node has imported the file. The text names the objects that differ from it, and is empty if none does.
+    ImportEnded(String),
+    /// Like `ImportEnded`, for the import of an operator. It counts if any node has the file.
+    ImportedByHand(String),
+}
 
-            self.keys().for_each(|key| ctx.touch(key));
-            self.entries.clear();
+/// The definitions files of the nodes, and which of them is in force.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DefinitionFiles {
+    nodes: BTreeMap<NodeId, NodeFile>,
+    /// The files that nodes have read, with the newest last.
+    history: Vec<Fingerprint>,
+    /// The newest change, until its import begins.
+    pending: Option<Fingerprint>,
+    last_import: Option<Import>,
+    /// Why the last attempt to import the due file has failed.
+    refusal: Option<String>,
+    /// Whether the cluster was formed with a file, and has not imported one yet.
+    awaits_first_import: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct NodeFile {
+    file: Fingerprint,
+    /// Whether the node has had the file of the last import. Only then is an earlier file a rollback, and not a late rollout.
+    is_up_to_date: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Import {
+    file: Fingerprint,
+    /// The text of [`DefinitionsEvent::ImportEnded`]. `None` until then.
+    differences: Option<String>,
+}
+
+impl DefinitionFiles {
+    /// Whether the cluster has recorded no file.
+    pub fn is_empty(&self) -> bool {
+        self.history.is_empty()
+    }
+
+    /// Whether the cluster is new, so that its founders are not ready before an import has succeeded.
+    pub fn awaits_first_import(&self) -> bool {
+        self.awaits_first_import
+    }
+
+    /// The file that a node has read last.
+    pub fn file_of(&self, node: NodeId) -> Option<Fingerprint> {
+        self.nodes.get(&node).map(|known| known.file)
+    }
+
+    /// Whether this file is the newest, and still needs an import.
+    pub fn is_due(&self, file: Fingerprint) -> bool {
+        let unfinished = self.last_import.as_ref().filter(|import| import.differences.is_none());
+
+        self.pending.or(unfinished.map(|import| import.file)) == Some(file)
+    }
+
+    /// Why the file of a node is not in force. `None` also for a node that a rollout has not reached yet.
+    pub fn problem_of(&self, node: NodeId) -> Option<&str> {
+        if self.is_due(self.file_of(node)?) {
+            return Some(self.refusal.as_deref().unwrap_or("its import has not finished"));
         }
-        if self.is_newest(file) {
-            for entry in entries {
-                self.entries.entry(entry.page()).or_default().insert(*entry);
+
+        let newest = self.pending.or(self.last_imported());
+        let is_abandoned = newest.is_none_or(|file| !self.has_node_with(file));
+        is_abandoned.then_some("it may be older than the definitions of the cluster")
+    }
+
+    /// The objects that the last import has left different from the file, if that is the file of this node.
+    pub fn differences_of(&self, node: NodeId) -> Option<&str> {
+        let import = self.last_import.as_ref().filter(|import| Some(import.file) == self.file_of(node))?;
+
+        import.differences.as_deref().filter(|text| !text.is_empty())
+    }
+
+    pub(crate) fn record(&mut self, file: Fingerprint, event: &DefinitionsEvent, ctx: &mut Context) -> Reply {
+        match event {
+            DefinitionsEvent::Read { node, start } => self.record_read(*node, file, *start),
+            DefinitionsEvent::Refused(reason) if self.is_due(file) => self.refusal = Some(reason.clone()),
+            DefinitionsEvent::ImportBegan if self.is_due(file) => self.record_import(file, None),
+            DefinitionsEvent::ImportEnded(text) if self.is_due(file) => self.record_import(file, Some(text)),
+            DefinitionsEvent::ImportedByHand(text) if self.has_node_with(file) => {
+                self.record_import(file, Some(text));
             }
+            // A newer file has overtaken this one, or no node has it.
+            _ => return Ok(Answer::Done),
         }
 
-        self.files.by_node.insert(node, file);
-        self.keys().for_each(|key| ctx.touch(key));
+        ctx.touch(RowKey::DefinitionFiles);
         Ok(Answer::Done)
     }
 
     /// The next machine with this node ID may have an older file, which must not count as a change.
     pub(crate) fn forget_node(&mut self, node: NodeId, ctx: &mut Context) {
-        if self.files.by_node.remove(&node).is_some() {
+        if self.nodes.remove(&node).is_some() {
+            self.drop_abandoned_change();
             ctx.touch(RowKey::DefinitionFiles);
         }
     }
 
-    pub(super) fn keys(&self) -> impl Iterator<Item = RowKey> {
-        let files = (!self.is_empty()).then_some(RowKey::DefinitionFiles);
+    fn record_read(&mut self, node: NodeId, file: Fingerprint, start: NodeStart) {
+        self.awaits_first_import |= start == NodeStart::Founding && self.last_import.is_none();
 
-        files.into_iter().chain(self.entries.keys().copied().map(RowKey::DefinitionEntries))
+        if start != NodeStart::Joining && self.is_change(node, file) && !self.is_due(file) {
+            self.pending = Some(file);
+            self.refusal = None;
+        }
+
+        let was_up_to_date = self.nodes.get(&node).is_some_and(|known| known.is_up_to_date);
+        let is_up_to_date = was_up_to_date || self.last_imported() == Some(file);
+        self.nodes.insert(node, NodeFile { file, is_up_to_date });
+        self.drop_abandoned_change();
+
+        self.history.retain(|known| *known != file);
+        self.history.push(file);
+        self.history.drain(..self.history.len().saturating_sub(HISTORY_MAX));
+    }
+
+    fn is_change(&self, node: NodeId, file: Fingerprint) -> bool {
+        if self.file_of(node) == Some(file) || self.last_imported() == Some(file) {
+            return false;
+        }
+        if self.last_import.is_none() || self.awaits_first_import {
+            return true;
+        }
+
+        // A node without a record, such as a promoted standby, cannot tell how old its file is.
+        self.nodes.get(&node).is_some_and(|known| known.is_up_to_date || !self.history.contains(&file))
+    }
+
+    fn record_import(&mut self, file: Fingerprint, differences: Option<&String>) {
+        self.awaits_first_import &= differences.is_none();
+        self.last_import = Some(Import { file, differences: differences.cloned() });
+        self.pending = None;
+        self.refusal = None;
+
+        for known in self.nodes.values_mut() {
+            known.is_up_to_date = known.file == file;
+        }
+    }
+
+    /// A refused file has changed nothing, so its rollback needs no import.
+    fn drop_abandoned_change(&mut self) {
+        if self.pending.is_some_and(|file| !self.has_node_with(file)) {
+            self.pending = None;
+            self.refusal = None;
+        }
+    }
+
+    fn last_imported(&self) -> Option<Fingerprint> {
+        self.last_import.as_ref().map(|import| import.file)
+    }
+
+    fn has_node_with(&self, file: Fingerprint) -> bool {
+        self.nodes.values().any(|known| known.file == file)
     }
 }
 
-impl Fingerprint {
-    /// With 256 pages, the entries of the largest file fit into rows of a few kilobytes.
-    fn page(self) -> u8 {
-        self.0.to_le_bytes()[0]
+#[cfg(test)]
+impl DefinitionFiles {
+    /// A value that uses every field, for the golden encodings.
+    pub(crate) fn example(node: NodeId) -> Self {
+        Self {
+            nodes: [(node, NodeFile { file: Fingerprint(7), is_up_to_date: true })].into(),
+            history: vec![Fingerprint(1 << 60), Fingerprint(7)],
+            pending: Some(Fingerprint(7)),
+            last_import: Some(Import { file: Fingerprint(1 << 60), differences: Some("a queue".to_owned()) }),
+            refusal: Some("a mistake".to_owned()),
+            awaits_first_import: false,
+        }
     }
 }

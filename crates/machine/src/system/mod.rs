@@ -22,7 +22,7 @@ use crate::op::applied::Effect;
 use crate::op::restore::RestoreToken;
 use crate::rows::{self, LoadError, RowKey};
 use access::NamedRows;
-use definitions::AppliedDefinitions;
+use definitions::DefinitionFiles;
 use quorate_types::{GroupId, Incarnation, Millis, NodeId, RoleName, UserName, VhostId, VhostName, Voter};
 use quota::{Quota, QuotaTarget};
 use serde::{Deserialize, Serialize};
@@ -115,7 +115,7 @@ pub struct System {
     pub(crate) roles: NamedRows<RoleName, Arc<RoleRecord>>,
     /// Quotas by row number.
     pub(crate) quotas: BTreeMap<u64, (QuotaTarget, Quota)>,
-    pub(crate) definitions: AppliedDefinitions,
+    pub(crate) definitions: DefinitionFiles,
     pub(crate) sign_ins: SignIns,
 }
 
@@ -185,8 +185,8 @@ impl System {
         self.quotas.iter().find(|(_, (scope, _))| scope == target).map(|(number, _)| *number)
     }
 
-    /// The definitions files that were applied.
-    pub fn definitions(&self) -> &AppliedDefinitions {
+    /// The definitions files of the nodes.
+    pub fn definitions(&self) -> &DefinitionFiles {
         &self.definitions
     }
 
@@ -281,10 +281,7 @@ impl System {
             RowKey::RemovedNode(id) => self.removed.get(&id).map(encode_row),
             RowKey::Drain => self.drain.as_ref().map(encode_row),
             RowKey::Replicas => self.replicas.as_ref().map(encode_row),
-            RowKey::DefinitionFiles => {
-                (!self.definitions.is_empty()).then(|| encode_row(&self.definitions.files))
-            }
-            RowKey::DefinitionEntries(page) => self.definitions.entries.get(&page).map(encode_row),
+            RowKey::DefinitionFiles => (!self.definitions.is_empty()).then(|| encode_row(&self.definitions)),
             RowKey::SigningKey => self.sign_ins.signing_keys.as_ref().map(encode_row),
             RowKey::SignOuts(user) => self.sign_ins.ended.get(&user).map(encode_row),
             _ => None,
@@ -305,7 +302,7 @@ impl System {
         keys.extend(self.removed.keys().copied().map(RowKey::RemovedNode));
         keys.extend(self.drain.map(|_| RowKey::Drain));
         keys.extend(self.replicas.map(|_| RowKey::Replicas));
-        keys.extend(self.definitions.keys());
+        keys.extend((!self.definitions.is_empty()).then_some(RowKey::DefinitionFiles));
         keys.extend(self.sign_ins.keys());
         keys
     }
@@ -339,10 +336,7 @@ impl System {
             RowKey::RemovedNode(id) => _ = self.removed.insert(id, rows::decode(key, bytes)?),
             RowKey::Drain => self.drain = Some(rows::decode(key, bytes)?),
             RowKey::Replicas => self.replicas = Some(rows::decode(key, bytes)?),
-            RowKey::DefinitionFiles => self.definitions.files = rows::decode(key, bytes)?,
-            RowKey::DefinitionEntries(page) => {
-                _ = self.definitions.entries.insert(page, rows::decode(key, bytes)?)
-            }
+            RowKey::DefinitionFiles => self.definitions = rows::decode(key, bytes)?,
             RowKey::SigningKey => self.sign_ins.signing_keys = Some(rows::decode(key, bytes)?),
             RowKey::SignOuts(user) => _ = self.sign_ins.ended.insert(user, rows::decode(key, bytes)?),
             _ => return Err(LoadError::Key(key.encode())),

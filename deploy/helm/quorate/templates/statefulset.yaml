@@ -106,7 +106,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
             failureThreshold: {{ div .Values.probes.startupSeconds 5 }}
-          # The node is a voter, has caught up with its leaders, has imported the definitions, and is not draining.
+          # The node is a voter, has caught up with its leaders, has tried to import the definitions, and is not draining.
           readinessProbe:
             httpGet: { path: /readyz, port: http }
             periodSeconds: 5

@@ -1060,6 +1060,14 @@ spec:
           annotations:
             summary: A certificate of {{ $labels.instance }} expires soon
             description: Clients or other nodes will reject the certificate in {{ $value | humanizeDuration }}.
+        - alert: QuorateDefinitionsNotApplied
+          expr: quorate_definitions_not_applied == 1
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: The definitions file of {{ $labels.instance }} is not applied
+            description: '`quorate cluster status` shows the reason.'
         - alert: QuorateVersionsMixed
           expr: count by (namespace, job) (count by (namespace, job, version) (quorate_build_info)) > 1
           for: 2h

@@ -111,7 +111,7 @@ def test_definitions_are_imported_before_the_node_is_ready(container):
     file.write_text(json.dumps({**definitions, "policies": [limit]}))
     with container.ready(variables), container.connect("guest", "guest", "shop") as connection:
         assert length(connection.channel(), "jobs") == 2, "the messages after a restart with a lower limit"
-        assert_line_with(container.log.read_text(), 'the import raised the limits of the policy "limit"')
+        assert_line_with(container.log.read_text(), "the definitions file is not applied", "would remove 1 waiting")
 
 
 def test_guest_manages_a_node_without_authentication(container):
@@ -225,5 +225,16 @@ def test_file_decides_the_access_of_the_default_user(container):
 
     with container.ready(variables | {"RABBITMQ_DEFAULT_PASS": "guest"}):
         container.connect("guest", "guest", "shop").close()
+        with pytest.raises(pika.exceptions.AMQPConnectionError):
+            container.connect("guest", "guest")
+
+
+def test_default_user_is_created_if_the_import_skips_all_users(container):
+    file = container.log.with_suffix(".json")
+    permissions = [{"user": "guest", "vhost": "/", **EVERYTHING}]
+    file.write_text(json.dumps({"users": [{"name": "guest", "password": "guest"}], "permissions": permissions}))
+
+    with container.ready(APP | {"QUORATE_DEFINITIONS_FILE": str(file)}):
+        container.connect("app", "short", "shop").close()
         with pytest.raises(pika.exceptions.AMQPConnectionError):
             container.connect("guest", "guest")

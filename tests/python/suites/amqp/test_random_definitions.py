@@ -8,7 +8,7 @@ import pytest
 from support.user import User
 from support.waiting import eventually
 
-from .test_definitions_file import UNREACHABLE, file_of, restart
+from .test_definitions_file import problem, restart, with_file
 
 pytestmark = pytest.mark.slow
 
@@ -19,8 +19,6 @@ MISTYPED = "funout"
 CAP = ("policies", "mail")
 NO_ROOM = 0
 POLICY_KEYS = ("max-length", "dead-letter-exchange")
-ACCESS = {("users", "ada"), ("permissions", "ada")}
-TOPOLOGY = {"exchanges", "queues", "bindings"}
 
 # Each object as its list and its name, with the values that a file can give it. Parents come first.
 OBJECTS = {
@@ -41,44 +39,50 @@ class Model:
     def __init__(self, nodes):
         self.objects = {}
         self.files = {node: {} for node in nodes}
-        self.newest = {}
-        self.done = set()
+        self.history = [{}]
+        self.imported = {}
+        self.refused = None
+        # The nodes that have had the imported file.
+        self.up_to_date = set(nodes)
         self.has_message = False
 
     def start(self, node, file):
-        is_change = file not in (self.files[node], self.newest)
+        is_change = file not in (self.files[node], self.imported) and (node in self.up_to_date or file not in self.history)
         self.files[node] = file
-        if is_change:
-            self.newest = file
-            self.done &= file.items()
-        if file != self.newest:
-            return
+        self.history.append(file)
 
-        missing = OBJECTS.keys() - self.objects.keys()
-        for key in (key for key in OBJECTS if key in file and (is_change or key not in ACCESS)):
-            entry = (key, file[key])
-            has_new_parent = any(parent in missing and parent in self.objects for parent in parents_of(key))
-            if entry in self.done and not has_new_parent:
-                continue
+        if file == self.imported:
+            self.up_to_date.add(node)
+        if is_change or file == self.refused:
+            self.refused = file
+            if self.accepts(file):
+                self.import_file(file)
+        if self.refused not in self.files.values():
+            self.refused = None
 
-            value = (self.length_max(), file[key][1]) if self.would_delete(*entry) else file[key]
-            if self.put(key, value) or key[0] not in TOPOLOGY:
-                self.done.add(entry)
+    def accepts(self, file):
+        has_parents = all(parent in self.objects | file for key in file for parent in parents_of(key))
+        return has_parents and MISTYPED not in file.values() and not any(self.would_delete(*entry) for entry in file.items())
 
-    def length_max(self):
-        return self.objects[CAP][0] if CAP in self.objects else UNREACHABLE
+    def import_file(self, file):
+        for key in (key for key in OBJECTS if key in file):
+            self.put(key, file[key])
+
+        if file in self.files.values():
+            self.imported = file
+            self.refused = None
+            self.up_to_date = {node for node, own in self.files.items() if own == file}
+
+    def has_problem(self):
+        return self.refused is not None or self.imported not in self.files.values()
 
     def would_delete(self, key, value):
         return self.has_message and key == CAP and value[0] == NO_ROOM
 
     def put(self, key, value):
-        """Returns whether the import of one entry succeeds."""
         conflicts = key[0] == "queues" and self.objects.get(key, value) != value
-        if conflicts or value == MISTYPED or any(parent not in self.objects for parent in parents_of(key)):
-            return False
-
-        self.objects[key] = value
-        return True
+        if not conflicts and value != MISTYPED and all(parent in self.objects for parent in parents_of(key)):
+            self.objects[key] = value
 
     def delete(self, deleted):
         self.objects = {key: value for key, value in self.objects.items() if deleted not in (key, *parents_of(key))}
@@ -87,37 +91,34 @@ class Model:
 @pytest.mark.parametrize("seed", range(6))
 def test_cluster_follows_the_model(start_cluster, seed):
     choices = random.Random(seed)
-    cluster = start_cluster(has_tls=True)
+    cluster = with_file(start_cluster(has_tls=True), {})
     admin = User(cluster)
     model = Model(cluster.nodes)
-
-    for node in cluster.nodes:
-        file_of(node).write_text("{}")
-        node.options = [f"--definitions-file={file_of(node)}"]
 
     with cluster:
         cluster.run("queue create mailbox --type classic")
 
         for _ in range(STEPS):
-            model.has_message = model.length_max() != NO_ROOM and choices.random() < 0.7
+            model.has_message = model.objects.get(CAP, [None])[0] != NO_ROOM and choices.random() < 0.7
             cluster.run("queue purge mailbox --yes")
             if model.has_message:
                 cluster.run("publish --queue mailbox kept")
 
             node = choices.choice(cluster.nodes)
-            file = choices.choice([model.files[node], model.newest, edited(model.newest, choices), edited(model.newest, choices)])
+            file = choices.choice([model.files[node], choices.choice(model.history[-4:]), *(edited(model.imported, choices) for _ in range(3))])
             print(f"node {node.number} starts with {file}")
 
             restart(node, as_definitions(file))
             model.start(node, file)
             assert objects_in(eventually(lambda: admin.get("definitions"))) == model.objects
+            assert bool(problem(cluster)) == model.has_problem()
 
             for _ in range(3):
                 change_by_hand(admin, model, choices)
 
 
 def edited(file, choices):
-    changes = {key: choices.choice([None, *OBJECTS[key] * 3]) for key in choices.sample(list(OBJECTS), 4)}
+    changes = {key: choices.choice([None, *OBJECTS[key] * 3]) for key in choices.sample(list(OBJECTS), 2)}
     return {key: value for key, value in (file | changes).items() if value is not None}
 
 
@@ -134,7 +135,7 @@ def change_by_hand(admin, model, choices):
         value = choices.choice([value for value in OBJECTS[key] if not model.would_delete(key, value)])
         print(f"the operator sets {key} to {value}")
         admin.import_text(json.dumps(as_definitions({key: value})))
-        model.put(key, value)
+        model.import_file({key: value})
 
 
 def parents_of(key):
@@ -162,7 +163,7 @@ def entry_of(key, value):
 
 
 def as_definitions(file):
-    return {kind: [entry_of(key, value) for key, value in file.items() if key[0] == kind] for kind, _ in file}
+    return {kind: [entry_of(key, value) for key, value in sorted(file.items()) if key[0] == kind] for kind, _ in file}
 
 
 def objects_in(export):

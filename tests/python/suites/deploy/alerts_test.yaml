@@ -7,6 +7,7 @@ tests:
     input_series:
       - { series: 'up{namespace="q", job="quorate-peers", instance="a"}', values: 1x200 }
       - { series: 'quorate_ready{namespace="q", job="quorate-peers", instance="a"}', values: 1x200 }
+      - { series: 'quorate_definitions_not_applied{namespace="q", job="quorate-peers", instance="a"}', values: 0x200 }
       - { series: 'quorate_start_timestamp_seconds{namespace="q", job="quorate-peers", instance="a"}', values: 5x200 }
       - { series: 'quorate_group_leader{namespace="q", job="quorate-peers", instance="a", group="1"}', values: 1x200 }
       - { series: 'quorate_group_leader{namespace="q", job="quorate-peers", instance="b", group="1"}', values: 0x200 }
@@ -86,6 +87,7 @@ tests:
       - { series: 'quorate_queue_dead_letters_expiry_timestamp_seconds{job="q", instance="a", vhost="/", group="1", queue="s"}', values: 80000x200 }
       - { series: 'quorate_queue_oldest_due_timestamp_seconds{job="q", instance="a", vhost="/", group="1", queue="s"}', values: 0x200 }
       - { series: 'quorate_link_blocked{job="q", instance="a", link="l"}', values: 1x200 }
+      - { series: 'quorate_definitions_not_applied{job="q", instance="a"}', values: 1x200 }
       - { series: 'quorate_tls_certificate_expiry_seconds{job="q", instance="a", port="client"}', values: 86400x200 }
       - { series: 'quorate_build_info{job="q", instance="a", version="1.0.0"}', values: 1x200 }
       - { series: 'quorate_build_info{job="q", instance="b", version="1.1.0"}', values: 1x200 }
@@ -115,6 +117,7 @@ tests:
           - { labels: '{alertname="QuorateQueueFailing"}', value: 1 }
           - { labels: '{alertname="QuorateLinkBlocked"}', value: 1 }
           - { labels: '{alertname="QuorateCertificateExpires"}', value: 1 }
+          - { labels: '{alertname="QuorateDefinitionsNotApplied"}', value: 1 }
       - expr: count by (alertname) (ALERTS{alertstate="firing", alertname=~"QuorateDiskFilling|QuorateQueueBehind|QuorateVersionsMixed"})
         eval_time: 180m
         exp_samples:

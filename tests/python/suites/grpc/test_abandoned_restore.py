@@ -7,10 +7,10 @@ import grpc
 from support.user import User, basic_login
 from support.waiting import eventually
 
-from ..amqp.test_definitions_file import ADA, QUEUE, export, file_of, limits, policies, restart
+from ..amqp.test_definitions_file import ADA, QUEUE, export, file_of, limits, policies, problem, restart
 
 
-def test_unavailable_virtual_host_delays_only_its_own_entries(start_cluster, stubs, monkeypatch):
+def test_unavailable_virtual_host_delays_the_import_but_not_the_node(start_cluster, stubs, monkeypatch):
     monkeypatch.syspath_prepend(stubs)
     messages, services = (importlib.import_module(f"quorate.v1.backup_{part}") for part in ["pb2", "pb2_grpc"])
 
@@ -32,12 +32,13 @@ def test_unavailable_virtual_host_delays_only_its_own_entries(start_cluster, stu
         }
         restart(node, file)
         assert "not applied yet" in node.log.read_text()
-        assert [queue["vhost"] for queue in export(cluster)["queues"]] == ["/"]
-        assert "ada" in [user["name"] for user in export(cluster)["users"]]
+        assert "shop" in problem(cluster)
+        assert export(cluster)["queues"] == []
 
-        def check_rest_is_applied():
+        def check_applied():
             assert [queue["vhost"] for queue in export(cluster)["queues"]] == ["/", "shop"]
             assert limits(cluster) == [7]
+            assert problem(cluster) is None
 
         cluster.run("vhost delete shop --yes")
-        eventually(check_rest_is_applied)
+        eventually(check_applied)

@@ -2,6 +2,7 @@
 //! removing nodes.
 
 pub(crate) mod connections;
+mod definitions_problems;
 pub(crate) mod drain;
 mod mqtt_problems;
 mod problems;

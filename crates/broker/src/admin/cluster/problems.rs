@@ -1,5 +1,6 @@
 //! Derives the problems that `Cluster.Status` reports, with advice for each, from the status of nodes and groups.
 
+use super::definitions_problems::definitions_problems;
 use super::mqtt_problems::mqtt_problems;
 use super::standby_problems::standby_problems;
 use crate::cluster::drain_wait::WAITING_TO_DRAIN;
@@ -35,6 +36,7 @@ pub(crate) fn problems(status: &StatusResponse, now: Millis) -> Vec<Problem> {
         problems.push(problem(Severity::Notice, "LARGEST_BACKLOG", text, advice));
     }
     problems.extend(too_few_replicas(status));
+    problems.extend(definitions_problems(&status.nodes));
     problems.extend(mixed_versions(status));
     problems.extend(uneven_zones(status, &nodes_by_id));
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));

@@ -192,6 +192,8 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
         not_ready_reason: status.drain_wait.describe(status.unready_reason()),
         certificate_expires_at_ms: status.certificate_expires_at_ms(),
         certificate_error: status.certificate_error().unwrap_or_default(),
+        definitions_error: status.definitions_error().unwrap_or_default(),
+        definitions_differences: status.definitions_differences().unwrap_or_default(),
         dashboard_url: status.dashboard_url.clone(),
     }
 }

@@ -1,5 +1,6 @@
 //! Builds the cluster status from the state of the system group (group 0) and the reports of all nodes.
 
+use super::definitions_problems::hide_definitions;
 use super::reports::{Reports, collect_reports_with_standbys};
 use super::survey_status::{explain_absence, status_of_survey};
 use super::{ClusterService, problems};
@@ -34,6 +35,7 @@ impl ClusterService {
         }
         status.cluster_id = self.local.gateway.cluster().to_string();
         status.node = self.local.me().get();
+        hide_definitions(&mut status.nodes, &caller);
 
         for group in status.groups.iter_mut().filter(|group| !group.dead_letters_full.is_empty()) {
             let names = std::mem::take(&mut group.dead_letters_full);
@@ -154,6 +156,8 @@ impl ClusterService {
             since_last_contact_ms: silence.map(millis),
             certificate_expires_at_ms: report.certificate_expires_at_ms,
             certificate_error: report.certificate_error,
+            definitions_error: report.definitions_error,
+            definitions_differences: report.definitions_differences,
             dashboard_url: report.dashboard_url,
         }
     }

@@ -1,22 +1,23 @@
 //! Plans the import of roles, users, permissions and quotas.
 
-use super::fields::Fields;
+use super::fields::{Fields, decode_json};
 use super::file::File;
 use super::identity::Object;
 use super::native::parse_quota;
 use super::restored_user::{KEPT, plan_restore};
 use super::steps::{Report, Step, final_outcome};
 use super::users::{
-    add_permissions, add_topic_permission, parse_user, permissions_json, topic_permissions_json,
+    add_permissions, add_topic_permission, parse_user, permissions_json, problem_with_hash,
+    topic_permissions_json,
 };
 use crate::admin::access::{AccessService, parse_role, roles};
 use crate::admin::read_system;
 use crate::auth::{Digest, Passwords, tags};
+use crate::config::auth::DefaultUser;
 use quorate_machine::{
-    AccessChange, Quota, QuotaTarget, RoleRecord, System, SystemOp, UserChange, UserRecord,
+    AccessChange, PasswordHash, Quota, QuotaTarget, RoleRecord, System, SystemOp, UserChange, UserRecord,
 };
 use quorate_types::{Refusal, RoleName, UserName, VhostName};
-use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ const GUEST: &str = "guest";
 
 /// Where a file comes from, which decides what it may overwrite.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(super) enum Origin {
     /// Perhaps another broker, whose users only happen to have the same names.
     Unknown,
     Backup,
@@ -63,6 +64,7 @@ pub(super) async fn plan(
         report,
         users: BTreeMap::new(),
         skipped_users: BTreeSet::new(),
+        optional_users: BTreeSet::from([GUEST.to_owned()]),
     };
 
     let mut steps = Vec::new();
@@ -70,26 +72,37 @@ pub(super) async fn plan(
     steps.extend(file.cluster.list("quotas").into_iter().filter_map(|fields| planner.quota(fields)));
 
     for fields in file.cluster.list("users") {
-        let name = fields.label("name");
-        let added = final_outcome(planner.add_user(fields, file.default_digest, &service.passwords).await)?;
-
-        // A node's own file means the existing user, so a mistake in that user's entry must not hold back a revocation.
-        let is_skipped = planner.report.unless_skipped(&Object::of("users", "", fields), added).is_none();
-        if is_skipped && origin != Origin::Settings {
-            planner.skipped_users.insert(name.to_owned());
-        }
-    }
-    for fields in file.cluster.list("permissions") {
-        let added = planner.add_permission(fields);
-        planner.report.unless_skipped(&Object::of("permissions", "", fields), added);
+        planner.plan_user(fields, file.default_digest, &service.passwords).await?;
     }
     for fields in file.cluster.list("topic_permissions") {
-        let added = planner.add_topic_permission(fields);
-        planner.report.unless_skipped(&topic_permission_object(fields), added);
+        planner.add_topic_permission(fields);
+    }
+    for fields in file.cluster.list("permissions") {
+        planner.add_permission(fields);
     }
 
     let users = std::mem::take(&mut planner.users);
     Ok([steps, users.into_iter().filter_map(|(name, change)| planner.user_step(name, change)).collect()])
+}
+
+/// The names of the users of a file that an import accepts after `first` has been created.
+pub(crate) async fn importable_users(
+    text: &[u8],
+    first: &DefaultUser,
+    passwords: &Passwords,
+) -> Result<Vec<String>, Refusal> {
+    let json = decode_json(text)?;
+    let file = File::new(&json, None, &mut Report::default())?;
+    let accepts_guest = first.name == GUEST && first.password == GUEST;
+
+    let mut names = Vec::new();
+    for fields in file.cluster.list("users") {
+        let is_ignored = !accepts_guest && is_default_guest(fields, file.default_digest, passwords).await?;
+        if !is_ignored && problem_with_hash(fields, file.default_digest).is_none() {
+            names.push(fields.label("name").to_owned());
+        }
+    }
+    Ok(names)
 }
 
 struct Planner<'a> {
@@ -101,6 +114,8 @@ struct Planner<'a> {
     /// The state that the file asks for.
     users: BTreeMap<UserName, UserChange>,
     skipped_users: BTreeSet<String>,
+    /// The users whose permissions are valid even if the user does not exist.
+    optional_users: BTreeSet<String>,
 }
 
 impl Planner<'_> {
@@ -139,6 +154,50 @@ impl Planner<'_> {
         }
     }
 
+    async fn plan_user(
+        &mut self,
+        fields: Fields<'_>,
+        digest: Digest,
+        passwords: &Passwords,
+    ) -> Result<(), Refusal> {
+        let name = fields.label("name").to_owned();
+        let object = Object::of("users", "", fields);
+
+        if self.opens_guest(fields, digest, passwords).await? {
+            self.report
+                .ignore(object, "it has the default password, which RabbitMQ accepts only from localhost");
+        } else if let Some(problem) = problem_with_hash(fields, digest) {
+            self.report.leave_different(object, problem.message);
+            self.optional_users.insert(name.clone());
+        } else {
+            let added = final_outcome(self.add_user(fields, digest, passwords).await)?;
+            if self.report.unless_skipped(&object, added).is_some() {
+                return Ok(());
+            }
+        }
+
+        // A node's own file means the existing user, so that user still gets its permissions.
+        if self.origin != Origin::Settings {
+            self.skipped_users.insert(name);
+        }
+        Ok(())
+    }
+
+    /// Whether an entry would give `guest` its default password, which it does not have yet.
+    async fn opens_guest(
+        &self,
+        fields: Fields<'_>,
+        digest: Digest,
+        passwords: &Passwords,
+    ) -> Result<bool, Refusal> {
+        if self.origin == Origin::Backup || !is_default_guest(fields, digest, passwords).await? {
+            return Ok(false);
+        }
+
+        let guest = self.current.users.values().find(|user| user.name.as_str() == GUEST);
+        Ok(!is_guest_password(guest.and_then(|user| user.password.as_ref()), passwords).await?)
+    }
+
     async fn add_user(
         &mut self,
         fields: Fields<'_>,
@@ -159,16 +218,6 @@ impl Planner<'_> {
         if let Some(role) = change.roles.iter().flatten().find(is_unknown) {
             return Err(Refusal::invalid(format_args!("role {role} does not exist")));
         }
-        if let Some(Some(hash)) = &change.password
-            && name.as_str() == GUEST
-            && self.origin != Origin::Backup
-            && passwords.matches(GUEST, hash).await?
-            && !has_guest_password(current, passwords).await?
-        {
-            return Err(Refusal::invalid(
-                "it has the default password, which RabbitMQ accepts only from localhost",
-            ));
-        }
         if self.origin == Origin::Unknown && current.is_some_and(|current| takes_over_roles(current, &change))
         {
             return Err(Refusal::invalid(
@@ -177,7 +226,7 @@ impl Planner<'_> {
         }
 
         for limit in fields.map("limits").unwrap_or_default().keys() {
-            self.report.skip(
+            self.report.ignore(
                 Object::new("user limit", "", format!("{limit} of {name}")),
                 "Quorate limits users with quotas instead",
             );
@@ -202,28 +251,43 @@ impl Planner<'_> {
         Ok((self.users.entry(name).or_default(), vhost))
     }
 
-    fn add_permission(&mut self, fields: Fields<'_>) -> Result<(), Refusal> {
-        let (change, vhost) = self.change_for(fields)?;
+    fn add_permission(&mut self, fields: Fields<'_>) {
+        let added =
+            self.change_for(fields).and_then(|(change, vhost)| add_permissions(change, &vhost, fields));
 
-        add_permissions(change, &vhost, fields)
+        if let Err(refusal) = added {
+            self.skip_permission(Object::of("permissions", "", fields), fields, &refusal);
+        }
     }
 
-    /// A user who lost a topic permission would gain access. So an invalid one is replaced by one that permits nothing.
-    fn add_topic_permission(&mut self, fields: Fields<'_>) -> Result<(), Refusal> {
+    /// A user who lost a topic permission would gain access. So an invalid one leaves its user as it is.
+    fn add_topic_permission(&mut self, fields: Fields<'_>) {
         // RabbitMQ never checks the routing keys of the default exchange.
         if fields.label("exchange").is_empty() {
-            return Ok(());
+            return;
         }
 
-        let (change, vhost) = self.change_for(fields)?;
-        let Err(refusal) = add_topic_permission(change, &vhost, fields) else { return Ok(()) };
+        let added =
+            self.change_for(fields).and_then(|(change, vhost)| add_topic_permission(change, &vhost, fields));
+        let Err(refusal) = added else { return };
+        self.skip_permission(topic_permission_object(fields), fields, &refusal);
 
-        let nothing = json!({ "exchange": fields.label("exchange"), "write": "", "read": "" });
-        add_topic_permission(change, &vhost, Fields(&nothing))?;
-        Err(Refusal::invalid(format_args!(
-            "{}; the user may use no routing key of this exchange",
-            refusal.message
-        )))
+        let user = fields.label("user");
+        self.skipped_users.insert(user.to_owned());
+        if UserName::parse(user).is_ok_and(|name| self.users.remove(&name).is_some()) {
+            self.report.skip(Object::new("user", "", user), "one of its topic permissions is invalid");
+        }
+    }
+
+    fn skip_permission(&mut self, object: Object, fields: Fields<'_>, refusal: &Refusal) {
+        let user = fields.label("user");
+        let mut known = self.users.keys().chain(self.current.users.keys());
+
+        if self.optional_users.contains(user) && !known.any(|name| name.as_str() == user) {
+            self.report.ignore(object, &refusal.message);
+        } else {
+            self.report.skip(object, &refusal.message);
+        }
     }
 
     fn user_step(&mut self, name: UserName, change: UserChange) -> Option<Step> {
@@ -279,9 +343,23 @@ impl Planner<'_> {
     }
 }
 
-/// Whether an operator has already chosen RabbitMQ's default password for this user, so that an import opens nothing by it.
-async fn has_guest_password(user: Option<&UserRecord>, passwords: &Passwords) -> Result<bool, Refusal> {
-    match user.and_then(|user| user.password.as_ref()) {
+/// Whether an entry describes `guest` with the password `guest`.
+async fn is_default_guest(
+    fields: Fields<'_>,
+    digest: Digest,
+    passwords: &Passwords,
+) -> Result<bool, Refusal> {
+    if fields.label("name") != GUEST {
+        return Ok(false);
+    }
+
+    let change = final_outcome(parse_user(fields, None, digest, passwords).await)?;
+    let hash = change.ok().and_then(|change| change.password.flatten());
+    is_guest_password(hash.as_ref(), passwords).await
+}
+
+async fn is_guest_password(hash: Option<&PasswordHash>, passwords: &Passwords) -> Result<bool, Refusal> {
+    match hash {
         Some(hash) => passwords.matches(GUEST, hash).await,
         None => Ok(false),
     }

@@ -14,7 +14,7 @@ pub(super) const NATIVE_FORMAT: u32 = 1;
 
 /// The lists whose objects belong to a virtual host: in RabbitMQ's format, and in the native section.
 const HOST_LISTS: [&str; 5] = ["parameters", "policies", "exchanges", "queues", "bindings"];
-pub(super) const NATIVE_LISTS: [&str; 2] = ["queue_bindings", "topic_bindings"];
+const NATIVE_LISTS: [&str; 2] = ["queue_bindings", "topic_bindings"];
 
 /// The lists whose objects belong to the whole cluster.
 const CLUSTER_LISTS: [&str; 3] = ["users", "permissions", "topic_permissions"];
@@ -75,7 +75,7 @@ impl<'a> File<'a> {
         }
 
         for parameter in root.list("global_parameters")? {
-            report.skip(
+            report.ignore(
                 Object::new("global parameter", "", parameter.label("name")),
                 "Quorate has no global parameters",
             );
@@ -168,7 +168,7 @@ fn split_by_host<'a>(
 fn report_unknown_lists(section: Fields<'_>, known: &[&str], report: &mut Report) {
     for (name, value) in section.0.as_object().into_iter().flatten() {
         if !known.contains(&name.as_str()) && value.as_array().is_some_and(|items| !items.is_empty()) {
-            report.skip(Object::new("list", "", name), "Quorate does not know this list");
+            report.ignore(Object::new("list", "", name), "Quorate does not know this list");
         }
     }
 }

@@ -4,11 +4,11 @@ use super::fields::Fields;
 use super::file::Part;
 use super::identity::Object;
 use super::link_plan::link_kind_of;
-use super::objects::{limit_change, metadata_changes};
+use super::objects::{MAX_QUEUES, limit_change, metadata_changes};
 use super::policies::parse_policy;
-use super::steps::{Line, Report};
-use quorate_machine::{VhostConfig, VhostSetting};
-use quorate_topology::PolicyKind;
+use super::steps::{Line, Report, Step};
+use quorate_machine::{VhostConfig, VhostOp, VhostSetting};
+use quorate_topology::{PolicyKind, is_mirroring_key};
 use quorate_types::Refusal;
 use std::collections::BTreeMap;
 
@@ -16,11 +16,24 @@ use std::collections::BTreeMap;
 pub(super) const OPERATOR_POLICY: &str = "operator_policy";
 pub(super) const HOST_LIMITS: &str = "vhost-limits";
 
-/// The changes of a virtual host's settings, and the lines that report them.
+/// The changes of a virtual host's settings, each with the line that reports it.
 #[derive(Default)]
 pub(super) struct HostChanges {
     pub(super) settings: Vec<VhostSetting>,
     pub(super) lines: Vec<Line>,
+}
+
+impl HostChanges {
+    /// Moves a change of the limit on queues into a step of its own.
+    pub(super) fn take_queue_limit(&mut self, virtual_host: &str) -> Option<Step> {
+        let object = Object::new("limit", virtual_host, MAX_QUEUES);
+        let index = self.lines.iter().position(|line| line.is_about(&object))?;
+
+        Some(Step::new(
+            VhostOp::ConfigureVhost(vec![self.settings.remove(index)]),
+            [self.lines.remove(index)],
+        ))
+    }
 }
 
 /// Compares the file with the current settings.
@@ -114,8 +127,13 @@ impl Planner<'_> {
 
             policy.definition = policy.definition.filtered(|key| {
                 let Some(problem) = kind.problem_with_key(key) else { return true };
-                self.report
-                    .skip(Object::new("policy key", self.virtual_host, format!("{key} of {name}")), problem);
+                let object = Object::new("policy key", self.virtual_host, format!("{key} of {name}"));
+
+                if is_mirroring_key(key) {
+                    self.report.ignore(object, problem);
+                } else {
+                    self.report.skip(object, problem);
+                }
                 false
             });
         }

@@ -91,15 +91,19 @@ impl LinkImport<'_> {
                 continue;
             }
 
-            let operation = self.operation(vhost, key, fields, &stored).await;
-            if let Some((op, obstacle)) = report.unless_skipped(&object, operation) {
-                let line = if existing.is_some() {
-                    object.changed("new definition")
-                } else {
-                    object.created().with_detail(obstacle)
-                };
-                plan.steps.push(Step::new(op, [line]));
-            }
+            let step = match self.operation(vhost, key.clone(), fields, &stored).await {
+                Ok((op, _)) if existing.is_some() => Step::new(op, [object.changed("new definition")]),
+                Ok((op, obstacle)) => Step::new(op, [object.created().with_detail(obstacle)]),
+                Err(refusal) if self.needs_forbidden_host(vhost, &key, fields) => {
+                    report.leave_different(object, refusal.message);
+                    continue;
+                }
+                Err(refusal) => {
+                    report.skip(object, refusal.message);
+                    continue;
+                }
+            };
+            plan.steps.push(step);
         }
         Ok(plan)
     }
@@ -152,6 +156,20 @@ impl LinkImport<'_> {
             VhostOp::ChangeLink(LinkChange::Put(Link { owner, pause, ..row }.into())),
             obstacle.unwrap_or_default(),
         ))
+    }
+
+    /// Whether a link is valid, but the nodes do not allow its host. Only a running link needs that.
+    fn needs_forbidden_host(&self, vhost: &str, key: &LinkKey, fields: Fields<'_>) -> bool {
+        let [is_valid, can_run] = [true, false].map(|is_paused| {
+            let link = NewLink {
+                key: key.clone(),
+                definition: fields.0["value"].clone(),
+                is_paused: Some(is_paused),
+            };
+            links::prepare(self.gateway, &Caller::Unrestricted, vhost, &link).is_ok()
+        });
+
+        is_valid && !can_run
     }
 
     fn has_stream(&self, vhost: &str, name: &str) -> bool {

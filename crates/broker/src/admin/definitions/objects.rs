@@ -18,7 +18,7 @@ pub const RABBITMQ_VERSION: &str = "4.2.0";
 const DEFAULT_QUEUE_TYPE: &str = "default_queue_type";
 const IS_PROTECTED: &str = "protected_from_deletion";
 const MAX_CONNECTIONS: &str = "max-connections";
-const MAX_QUEUES: &str = "max-queues";
+pub(super) const MAX_QUEUES: &str = "max-queues";
 
 /// The fields that RabbitMQ calls the metadata of a virtual host.
 const METADATA: [&str; 4] = ["description", "tags", DEFAULT_QUEUE_TYPE, IS_PROTECTED];

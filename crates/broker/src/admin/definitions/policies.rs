@@ -8,10 +8,9 @@ use crate::auth::NameMatcher;
 use crate::data::gateway::Gateway;
 use crate::vhost::host_settings::HostSettings;
 use quorate_machine::{Answer, ConfigureMode, Entity, Op, VhostOp};
-use quorate_topology::table::{EXPIRES, MAX_AGE, MAX_LENGTH, MAX_LENGTH_BYTES};
-use quorate_topology::{Policy, PolicyKind, SettingValue, Settings, parse_age};
+use quorate_topology::{Policy, PolicyKind, SettingValue};
 use quorate_types::{GroupId, Reason, Refusal};
-use serde_json::{Map, Value as Json, json};
+use serde_json::{Value as Json, json};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -78,37 +77,6 @@ pub fn policy_json(virtual_host: &str, policy: &Policy) -> Json {
 /// Only keys that Quorate skips have values of other types, such as `ha-params`.
 fn parse_value(value: &Json) -> SettingValue {
     SettingValue::from_json(value).filter(|_| !value.is_null()).unwrap_or(SettingValue::Flag(false))
-}
-
-/// Raises each limit in the definition of a policy to its value in `floor`, or else to one that no queue reaches.
-///
-/// Removing a limit would not be the same. The policy could then apply to other types of queues, and a stream would get its own limit.
-pub(super) fn raise_limits(definition: &mut Map<String, Json>, floor: &Settings) {
-    const HIGHEST: u64 = i64::MAX.unsigned_abs();
-
-    let unreachable = Settings::new().max_length(HIGHEST).max_length_bytes(HIGHEST).max_age("100Y");
-
-    // Even the longest expiry deletes a queue in the end. A maximum length keeps the policy away from streams in its place.
-    if floor.get(EXPIRES).is_none() && definition.remove(EXPIRES.key).is_some() {
-        definition.entry(MAX_LENGTH.key).or_insert(HIGHEST.into());
-    }
-
-    for limit in [MAX_LENGTH, MAX_LENGTH_BYTES, MAX_AGE, EXPIRES] {
-        if let Some(wanted) = definition.get_mut(limit.key)
-            && let Some(lowest) = floor.get(limit).or(unreachable.get(limit))
-            && magnitude(&parse_value(wanted)) < magnitude(lowest)
-        {
-            *wanted = lowest.to_json();
-        }
-    }
-}
-
-/// A number by which two values of one limit compare.
-fn magnitude(limit: &SettingValue) -> Option<u64> {
-    match limit.as_text() {
-        Some(age) => parse_age(age).map(|age| age.as_secs()),
-        None => limit.as_count(),
-    }
 }
 
 /// The operations that the leader proposes for the objects of a catalog if the virtual host has these settings.

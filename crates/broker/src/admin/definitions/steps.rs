@@ -14,6 +14,10 @@ use tokio::time::{Instant, sleep};
 /// The most operations that are in flight. They share few log entries, and leave room for the operations of other clients.
 const IN_FLIGHT_MAX: usize = 500;
 
+/// These keep a list of objects readable in the status, and small in the system group.
+pub(super) const NAMED_MAX: usize = 10;
+const DESCRIPTION_CHARS_MAX: usize = 500;
+
 /// Long enough for several elections.
 const RETRY_FOR: Duration = Duration::from_secs(20);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -30,7 +34,18 @@ pub(super) struct Line {
 enum Action {
     Create,
     Change,
-    Skip,
+    Skip(Skip),
+}
+
+/// Why an entry is skipped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Skip {
+    /// A mistake, or a feature that Quorate lacks. It keeps a node from importing its file.
+    Invalid,
+    /// The entry is valid, but the cluster stays different from it. The status names the object.
+    Differs,
+    /// Quorate has no use for the entry.
+    Ignored,
 }
 
 impl Object {
@@ -46,6 +61,14 @@ impl Object {
 impl Line {
     pub(super) fn with_detail(self, detail: String) -> Self {
         Self { detail, ..self }
+    }
+
+    pub(super) fn is_about(&self, object: &Object) -> bool {
+        self.object == *object
+    }
+
+    fn describe(&self) -> String {
+        format!("{} ({})", self.object, self.detail).chars().take(DESCRIPTION_CHARS_MAX).collect()
     }
 }
 
@@ -72,8 +95,6 @@ impl Step {
 #[derive(Default)]
 pub(super) struct Report {
     lines: BTreeSet<Line>,
-    /// The skipped objects without which messages could go nowhere.
-    missing: BTreeSet<Object>,
 }
 
 impl Report {
@@ -85,16 +106,24 @@ impl Report {
         self.add(steps.into_iter().flat_map(|step| step.lines));
     }
 
+    /// Reports an invalid entry.
     pub(super) fn skip(&mut self, object: Object, reason: impl Display) {
-        if object.is_topology() {
-            self.missing.insert(object.clone());
-        }
-        self.skip_harmless(object, reason);
+        self.add_skipped(Skip::Invalid, object, reason);
     }
 
-    /// Reports an object whose absence does not make the import fail.
-    pub(super) fn skip_harmless(&mut self, object: Object, reason: impl Display) {
-        self.lines.insert(Line { action: Action::Skip, object, detail: reason.to_string() });
+    /// Reports the objects of a step that cannot be applied.
+    pub(super) fn skip_step(&mut self, step: Step, reason: &str) {
+        step.lines.into_iter().for_each(|line| self.skip(line.object, reason));
+    }
+
+    /// Reports a valid entry from which the cluster stays different.
+    pub(super) fn leave_different(&mut self, object: Object, reason: impl Display) {
+        self.add_skipped(Skip::Differs, object, reason);
+    }
+
+    /// Reports an entry that Quorate ignores on purpose.
+    pub(super) fn ignore(&mut self, object: Object, reason: impl Display) {
+        self.add_skipped(Skip::Ignored, object, reason);
     }
 
     /// Reports the object as skipped if `result` is an error.
@@ -102,12 +131,50 @@ impl Report {
         result.map_err(|refusal| self.skip(object.clone(), refusal.message)).ok()
     }
 
+    /// # Errors
+    /// `INVALID_ARGUMENT`, which names the invalid entries.
+    pub(super) fn check_valid(&self) -> Result<(), Refusal> {
+        let invalid = self.summary_of(&[Skip::Invalid]);
+
+        if invalid.is_empty() { Ok(()) } else { Err(Refusal::invalid(format!("cannot import {invalid}"))) }
+    }
+
+    /// Names the skipped objects that Quorate does not ignore on purpose.
+    pub(super) fn differences(&self) -> String {
+        self.summary_of(&[Skip::Invalid, Skip::Differs])
+    }
+
+    /// Describes each skipped object.
+    pub(super) fn skipped(&self) -> impl Iterator<Item = String> {
+        self.lines_of(&[Skip::Differs, Skip::Ignored, Skip::Invalid]).map(Line::describe)
+    }
+
     pub(super) fn into_response(self, removed_messages: u64) -> v1::ImportDefinitionsResponse {
+        let skipped = self.lines_of(&[Skip::Invalid, Skip::Differs]).map(|line| &line.object);
+        let missing_objects = BTreeSet::from_iter(skipped.filter(|object| object.is_topology())).len() as u64;
+
         v1::ImportDefinitionsResponse {
             objects: self.lines.into_iter().map(line_to_proto).collect(),
             removed_messages,
-            missing_objects: self.missing.len() as u64,
+            missing_objects,
         }
+    }
+
+    fn add_skipped(&mut self, skip: Skip, object: Object, reason: impl Display) {
+        self.lines.insert(Line { action: Action::Skip(skip), object, detail: reason.to_string() });
+    }
+
+    fn lines_of(&self, kinds: &[Skip]) -> impl Iterator<Item = &Line> {
+        self.lines.iter().filter(|line| matches!(line.action, Action::Skip(skip) if kinds.contains(&skip)))
+    }
+
+    fn summary_of(&self, kinds: &[Skip]) -> String {
+        let mut lines = self.lines_of(kinds);
+        let mut parts = Vec::from_iter(lines.by_ref().take(NAMED_MAX).map(Line::describe));
+
+        let others = lines.count();
+        parts.extend((others > 0).then(|| format!("and {others} more")));
+        parts.join("; ")
     }
 }
 
@@ -115,7 +182,7 @@ fn line_to_proto(Line { action, object, detail }: Line) -> v1::ImportedObject {
     let action = match action {
         Action::Create => "create",
         Action::Change => "change",
-        Action::Skip => "skip",
+        Action::Skip(_) => "skip",
     };
 
     v1::ImportedObject {
@@ -189,9 +256,7 @@ pub(super) async fn apply(
             match reply {
                 Ok(_) => report.add(step.lines),
                 Err(_) if has_progressed => steps.push(step),
-                Err(refusal) => {
-                    step.lines.into_iter().for_each(|line| report.skip(line.object, &refusal.message))
-                }
+                Err(refusal) => report.skip_step(step, &refusal.message),
             }
         }
 

@@ -122,15 +122,7 @@ pub(crate) async fn parse_user(
     let password = match (fields.optional_text("password")?, fields.optional_text("password_hash")?) {
         (None, None) => None,
         (Some(""), None) => Some(None),
-        (None | Some(""), Some(hash)) => {
-            let algorithm =
-                fields.optional_text("hashing_algorithm")?.filter(|name| !matches!(*name, "" | "undefined"));
-            let hash = RabbitMqHash {
-                algorithm: algorithm.unwrap_or(default_digest.algorithm()),
-                base64: hash.to_owned(),
-            };
-            Some(hash.to_stored()?)
-        }
+        (None | Some(""), Some(hash)) => Some(parse_hash(hash, fields, default_digest)?.to_stored()?),
         (Some(password), None | Some("")) => {
             Some(Some(passwords.hash_imported_password(password, current).await?))
         }
@@ -138,4 +130,22 @@ pub(crate) async fn parse_user(
     };
 
     Ok(UserChange { password, tags: fields.words("tags")?, ..UserChange::default() })
+}
+
+/// Why no password could match the hash of a user. RabbitMQ stores such a hash.
+pub(super) fn problem_with_hash(fields: Fields<'_>, default_digest: Digest) -> Option<Refusal> {
+    let hash = parse_hash(fields.label("password_hash"), fields, default_digest).ok()?;
+
+    hash.to_stored().err().filter(|_| hash.is_base64())
+}
+
+fn parse_hash<'a>(
+    base64: &str,
+    fields: Fields<'a>,
+    default_digest: Digest,
+) -> Result<RabbitMqHash<'a>, Refusal> {
+    let algorithm =
+        fields.optional_text("hashing_algorithm")?.filter(|name| !matches!(*name, "" | "undefined"));
+
+    Ok(RabbitMqHash { algorithm: algorithm.unwrap_or(default_digest.algorithm()), base64: base64.to_owned() })
 }

@@ -1,7 +1,7 @@
 //! Compares the wanted contents of a virtual host with its current contents, and applies the differences.
 
 use super::file::Part;
-use super::host_plan::{self, HostChanges};
+use super::host_plan;
 use super::identity::Object;
 use super::policies::{Preview, policy_operations};
 use super::steps::{self, Report, Step, final_outcome};
@@ -11,11 +11,10 @@ use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::vhosts::create_and_open_vhost;
 use crate::data::gateway::Gateway;
 use crate::vhost::host_settings::HostSettings;
-use futures::{StreamExt, stream};
 use quorate_machine::{ConfigureMode, Entity, Op, VhostOp};
-use quorate_topology::{Declaration, Route};
+use quorate_topology::{Declaration, Route, is_link_queue};
 use quorate_types::{GroupId, Reason, Refusal, VhostName};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The most bindings that are created together with their queue. It bounds the size of that operation.
 const FIRST_BINDINGS_MAX: usize = 1_000;
@@ -50,9 +49,13 @@ impl VhostPlan {
         part: &Part<'_>,
         report: &mut Report,
     ) -> Result<Option<Self>, Refusal> {
-        let plan = final_outcome(Self::build(gateway, virtual_host, part, report).await)?;
+        let object = Object::host(virtual_host);
+        let plan =
+            final_outcome(Self::build(gateway, virtual_host, part, report).await).map_err(|refusal| {
+                Refusal::new(refusal.reason, format!("{object} is unavailable: {}", refusal.message))
+            })?;
 
-        Ok(report.unless_skipped(&Object::host(virtual_host), plan))
+        Ok(report.unless_skipped(&object, plan))
     }
 
     async fn build(
@@ -74,13 +77,12 @@ impl VhostPlan {
             current = Catalog::fetch_settings(gateway, vhost.as_str()).await?;
         }
 
-        let HostChanges { settings: changes, lines } =
-            host_plan::plan(virtual_host, part, current.config(), report);
-        current.check_cost_of(&changes)?;
-        let settings = current.with(&changes);
+        let mut changes = host_plan::plan(virtual_host, part, current.config(), report);
+        current.check_cost_of(&changes.settings)?;
+        let settings = current.with(&changes.settings);
 
         let mut wanted = Wanted::new(virtual_host, &catalog, &settings);
-        if !changes.is_empty()
+        if !changes.settings.is_empty()
             || ["exchanges", "queues", "bindings"].iter().any(|list| !part.list(list).is_empty())
         {
             wanted.add_standard_exchanges();
@@ -92,10 +94,23 @@ impl VhostPlan {
             contents.preview(gateway, group, &catalog, &settings).await?;
         }
         for (name, refusal) in &contents.policy_preview.refused {
-            report.skip(Object::new("policy", virtual_host, format!("for {name}")), &refusal.message);
+            report.leave_different(
+                Object::new("policy", virtual_host, format!("for {name}")),
+                &refusal.message,
+            );
         }
-        if !changes.is_empty() {
-            contents.policies.push(Step::new(VhostOp::ConfigureVhost(changes), lines));
+
+        // As in RabbitMQ, a lower limit does not apply to the queues of its own file.
+        let room = queue_room(&catalog, &current).max(queue_room(&catalog, &settings));
+        if room > queue_room(&catalog, &settings) {
+            contents.settings.extend(changes.take_queue_limit(virtual_host));
+        }
+        for step in contents.queues.split_off(room.min(contents.queues.len())) {
+            report.skip_step(step, "the virtual host would exceed its limit max-queues");
+        }
+
+        if !changes.settings.is_empty() {
+            contents.policies.push(Step::new(VhostOp::ConfigureVhost(changes.settings), changes.lines));
         }
 
         Ok(Self { object: Object::host(virtual_host), vhost, group, contents })
@@ -103,6 +118,10 @@ impl VhostPlan {
 
     pub(super) fn removed_messages(&self) -> u64 {
         self.contents.policy_preview.removed_messages.max(self.contents.removed_with_settings)
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.vhost.as_str()
     }
 
     /// Reports the steps without applying them.
@@ -246,22 +265,12 @@ impl ContentPlan {
     }
 }
 
-/// The virtual hosts among `names` that do not answer. One that does not exist counts as available.
-pub(crate) async fn unavailable_hosts(gateway: &Gateway, names: BTreeSet<String>) -> BTreeSet<String> {
-    /// Each unavailable virtual host costs a timeout, so several are asked at once.
-    const CONCURRENT_MAX: usize = 64;
-
-    let probes = stream::iter(names).map(|name| async move {
-        let outcome = final_outcome(probe(gateway, &name).await);
-        outcome.is_err().then_some(name)
+/// The number of further queues that the limit of a virtual host allows.
+fn queue_room(catalog: &Catalog, settings: &HostSettings) -> usize {
+    let max = settings.properties().queues_max.and_then(|max| usize::try_from(max).ok());
+    let counted = catalog.queues.iter().filter(|(name, queue)| {
+        !is_link_queue(name.as_str()) && !queue.declaration.queue_type().is_internal()
     });
-    probes.buffer_unordered(CONCURRENT_MAX).filter_map(std::future::ready).collect().await
-}
 
-async fn probe(gateway: &Gateway, vhost: &str) -> Result<(), Refusal> {
-    // The catalog alone could be read from the group of a deleted virtual host with this name.
-    Box::pin(gateway.vhost(vhost)).await?;
-
-    Catalog::fetch(gateway, vhost, Names::NONE, Names::NONE).await?;
-    Ok(())
+    max.map_or(usize::MAX, |max| max.saturating_sub(counted.count()))
 }

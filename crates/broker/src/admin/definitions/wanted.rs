@@ -29,6 +29,13 @@ pub(super) struct WantedObject {
     pub(super) has_settings: bool,
 }
 
+/// The result of a valid entry.
+enum Outcome {
+    Added,
+    /// The object exists, or an earlier entry declares it, with other arguments. As in RabbitMQ, it stays as it is.
+    Conflict(Refusal),
+}
+
 /// The contents that the file asks for in one virtual host.
 pub(super) struct Wanted<'a> {
     virtual_host: &'a str,
@@ -60,18 +67,17 @@ impl<'a> Wanted<'a> {
                 if list != "exchanges"
                     && [fields.label("name"), fields.label("destination")].into_iter().any(is_reserved_queue)
                 {
-                    report.skip_harmless(
-                        object,
-                        "it belongs to an MQTT session, which its client creates again",
-                    );
+                    report.ignore(object, "it belongs to an MQTT session, which its client creates again");
                     continue;
                 }
-                let added = self.add(list, fields, object.clone());
 
-                match added {
-                    Err(refusal) if is_server_named(fields) => report.skip_harmless(object, refusal.message),
+                match self.add(list, fields, object.clone()) {
+                    Ok(Outcome::Added) => {}
+                    Ok(Outcome::Conflict(refusal)) | Err(refusal) if belongs_to_server(fields) => {
+                        report.ignore(object, refusal.message);
+                    }
+                    Ok(Outcome::Conflict(refusal)) => report.leave_different(object, refusal.message),
                     Err(refusal) => report.skip(object, refusal.message),
-                    Ok(()) => {}
                 }
                 tokio::task::consume_budget().await;
             }
@@ -79,7 +85,7 @@ impl<'a> Wanted<'a> {
     }
 
     /// Adds an object of one of the file's lists.
-    fn add(&mut self, list: &str, fields: Fields<'_>, object: Object) -> Result<(), Refusal> {
+    fn add(&mut self, list: &str, fields: Fields<'_>, object: Object) -> Result<Outcome, Refusal> {
         let (source, route) = match list {
             "queue_bindings" => native::parse_queue_binding(fields)?,
             "topic_bindings" => native::parse_topic_binding(fields)?,
@@ -89,7 +95,7 @@ impl<'a> Wanted<'a> {
             _ if fields.text("source")?.is_empty()
                 && fields.get("routing_key") == fields.get("destination") =>
             {
-                return Ok(());
+                return Ok(Outcome::Added);
             }
             _ => {
                 let binding = parse_binding(fields)?;
@@ -101,7 +107,7 @@ impl<'a> Wanted<'a> {
         self.require(&destination_of(&route))?;
 
         self.routes.insert((source, route), object);
-        Ok(())
+        Ok(Outcome::Added)
     }
 
     /// The configuration of a topic that exists or will be created.
@@ -123,7 +129,7 @@ impl<'a> Wanted<'a> {
         })
     }
 
-    fn add_object(&mut self, family: Family, fields: Fields<'_>, object: Object) -> Result<(), Refusal> {
+    fn add_object(&mut self, family: Family, fields: Fields<'_>, object: Object) -> Result<Outcome, Refusal> {
         let mut declaration = parse_declaration(family, fields)?;
         let changes = Settings::from_json(family, &fields.map("settings")?)?;
         let changed = Declaration::new(&declaration.current.changed_by(&changes));
@@ -140,11 +146,15 @@ impl<'a> Wanted<'a> {
         if let Ok(existing) = self.require(&wanted.declare.object) {
             let queue =
                 self.catalog.queues.get(wanted.declare.object.name()).filter(|_| family == Family::Queue);
-            wanted.check_against(existing, queue.and_then(|queue| queue.config.lifetime.owner))?;
+            let owner = queue.and_then(|queue| queue.config.lifetime.owner);
+
+            if let Err(refusal) = wanted.check_against(existing, owner) {
+                return Ok(Outcome::Conflict(refusal));
+            }
             wanted.has_settings |= wanted.repeats_first_declaration(existing);
         }
         self.insert(wanted);
-        Ok(())
+        Ok(Outcome::Added)
     }
 
     fn insert(&mut self, mut wanted: WantedObject) {
@@ -235,10 +245,13 @@ fn parse_exchange_name(name: &str) -> Result<TopicName, Refusal> {
     wire::topic(name)
 }
 
-/// Whether an object exists only in the server that has exported it, or is a binding of such an object.
-fn is_server_named(fields: Fields<'_>) -> bool {
+/// Whether only a server can have created an object, or it is a binding of such an object. RabbitMQ ignores these entries too.
+fn belongs_to_server(fields: Fields<'_>) -> bool {
+    let is_nameless = |key| fields.get(key).is_some_and(|name| name == "");
     let ends = [fields.label("source"), fields.label("destination")];
 
-    is_reserved(fields.label("name"))
+    is_nameless("name")
+        || is_nameless("source")
+        || is_reserved(fields.label("name"))
         || ends.into_iter().any(|name| is_reserved(name) && !is_standard_exchange(name))
 }

@@ -74,6 +74,7 @@ fn full() -> NodeStats {
         node: 1,
         machine_version: 1,
         is_ready: true,
+        definitions_not_applied: false,
         started_at: 1,
         memory: MemoryUse { used_bytes: 1, limit_bytes: 2 },
         disk_low: false,
