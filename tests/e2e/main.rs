@@ -14,6 +14,7 @@
 )]
 
 mod access;
+mod addresses;
 mod advice;
 mod amqp;
 mod as_node;

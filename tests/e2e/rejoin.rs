@@ -1,7 +1,7 @@
 //! Tests nodes that return to their cluster with an outdated or empty disk.
 
 use crate::access::{CLERK_PASSWORD, expect_refusal, no_extra_arguments, start_with_auth};
-use crate::harness::{Cluster, consume, numbered_payloads, publish};
+use crate::harness::{Cluster, consume, numbered_payloads, publish, wait_until};
 use anyhow::{Result, ensure};
 use quorate_client::{Credentials, Reason};
 use std::sync::Arc;
@@ -50,17 +50,25 @@ async fn returning_node_refuses_a_user_that_was_deleted_in_its_absence() -> Resu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo xtask check e2e`"]
-async fn first_node_of_a_grown_cluster_stops_if_it_has_formed_a_second_one() -> Result<()> {
+async fn single_node_grows_only_with_a_list_that_keeps_it_from_forming_a_second_cluster() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     cluster.create_subscribed_topic("orders").await?;
     let early =
         publish(&cluster.client(0)?, "orders", numbered_payloads("early", 100), &Arc::default()).await?;
-    for _ in 0..2 {
-        cluster.add_node()?.start()?;
-        cluster.wait_ready().await?;
+    cluster.add_node()?;
+    cluster.add_node()?;
+    let all = cluster.peers();
+    for node in &mut cluster.nodes[1..] {
+        node.peers.clone_from(&all);
+        node.start()?;
     }
-    cluster.wait_converged().await?;
+    cluster.nodes[1].wait_for_log("node 2 cannot join").await?;
+
+    cluster.nodes[0].kill().await?;
+    cluster.nodes[0].peers = all;
+    cluster.nodes[0].start()?;
     cluster.wait_ready().await?;
+    wait_for_three_voters(&cluster).await?;
 
     cluster.nodes[0].kill().await?;
     cluster.nodes[0].wipe()?;
@@ -68,17 +76,38 @@ async fn first_node_of_a_grown_cluster_stops_if_it_has_formed_a_second_one() -> 
         other.pause().await?;
     }
     cluster.nodes[0].start()?;
-    cluster.nodes[0].wait_ready().await?;
+    cluster.nodes[0].wait_for_log("has not answered yet").await?;
     cluster.nodes[1..].iter().try_for_each(|other| other.resume())?;
-
-    cluster.nodes[0].wait(Duration::from_secs(60)).await?;
-    ensure!(cluster.nodes[0].log().contains("WRONG_CLUSTER"));
-
-    cluster.nodes[0].wipe()?;
-    cluster.nodes[0].peers = cluster.nodes[2].peers.clone();
-    cluster.nodes[0].start()?;
     cluster.wait_ready().await?;
 
     consume(&cluster.client_of(0)?, "orders", 100).await?.check(&[early])?;
     cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn single_node_of_a_stateful_set_grows_before_its_restart() -> Result<()> {
+    let mut cluster = Cluster::new(1)?;
+    cluster.nodes[0].arguments.push("--join".to_owned());
+    cluster.nodes[0].start()?;
+    cluster.wait_ready().await?;
+
+    cluster.add_node()?;
+    cluster.add_node()?;
+    let all = cluster.peers();
+    for node in &mut cluster.nodes[1..] {
+        node.peers.clone_from(&all);
+        node.start()?;
+    }
+    cluster.wait_ready().await?;
+    wait_for_three_voters(&cluster).await?;
+    cluster.finish().await
+}
+
+async fn wait_for_three_voters(cluster: &Cluster) -> Result<()> {
+    wait_until("all nodes to vote", async || {
+        let status = cluster.status().await?;
+        ensure!(status.groups.iter().all(|group| group.voters.len() == 3), "{status:?}");
+        Ok(())
+    })
+    .await
 }

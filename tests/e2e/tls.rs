@@ -18,15 +18,15 @@ const EXPIRY_YEARS: [i32; 2] = [2090, 2091];
 const NEW_EXPIRY: &str = "3818448000";
 
 /// A cluster with TLS on the client and peer ports, and a separate certificate authority for each.
-struct TlsCluster {
-    cluster: Cluster,
+pub struct TlsCluster {
+    pub cluster: Cluster,
     clients: Authority,
     peers: Authority,
 }
 
 impl TlsCluster {
     /// Starts the cluster. Clients need a certificate unless `allow_anonymous` is set.
-    async fn start(nodes: usize, allow_anonymous: bool) -> Result<Self> {
+    pub async fn start(nodes: usize, allow_anonymous: bool) -> Result<Self> {
         let mut cluster = Cluster::new(nodes)?;
         let clients = Authority::new(cluster.directory()?, "clients-ca")?;
         let peers = Authority::new(cluster.directory()?, "peers-ca")?;

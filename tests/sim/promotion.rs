@@ -228,7 +228,7 @@ fn check_groups(world: &mut World<'_>, standby: &SimNode) -> Result<(), String> 
         let runs_link = group.read(|machine| {
             machine.vhost().is_some_and(|vhost| vhost.links().iter().any(|link| !link.is_paused()))
         });
-        if members.addresses.len() != 1 || runs_link {
+        if members.all().count() != 1 || runs_link {
             return Err(format!("group {} runs a link, or has other members: {members:?}", group.id()));
         }
     }

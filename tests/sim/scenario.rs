@@ -5,20 +5,24 @@
 
 use crate::cluster::ProcessState;
 use crate::faults::Sickness;
+use crate::net::SimNet;
 use crate::oracle::Violation;
-use crate::plan::{AMQP_PORT, Plan, host};
+use crate::plan::{AMQP_PORT, CLIENT_PORT, Plan, host};
+use crate::rng::SeededEntropy;
 use crate::world::{ClientTask, World};
 use crate::{determinism, own_process, trace};
 use quorate_amqp::client as amqp;
-use quorate_client::Client;
+use quorate_client::{Client, ClientOptions};
 use quorate_machine::{System, VhostState};
 use quorate_node::{Config, Recovery, RecoveryOptions};
 use quorate_storage::{OpenError, SimDisk, Storage};
 use quorate_types::{GroupId, NodeId, Voter, simulation};
 use quorate_wire::Socket;
+use quorate_wire::v1::StatusResponse;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Time limit for each wait, in simulated time.
@@ -86,6 +90,23 @@ impl Scenario {
             let Some(client) = client else { unreachable!("the node addresses are valid") };
             work(client).await
         })
+    }
+
+    /// Asks a node for the status. The client has the timeouts of production, because the node waits for each silent peer.
+    ///
+    /// # Panics
+    /// If the node does not answer.
+    pub fn status(&mut self, node: u64) -> StatusResponse {
+        let options = ClientOptions {
+            connect: Arc::new(SimNet::default()),
+            entropy: Arc::new(SeededEntropy::new(node)),
+            ..ClientOptions::default()
+        };
+        let address = format!("{}:{CLIENT_PORT}", host_name(node));
+        let task = self.spawn_host(async move { Client::new(&[address], options).ok()?.status().await.ok() });
+
+        let Some(status) = self.finish(&task) else { unreachable!("node {node} gives no status") };
+        status
     }
 
     /// Starts a task with an AMQP connection to a node. Its channel 1 is open, and it has no heartbeats.

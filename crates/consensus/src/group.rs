@@ -13,9 +13,7 @@ use crate::network::{Client, Peers};
 use crate::replica::{FrozenState, Lag, Replica, StateHash};
 use crate::status::{GroupStatus, Leadership, Members};
 use crate::timers::LeaderLiveness;
-use crate::type_config::{
-    Address, EntryData, LeaderId, Membership, Raft, TypeConfig, Vote, log_id, raft_log_id,
-};
+use crate::type_config::{EntryData, LeaderId, Membership, Raft, TypeConfig, Vote, log_id, raft_log_id};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -351,7 +349,7 @@ impl Group {
         self.read_membership(members_of)
     }
 
-    /// The nodes of the voters in [`Self::members`], without the cost of copying the addresses.
+    /// The nodes of the voters in [`Self::members`], without the cost of building its sets.
     pub fn voting_nodes(&self) -> Vec<NodeId> {
         self.read_membership(|membership| membership.voter_ids().map(|voter| voter.node).collect())
     }
@@ -451,13 +449,13 @@ impl Group {
             };
 
             if timeout(replica.options.heartbeat_interval, transferred).await.is_err()
-                && let Some(address) = self.members().addresses.get(&to)
+                && self.members().contains(to)
             {
                 let request = TransferLeaderRequest::new(Vote::new_committed(term, replica.me), to, None);
                 let time_limit = RPCOption::new(replica.options.election_timeout_min);
 
                 // If this fails, the followers campaign when the lease expires.
-                drop(Client::new(peers, replica, to, address).transfer_leader(request, time_limit).await);
+                drop(Client::new(peers, replica, to).transfer_leader(request, time_limit).await);
             }
         })
     }
@@ -488,20 +486,17 @@ impl Group {
         drop(self.inner.raft.vote(request).await);
     }
 
-    /// Adds `voter` as a learner, which receives the log or a snapshot but does not vote. If it is already a member,
-    /// updates its address. Returns when the change is committed; the learner may not have caught up yet. Returns at
-    /// once if the newest membership, committed or not, already lists `voter` with this address.
+    /// Adds `voter` as a learner, which receives the log or a snapshot but does not vote. Returns when the change is
+    /// committed; the learner may not have caught up yet. Returns at once if the newest membership, committed or not, already
+    /// lists `voter`.
     ///
     /// # Errors
     /// [`MembershipError`].
-    pub async fn add_learner(&self, voter: Voter, address: String) -> Result<(), MembershipError> {
-        let is_member = match self.members().addresses.get(&voter) {
-            Some(known_address) if *known_address == address => return Ok(()),
-            known_address => known_address.is_some(),
-        };
-        let node = BTreeMap::from([(voter, address)]);
-        let change = if is_member { ChangeMembers::SetNodes(node) } else { ChangeMembers::AddNodes(node) };
-        self.change(change).await
+    pub async fn add_learner(&self, voter: Voter) -> Result<(), MembershipError> {
+        if self.members().contains(voter) {
+            return Ok(());
+        }
+        self.change(ChangeMembers::AddNodes(BTreeMap::from([(voter, ())]))).await
     }
 
     /// Replaces the set of voters, by joint consensus (Raft §6). New voters must already be learners. Removed voters
@@ -521,7 +516,7 @@ impl Group {
         self.change(ChangeMembers::RemoveNodes(BTreeSet::from([learner]))).await
     }
 
-    fn change(&self, change: ChangeMembers<Voter, Address>) -> BoxFuture<'_, Result<(), MembershipError>> {
+    fn change(&self, change: ChangeMembers<Voter, ()>) -> BoxFuture<'_, Result<(), MembershipError>> {
         Box::pin(async move {
             self.wake().await;
             let changed = self.inner.raft.change_membership(change, false).await;
@@ -553,7 +548,6 @@ pub(crate) fn members_of(membership: &Membership) -> Members {
         voters: membership.voter_ids().collect(),
         learners: membership.non_write_voter_ids().collect(),
         is_changing: membership.get_joint_config().len() > 1,
-        addresses: membership.nodes().map(|(voter, address)| (*voter, address.clone())).collect(),
     }
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::codec::AppendRequest;
 use crate::replica::Image;
-use crate::test_support::{ADDRESS, GROUP, isolated_node};
+use crate::test_support::{GROUP, isolated_node};
 use crate::{ConsensusOptions, Registry};
 
 /// Time limit for each wait. The clock is paused, so the limit does not depend on the machine.
@@ -13,12 +13,12 @@ const DEADLINE: Duration = Duration::from_secs(60);
 async fn start_leader() -> (Registry, Group) {
     let me = Voter::from(1);
     let registry = isolated_node(me).await;
-    let group = registry.start_group(GROUP, Some(vec![(me, ADDRESS.to_owned())])).await.unwrap();
+    let group = registry.start_group(GROUP, Some(vec![me])).await.unwrap();
 
     // The first entry of the leader follows the initial membership.
     timeout(DEADLINE, group.wait_applied(1)).await.unwrap().unwrap();
     for learner in [2, 3] {
-        group.add_learner(Voter::from(learner), ADDRESS.to_owned()).await.unwrap();
+        group.add_learner(Voter::from(learner)).await.unwrap();
     }
 
     (registry, group)

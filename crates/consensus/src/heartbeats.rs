@@ -47,18 +47,12 @@ struct State {
 }
 
 struct Follower {
-    peer: Peer,
+    voter: Voter,
     is_voter: bool,
     confirmed_at: Option<Instant>,
 }
 
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Peer {
-    voter: Voter,
-    address: Arc<str>,
-}
-
-type Requests = BTreeMap<Peer, Vec<(Group, IdleGroup)>>;
+type Requests = BTreeMap<Voter, Vec<(Group, IdleGroup)>>;
 
 impl Idleness {
     pub(crate) fn new(lease: Duration) -> Self {
@@ -105,7 +99,7 @@ impl Idleness {
         let state = &mut *self.state.lock();
         let Some(followers) = state.followers.as_mut().filter(|_| state.position == position) else { return };
 
-        for follower in followers.iter_mut().filter(|follower| follower.peer.voter == voter) {
+        for follower in followers.iter_mut().filter(|follower| follower.voter == voter) {
             follower.confirmed_at = follower.confirmed_at.max(Some(sent_at));
         }
 
@@ -166,7 +160,7 @@ fn add_or_send_alone(group: &Group, requests: &mut Requests) {
     let Some(followers) = &state.followers else { return idleness.heartbeat_due.notify_one() };
     group.leader_liveness().record_contact();
     for follower in followers {
-        requests.entry(follower.peer.clone()).or_default().push((group.clone(), position));
+        requests.entry(follower.voter).or_default().push((group.clone(), position));
     }
 }
 
@@ -181,25 +175,22 @@ fn followers_if_settled(group: &Group, applied: u64) -> Option<Vec<Follower>> {
         return None;
     }
 
-    let others = members.addresses.into_iter().filter(|(voter, _)| *voter != replica.me);
-    let followers = others.map(|(voter, address)| Follower {
-        peer: Peer { voter, address: address.into() },
-        is_voter: members.voters.contains(&voter),
-        confirmed_at: None,
-    });
+    let others = members.all().filter(|voter| *voter != replica.me);
+    let followers =
+        others.map(|voter| Follower { voter, is_voter: members.voters.contains(&voter), confirmed_at: None });
     Some(followers.collect())
 }
 
-async fn send(peers: &Peers, peer: Peer, groups: Vec<(Group, IdleGroup)>, sent_at: Instant) {
+async fn send(peers: &Peers, peer: Voter, groups: Vec<(Group, IdleGroup)>, sent_at: Instant) {
     let positions = groups.iter().map(|(_, position)| *position).collect();
     // A node that does not answer would not answer the heartbeats of single groups either.
-    let Some(confirmed) = peers.shared_heartbeat(peer.voter, &peer.address, positions).await else { return };
+    let Some(confirmed) = peers.shared_heartbeat(peer, positions).await else { return };
     let confirmed: BTreeSet<u64> = confirmed.iter().map(|position| position.group).collect();
 
     for (group, position) in groups {
         if confirmed.contains(&position.group) {
             simulation::reached("idle group confirmed by a shared heartbeat");
-            group.idleness().record_confirmation(position, peer.voter, sent_at);
+            group.idleness().record_confirmation(position, peer, sent_at);
         } else {
             group.idleness().heartbeat_due.notify_one();
         }

@@ -245,7 +245,6 @@ pub fn copy_to_new_group(
     })
 }
 
-/// The membership has no address, since no other member has to reach `me`. The leader adds it before it adds members.
 fn only_voter(me: Voter) -> Membership {
     Membership::new_with_defaults(vec![BTreeSet::from([me])], [me])
 }

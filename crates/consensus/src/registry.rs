@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use quorate_storage::{Storage, StorageError};
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{ClusterId, GroupId, Voter};
-use quorate_wire::Connect;
+use quorate_wire::Dial;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -43,9 +43,9 @@ pub(crate) struct RegistryState {
     running: Mutex<BTreeMap<GroupId, Group>>,
     /// Notified after a group was added to `running`.
     started: watch::Sender<()>,
-    /// The initial voters of each group, with their addresses. Repair requests damaged entries from these voters if it
+    /// The initial voters of each group. Repair requests damaged entries from these voters if it
     /// cannot read the group's membership from disk.
-    pub(crate) initial_voters: Mutex<BTreeMap<GroupId, BTreeMap<Voter, String>>>,
+    pub(crate) initial_voters: Mutex<BTreeMap<GroupId, BTreeSet<Voter>>>,
     /// Locked while a group starts, so that it cannot start twice or after a shutdown. True once shutdown has begun.
     start_lock: tokio::sync::Mutex<bool>,
     failed: watch::Sender<Option<Failure>>,
@@ -88,13 +88,13 @@ impl Registry {
         me: Voter,
         cluster: ClusterId,
         storage: Storage,
-        connect: Arc<dyn Connect>,
+        dial: Arc<dyn Dial>,
         options: ConsensusOptions,
         effects: Arc<dyn EffectSink>,
     ) -> Self {
         let mut storage_failed = storage.failed();
         let shared = Arc::new(RegistryState {
-            peers: Arc::new(Peers::new(me, cluster, connect, options)),
+            peers: Arc::new(Peers::new(me, cluster, dial, options)),
             storage,
             effects,
             running: Mutex::new(BTreeMap::new()),
@@ -130,17 +130,13 @@ impl Registry {
     pub fn start_group(
         &self,
         id: GroupId,
-        initial_voters: Option<Vec<(Voter, String)>>,
+        initial_voters: Option<Vec<Voter>>,
     ) -> BoxFuture<'_, Result<Group, StartError>> {
         // Boxed, so that the large future is not compiled again in every caller.
         Box::pin(self.start(id, initial_voters))
     }
 
-    async fn start(
-        &self,
-        id: GroupId,
-        initial_voters: Option<Vec<(Voter, String)>>,
-    ) -> Result<Group, StartError> {
+    async fn start(&self, id: GroupId, initial_voters: Option<Vec<Voter>>) -> Result<Group, StartError> {
         let shared = &self.shared;
         let start_lock = shared.start_lock.lock().await;
         if *start_lock {
@@ -149,7 +145,7 @@ impl Registry {
         if shared.get(id).is_some() {
             return Err(StartError::Running(id));
         }
-        let initial_voters = BTreeMap::from_iter(initial_voters.unwrap_or_default());
+        let initial_voters = BTreeSet::from_iter(initial_voters.unwrap_or_default());
         shared.initial_voters.lock().insert(id, initial_voters.clone());
         if !repair::can_start(shared, id).await.map_err(|source| StartError::Storage { group: id, source })? {
             return Err(StartError::Damaged(id));
@@ -268,17 +264,13 @@ impl Registry {
 }
 
 /// Initializes a new group if this node is one of its initial voters.
-async fn initialize(
-    raft: &Raft,
-    replica: &Replica,
-    voters: BTreeMap<Voter, String>,
-) -> Result<(), StartError> {
+async fn initialize(raft: &Raft, replica: &Replica, voters: BTreeSet<Voter>) -> Result<(), StartError> {
     let storage = &replica.storage;
     let is_empty =
         storage.last().is_none() && storage.purged().is_none() && replica.applied_state().0.is_none();
     // A catch-up target means that this node had a replica of the group before, so the group already exists elsewhere.
     let is_new = is_empty && storage.catch_up_target().is_none();
-    if !is_new || !voters.contains_key(&replica.me) {
+    if !is_new || !voters.contains(&replica.me) {
         return Ok(());
     }
     match raft.initialize(voters).await {
@@ -337,17 +329,16 @@ fn leadership(metrics: &RaftServerMetrics<TypeConfig>, newest_leader: Option<(u6
         }
         _ => (own_term, metrics.current_leader, metrics.state.is_leader()),
     };
-    let leader_address = leader.and_then(|leader| metrics.membership_config.get_node(&leader).cloned());
-    Leadership { term, leader, leader_address, is_leader }
+    Leadership { term, leader, is_leader }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::suite::NoEffects;
+    use crate::test_support::DeadNetwork;
     use bytes::Bytes;
     use quorate_storage::{SimDisk, SimStore, StorageOptions};
-    use quorate_wire::TcpNet;
     use std::time::Duration;
     use tokio::time::timeout;
 
@@ -357,10 +348,16 @@ mod tests {
         let storage = Storage::open(disk, SimStore::new(1).mount(), StorageOptions::default()).await.unwrap();
         let me = Voter::from(1);
         let options = ConsensusOptions::default();
-        let registry =
-            Registry::new(me, ClusterId::new(1), storage, Arc::new(TcpNet), options, Arc::new(NoEffects));
+        let registry = Registry::new(
+            me,
+            ClusterId::new(1),
+            storage,
+            Arc::new(DeadNetwork),
+            options,
+            Arc::new(NoEffects),
+        );
 
-        let voters = vec![(me, "127.0.0.1:1".to_owned())];
+        let voters = vec![me];
         let group = registry.start_group(GroupId::new(1), Some(voters)).await.unwrap();
         group.wait_applied(1).await.unwrap();
 

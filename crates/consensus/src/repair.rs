@@ -169,9 +169,8 @@ async fn fetch(
     members: &Members,
 ) -> Result<Option<Answers>, StorageError> {
     let mut requests = FuturesUnordered::new();
-    for (member, address) in members.addresses.iter().filter(|(member, _)| **member != registry.peers.me) {
-        requests
-            .push(async move { (*member, request_entry(&registry.peers, *member, address, entry).await) });
+    for member in members.all().filter(|member| *member != registry.peers.me) {
+        requests.push(async move { (member, request_entry(&registry.peers, member, entry).await) });
     }
 
     let mut answers = Answers::new();
@@ -202,19 +201,15 @@ async fn try_fallbacks(
     }
 
     let (group, index) = (entry.group, entry.id.index);
-    let purged_by: Vec<_> = members
-        .addresses
-        .iter()
-        .filter(|(member, _)| answers.get(member) == Some(&Some(FoundEntry::Purged)))
-        .collect();
-    let successor =
-        purged_by.iter().map(|(member, _)| **member).find(|member| members.voters.contains(member));
+    let purged_by: Vec<_> =
+        members.all().filter(|member| answers.get(member) == Some(&Some(FoundEntry::Purged))).collect();
+    let successor = purged_by.iter().copied().find(|member| members.voters.contains(member));
     purge_if_checkpointed(registry, entry, successor).await?;
     let storage = registry.storage.group(group);
     let prevents_start =
         is_blocked_by_damage(registry, group).await && is_after(index, storage.checkpoint_metadata().await.0);
-    for (member, address) in purged_by.iter().filter(|_| prevents_start) {
-        match request_snapshot(&registry.peers, **member, address, group).await {
+    for member in purged_by.iter().filter(|_| prevents_start) {
+        match request_snapshot(&registry.peers, *member, group).await {
             Ok(()) => return Ok(RepairOutcome::Repaired),
             Err(error) => tracing::debug!(%member, %error, "a member did not send a snapshot"),
         }
@@ -227,7 +222,7 @@ async fn try_fallbacks(
 
     // If a member has purged the entry, this replica will not need the entry either once it has caught up.
     let answers: Vec<_> = members.voters.iter().filter_map(|voter| answers.get(voter).cloned()).collect();
-    if members.addresses.is_empty() || !purged_by.is_empty() || answers.contains(&None) {
+    if members.voters.is_empty() || !purged_by.is_empty() || answers.contains(&None) {
         return Ok(RepairOutcome::Pending);
     }
     // The entry may be committed if even one other voter has stored it: with this replica, that can be a majority.
@@ -284,8 +279,8 @@ async fn members(registry: &RegistryState, id: GroupId) -> Result<Members, Stora
     if let Some(membership) = stored_membership(&registry.storage, id).await? {
         return Ok(members_of(&membership));
     }
-    let addresses = registry.initial_voters.lock().get(&id).cloned().unwrap_or_default();
-    Ok(Members { voters: addresses.keys().copied().collect(), addresses, ..Members::default() })
+    let voters = registry.initial_voters.lock().get(&id).cloned().unwrap_or_default();
+    Ok(Members { voters, ..Members::default() })
 }
 
 /// Reads the newest membership of a group from the disk. `None` if damage hides it.

@@ -12,8 +12,6 @@ pub struct Leadership {
     /// The leader of that term, once it has made contact. A dead leader stays here until this replica enters a later
     /// term.
     pub leader: Option<Voter>,
-    /// The leader's peer address.
-    pub leader_address: Option<String>,
     /// Whether this replica is the leader.
     pub is_leader: bool,
 }
@@ -34,11 +32,19 @@ pub struct Members {
     pub learners: BTreeSet<Voter>,
     /// Whether the group is in joint consensus, which needs a majority of both the old and the new voters (Raft §6).
     pub is_changing: bool,
-    /// The peer addresses of all members.
-    pub addresses: BTreeMap<Voter, String>,
 }
 
 impl Members {
+    /// Returns the voters and the learners.
+    pub fn all(&self) -> impl Iterator<Item = Voter> {
+        self.voters.union(&self.learners).copied()
+    }
+
+    /// Returns whether `member` is a voter or a learner.
+    pub fn contains(&self, member: Voter) -> bool {
+        self.voters.contains(&member) || self.learners.contains(&member)
+    }
+
     /// Returns the node ids of the voters.
     pub fn voting_nodes(&self) -> Vec<NodeId> {
         self.voters.iter().map(|voter| voter.node).collect()

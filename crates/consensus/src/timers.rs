@@ -128,9 +128,10 @@ impl Timers {
             if previous != current {
                 (previous, since) = (current.clone(), Instant::now());
             }
-            match (current.is_leader, current.leader.zip(current.leader_address)) {
+            let member = current.leader.filter(|leader| self.group.members().contains(*leader));
+            match (current.is_leader, member) {
                 (true, _) => self.lead().await?,
-                (false, Some((leader, address))) => self.follow(leader, &address, since).await?,
+                (false, Some(leader)) => self.follow(leader, since).await?,
                 (false, None) => self.campaign_after_timeout(current.leader).await?,
             }
         }
@@ -169,12 +170,12 @@ impl Timers {
 
     /// Waits for the leader to fail, then campaigns. Returns early if the leadership changes. `since` is when this
     /// leader became known. It is not reset by a failed pre-vote, so the next attempt does not wait for a full lease.
-    async fn follow(&mut self, leader: Voter, address: &str, since: Instant) -> Result<(), RaftStopped> {
+    async fn follow(&mut self, leader: Voter, since: Instant) -> Result<(), RaftStopped> {
         let Self { group, peers, leadership } = &mut *self;
         tokio::select! {
             biased;
             changed = leadership.changed() => return Ok(changed?),
-            () = leader_exited(group, peers, address) => {}
+            () = leader_exited(group, peers, leader) => {}
             () = lease_expired(group, peers, since) => {
                 if group.leader_liveness().should_log_silence() {
                     tracing::info!(group = %group.id(), %leader, "no heartbeat from the leader; its lease has expired");
@@ -250,11 +251,9 @@ impl Timers {
         let own_last = replica.storage.last().map(raft_log_id);
         let vote: Vote = self.group.raft().server_metrics().borrow_watched().vote;
 
-        let rivals = members.addresses.iter().filter(|(voter, _)| {
-            members.voters.contains(voter) && ![replica.me, former_leader].contains(voter)
-        });
-        let comparisons = rivals.map(|(&rival, address)| {
-            let mut client = Client::new(&self.peers, replica, rival, address);
+        let rivals = members.voters.iter().filter(|voter| ![replica.me, former_leader].contains(voter));
+        let comparisons = rivals.map(|&rival| {
+            let mut client = Client::new(&self.peers, replica, rival);
 
             async move {
                 // A pre-vote changes nothing, and even a refusal names the last entry.
@@ -311,12 +310,12 @@ impl Timers {
     }
 }
 
-/// Waits until an append stream has closed and `address` refuses connections.
-async fn leader_exited(group: &Group, peers: &Peers, address: &str) {
+/// Waits until an append stream has closed and the leader refuses connections.
+async fn leader_exited(group: &Group, peers: &Peers, leader: Voter) {
     loop {
         group.leader_liveness().stream_closed.notified().await;
         give_way_to_busy_groups(group, peers).await;
-        if closes_its_port(&*peers.connect, address).await {
+        if closes_its_port(&*peers.dial, leader.node).await {
             return;
         }
     }

@@ -14,8 +14,6 @@ use tokio::sync::oneshot;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TypeConfig;
 
-/// The address of a member's peer port, `host:port`.
-pub(crate) type Address = String;
 /// openraft's leader id for standard Raft: at most one leader per term, so a log id is (term, index).
 pub(crate) type LeaderId = leader_id_std::LeaderId<u64, Voter>;
 /// The id of an elected leader, which is only its term.
@@ -29,7 +27,7 @@ pub(crate) type Payload = openraft::EntryPayload<EntryData, Membership>;
 /// One Raft entry.
 pub(crate) type Entry = openraft::Entry<CommittedLeaderId, Payload>;
 /// The voters and learners of a group.
-pub(crate) type Membership = openraft::Membership<Voter, Address>;
+pub(crate) type Membership = openraft::Membership<Voter, ()>;
 /// A membership and the id of its log entry.
 pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
 /// The last log id and the membership of a snapshot.
@@ -42,12 +40,13 @@ impl openraft::RaftTypeConfig for TypeConfig {
     /// One reply per operation, none for a blank or membership entry.
     type R = Vec<Reply>;
     type NodeId = Voter;
-    type Node = Address;
+    /// A member has no address, because [`quorate_wire::Dial`] finds a node by its ID.
+    type Node = ();
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
     type Membership = Membership;
-    type MembershipEdit = openraft::ChangeMembers<Voter, Address>;
+    type MembershipEdit = openraft::ChangeMembers<Voter, ()>;
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = TokioRuntime;

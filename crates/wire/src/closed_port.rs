@@ -1,6 +1,7 @@
 //! Checks whether the process behind a port has exited.
 
-use crate::net::Connect;
+use crate::dial::Dial;
+use quorate_types::NodeId;
 use std::io;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -17,19 +18,19 @@ const PORT_CHECK_DELAYS: [Duration; 5] = [
 /// Timeout of a connection attempt. A timeout does not show that the process has exited.
 const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Whether `address` starts to refuse connections within a second. Call it after a connection to that address has closed.
-pub async fn closes_its_port(net: &dyn Connect, address: &str) -> bool {
+/// Whether `node` starts to refuse connections within a second. Call it after a connection to it has closed.
+pub async fn closes_its_port(dial: &dyn Dial, node: NodeId) -> bool {
     for delay in PORT_CHECK_DELAYS {
         sleep(delay).await;
-        if refuses_connections(net, address).await {
+        if refuses_connections(dial, node).await {
             return true;
         }
     }
     false
 }
 
-/// Whether the host of `address` answers that no process listens on the port.
-async fn refuses_connections(net: &dyn Connect, address: &str) -> bool {
-    let answer = timeout(PORT_CHECK_TIMEOUT, net.probe(address)).await;
+/// Whether the host of `node` answers that no process listens on the port.
+async fn refuses_connections(dial: &dyn Dial, node: NodeId) -> bool {
+    let answer = timeout(PORT_CHECK_TIMEOUT, dial.probe(node)).await;
     matches!(answer, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
 }

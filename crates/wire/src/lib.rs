@@ -20,6 +20,7 @@ mod client_name;
 mod closed_port;
 mod codec;
 mod decode_limits;
+mod dial;
 #[cfg(test)]
 mod fuzz;
 mod headers;
@@ -48,6 +49,7 @@ pub use buffered_socket::BufferedSocket;
 pub use change::ChangeRequest;
 pub use client_name::{CLIENT_NAME_BYTES_MAX, CLIENT_NAME_KEY, is_control, sanitize_client_name};
 pub use closed_port::closes_its_port;
+pub use dial::{Dial, node_channel};
 pub use headers::{add_headers, replace_header, replace_routing_key};
 pub use in_process::InProcess;
 pub use known_addresses::KnownAddresses;
@@ -58,8 +60,9 @@ pub use limits::{
 pub use links::local_uri;
 pub use log_limit::LogLimit;
 pub use net::{
-    APPEND_MARKER, AddressError, ChannelOptions, Connect, Connection, ConnectionInfo, EXIT_WATCH_MARKER, Io,
-    Listen, Listener, PeerUse, RELAY_MARKER, ReadMeter, Socket, Traffic, channel, open, server,
+    APPEND_MARKER, AddressError, ChannelOptions, Connect, Connection, ConnectionInfo, EXIT_WATCH_MARKER,
+    HELLO_MARKER, Io, Listen, Listener, PeerUse, RELAY_MARKER, ReadMeter, Socket, Traffic, channel, open,
+    server,
 };
 pub use parse::{
     check_routing_key, filter, message_view, producer, queue, routing_key, topic, topic_of_bytes, vhost,

@@ -78,7 +78,7 @@ pub struct AddressError {
 /// Timeouts and flow control settings of a channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChannelOptions {
-    /// How long connecting may take.
+    /// How long connecting to an address may take. [`crate::Dial`] has limits of its own.
     pub connect_timeout: Duration,
     /// A ping is sent after this long without any incoming data.
     pub keep_alive_interval: Duration,
@@ -117,7 +117,6 @@ impl ChannelOptions {
     /// pings and the kernel's TCP keepalive detect a failure.
     pub const fn peer() -> Self {
         Self {
-            connect_timeout: Duration::from_secs(1),
             keep_alive_interval: Duration::from_millis(1_500),
             keep_alive_timeout: Duration::from_secs(2),
             keep_alive_while_idle: false,
@@ -171,6 +170,9 @@ pub const APPEND_MARKER: u8 = 3;
 
 /// The first byte of a connection whose end tells a node that another may have exited.
 pub const EXIT_WATCH_MARKER: u8 = 4;
+
+/// The first byte of a [`crate::peer::Hello`]. A node's connection begins with one, before any of the other markers.
+pub const HELLO_MARKER: u8 = 5;
 
 /// The purpose of a connection from another node to the peer port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -230,6 +232,18 @@ where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     F: Future<Output = io::Result<S>> + Send + 'static,
 {
+    Ok(lazy_channel(&endpoint(address, options)?, options, dial))
+}
+
+pub(crate) fn lazy_channel<S, F>(
+    endpoint: &Endpoint,
+    options: &ChannelOptions,
+    dial: impl Fn(Uri) -> F + Send + 'static,
+) -> Channel
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    F: Future<Output = io::Result<S>> + Send + 'static,
+{
     let is_proxy = options.is_proxy;
     let connect = move |uri| {
         let dialing = dial(uri);
@@ -241,7 +255,7 @@ where
             io::Result::Ok(TokioIo::new(socket))
         }
     };
-    Ok(endpoint(address, options)?.connect_with_connector_lazy(tower::service_fn(connect)))
+    endpoint.connect_with_connector_lazy(tower::service_fn(connect))
 }
 
 /// Checks the address and applies the options.
@@ -252,14 +266,18 @@ fn endpoint(address: &str, options: &ChannelOptions) -> Result<Endpoint, Address
         return Err(invalid());
     }
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|_| invalid())?;
-    Ok(endpoint
-        .connect_timeout(options.connect_timeout)
+    Ok(configure(endpoint, options).connect_timeout(options.connect_timeout))
+}
+
+/// Applies the options of HTTP/2.
+pub(crate) fn configure(endpoint: Endpoint, options: &ChannelOptions) -> Endpoint {
+    endpoint
         .http2_keep_alive_interval(options.keep_alive_interval)
         .keep_alive_timeout(options.keep_alive_timeout)
         .keep_alive_while_idle(options.keep_alive_while_idle)
         .max_frame_size(FRAME_BYTES_MAX)
         .initial_stream_window_size(options.stream_window_bytes)
-        .initial_connection_window_size(options.connection_window_bytes))
+        .initial_connection_window_size(options.connection_window_bytes)
 }
 
 /// A stream of bytes in both directions.
@@ -327,6 +345,13 @@ impl Connection {
         Self { meter: Some(meter), ..Self::new(self, remote) }
     }
 
+    /// Passes all reads and writes through the socket that `layer` builds around this connection.
+    #[must_use]
+    pub fn wrap(self, layer: impl FnOnce(Socket) -> Socket) -> Self {
+        let info = self.info.clone();
+        Self { io: BufReader::with_capacity(1, layer(Box::pin(self))), info, meter: None }
+    }
+
     /// Waits for the next byte and returns it without consuming it.
     ///
     /// # Errors
@@ -335,7 +360,7 @@ impl Connection {
         self.io.fill_buf().await?.first().copied().ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 
-    /// Waits for the first byte of a connection to the peer port. Call it once, before any other read.
+    /// Waits for the first byte after the hello of a connection to the peer port. Call it once.
     ///
     /// # Errors
     /// The connection failed or was closed before its first byte.

@@ -94,7 +94,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn peers(&self) -> String {
+    /// The value of `--peers` that lists all nodes.
+    pub fn peers(&self) -> String {
         self.nodes.iter().map(Node::as_peer).collect::<Vec<_>>().join(",")
     }
 

@@ -234,4 +234,13 @@ impl Node {
     pub fn log(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
+
+    /// Waits until the node has logged `text`.
+    pub async fn wait_for_log(&self, text: &str) -> Result<()> {
+        wait_until("a line in the log", async || {
+            ensure!(self.log().contains(text), "the log of node {} does not contain: {text}", self.id);
+            Ok(())
+        })
+        .await
+    }
 }

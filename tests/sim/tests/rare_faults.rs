@@ -372,17 +372,15 @@ fn follower_that_lost_acknowledged_entries_catches_up_under_the_same_leader() {
     });
 }
 
-/// Flips one bit in every occurrence of `text` in the log segments. Returns the number of occurrences.
-async fn damage_log(disk: SimDisk, text: String) -> usize {
+/// Flips one bit in every occurrence of `pattern` in the log segments. Returns the number of occurrences.
+async fn damage_log(disk: SimDisk, pattern: Vec<u8>) -> usize {
     let mut count = 0;
 
     for (path, len, _) in disk.files().into_iter().filter(|(path, ..)| path.ends_with(".seg")) {
         let file = disk.mount().open(&path, false).await.unwrap();
         let bytes = file.read_at(0, usize::try_from(len).unwrap()).await.unwrap();
 
-        for (offset, _) in
-            bytes.windows(text.len()).enumerate().filter(|(_, window)| *window == text.as_bytes())
-        {
+        for (offset, _) in bytes.windows(pattern.len()).enumerate().filter(|(_, window)| *window == pattern) {
             disk.flip_bit(&path, offset, 0).unwrap();
             count += 1;
         }
@@ -399,10 +397,11 @@ fn joined_node_is_repaired_although_the_damage_hides_its_membership() {
         scenario.kill(joined);
         scenario.expect_damage(joined);
 
-        // Every membership entry contains the address of node 1.
+        // In every membership entry, the ID of node 2 follows the incarnation of node 1.
         let record = scenario.system(1, |system| system.node(NodeId::new(1)).cloned()).flatten().unwrap();
         let disk = scenario.disk(joined);
-        assert!(scenario.run_client(|_| damage_log(disk, record.peer_address)) > 0);
+        let pattern = [record.incarnation.get(), 2].map(u64::to_le_bytes).concat();
+        assert!(scenario.run_client(|_| damage_log(disk, pattern)) > 0);
 
         scenario.start(joined);
         scenario.wait_until(|scenario| scenario.groups(joined).contains(&GroupId::SYSTEM));

@@ -20,9 +20,8 @@ fn production_timeouts(config: &mut Config) {
 }
 
 fn problems(scenario: &mut Scenario, asked: u64) -> Vec<String> {
-    let status = scenario.spawn(Some(asked), async |client: Client| client.status().await.unwrap());
     scenario
-        .finish(&status)
+        .status(asked)
         .problems
         .into_iter()
         .map(|problem| format!("{} {}", problem.code, problem.text))

@@ -177,7 +177,8 @@ impl NodeStatus {
             // No other node could serve such a virtual host either, and a load balancer must keep this node for the others.
             let is_vhost_down = id != GroupId::SYSTEM && !self.hears_majority_of(group);
 
-            return (!is_vhost_down).then(|| format!("the leader of group {id} does not answer this node"));
+            let silence = || format!("the leader of group {id} does not answer this node");
+            return (!is_vhost_down).then(|| self.gateway.dialler().refusal().unwrap_or_else(silence));
         }
         // After a restart with a new address, this node reaches the leader long before the leader reaches this node.
         if !group.is_reached_by_leader(liveness.session_timeout() / 2) {

@@ -42,7 +42,7 @@ pub(crate) async fn renew_token(
 
 /// Returns whether the other node has accepted the token.
 async fn renew_on(gateway: &Gateway, record: &NodeRecord, renewal_id: &str, headers: HeaderMap) -> bool {
-    let Ok(channel) = gateway.channel(&record.peer_address) else { return false };
+    let channel = gateway.channel(record.node);
     let message = v1::RenewTokenRequest { renewal_id: renewal_id.to_owned(), this_node_only: true };
     let request = Request::from_parts(MetadataMap::from_headers(headers), Extensions::new(), message);
 

@@ -1,8 +1,10 @@
 //! Calls a running node from another process on its machine, with the node's own identity.
 
 use crate::auth::{AsNode, CALLER_HEADER};
+use crate::cluster::dialler::visit;
 use crate::config::Config;
 use quorate_wire::{AddressError, ChannelOptions, Connect, InProcess, TcpNet, TlsError, TlsNet};
+use std::sync::Arc;
 use thiserror::Error;
 use tonic::Status;
 use tonic::body::Body;
@@ -29,10 +31,19 @@ pub enum PeerPortError {
 pub fn connect_as_node(config: &Config) -> Result<InProcess, PeerPortError> {
     let address =
         config.advertise.peer.as_ref().or(config.peers.get(&config.node)).unwrap_or(&config.listen.peer);
-    let channel = match config.peer_tls() {
-        Some(settings) => TlsNet::new(settings.load()?.1).channel(address, &ChannelOptions::client())?,
-        None => TcpNet.channel(address, &ChannelOptions::client())?,
+    let net: Arc<dyn Connect> = match config.peer_tls() {
+        Some(settings) => Arc::new(TlsNet::new(settings.load()?.1)),
+        None => Arc::new(TcpNet),
     };
+
+    // A stale DNS record could lead to another node.
+    let node = config.node;
+    let target = address.clone();
+    let channel = quorate_wire::channel(address, &ChannelOptions::client(), move |_| {
+        let net = Arc::clone(&net);
+        let target = target.clone();
+        async move { Ok(visit(&*net, &target, node).await?.0) }
+    })?;
 
     Ok(InProcess::new(service_fn(move |mut request: Request<Body>| {
         request.headers_mut().insert(CALLER_HEADER, AsNode::header());

@@ -15,7 +15,7 @@ use crate::net::{BoundPort, Client};
 use crate::observe::metrics::AmqpMeter;
 use futures::future::BoxFuture;
 use quorate_types::{Entropy, Reason, Refusal};
-use quorate_wire::{Connect, ConnectionInfo, v1};
+use quorate_wire::{ConnectionInfo, v1};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -28,7 +28,6 @@ pub struct Broker(pub(crate) Arc<Shared>);
 pub(crate) struct Shared {
     config: Config,
     access: Option<AccessControl>,
-    pub(super) connect: Arc<dyn Connect>,
     pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) ports: OnceLock<Vec<BoundPort>>,
     /// Set once the node has opened its data directory.
@@ -56,7 +55,7 @@ impl Broker {
             config.fit_buffers_into(bytes);
         }
 
-        let Environment { token_keys, clock, entropy, connect, .. } = environment;
+        let Environment { token_keys, clock, entropy, .. } = environment;
         let access = config
             .auth
             .enabled
@@ -65,7 +64,6 @@ impl Broker {
         Self(Arc::new(Shared {
             config,
             access,
-            connect: Arc::clone(connect),
             entropy: Arc::clone(entropy),
             ports: OnceLock::new(),
             surveyor: OnceLock::new(),

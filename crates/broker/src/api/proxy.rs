@@ -5,8 +5,8 @@ use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use parking_lot::Mutex;
 use quorate_machine::{NodeRecord, System};
-use quorate_types::Refusal;
-use quorate_wire::{self as wire, ChannelOptions, Connect, Traffic};
+use quorate_types::{NodeId, Refusal};
+use quorate_wire::{self as wire, ChannelOptions, Traffic};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +19,6 @@ const USERS_MAX: usize = 256;
 pub struct Proxy {
     gateway: Gateway,
     state: ClusterState,
-    connect: Arc<dyn Connect>,
     /// The connections to other nodes, by user.
     pools: Mutex<BTreeMap<String, PeerPool>>,
     /// Whether this node has a serving replica of every group, so that it can serve every call.
@@ -27,23 +26,23 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    pub(crate) fn new(gateway: Gateway, state: ClusterState, connect: Arc<dyn Connect>) -> Self {
-        Self { gateway, state, connect, pools: Mutex::default(), has_all_groups: AtomicBool::new(true) }
+    pub(crate) fn new(gateway: Gateway, state: ClusterState) -> Self {
+        Self { gateway, state, pools: Mutex::default(), has_all_groups: AtomicBool::new(true) }
     }
 
-    /// Returns the channel for the calls of `user` to the node at `address`.
+    /// Returns the channel for the calls of `user` to `node`.
     ///
     /// # Errors
     /// `UNAVAILABLE` while this node serves no clients.
-    pub fn channel(&self, user: &str, address: &str) -> Result<Channel, Refusal> {
+    pub fn channel(&self, user: &str, node: NodeId) -> Result<Channel, Refusal> {
         self.gateway.check_serving()?;
 
         let mut pools = self.pools.lock();
         if pools.len() >= USERS_MAX && !pools.contains_key(user) {
             pools.clear();
         }
-        let new_pool = || PeerPool::with_options(Arc::clone(&self.connect), ChannelOptions::proxy());
-        pools.entry(user.to_owned()).or_insert_with(new_pool).channel(address, Traffic::Bulk)
+        let new_pool = || PeerPool::with_options(self.gateway.dialler().clone(), ChannelOptions::proxy());
+        Ok(pools.entry(user.to_owned()).or_insert_with(new_pool).channel(node, Traffic::Bulk))
     }
 
     /// The node to which a call for `vhost` is forwarded. `None` if this node handles it, which includes reporting an

@@ -15,7 +15,7 @@ use futures::future::{Either, select};
 use prost::Message as _;
 use quorate_machine::NodeRecord;
 use quorate_types::{CLOSE_PAUSE, NodeId, Reason, Refusal};
-use quorate_wire::{Connect, Connection, RELAY_MARKER, Socket, peer};
+use quorate_wire::{Connection, Dial, RELAY_MARKER, Socket, peer};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -98,11 +98,11 @@ impl Broker {
 
         // A node that has just crashed still counts as live.
         for target in preferred {
-            if let Ok(relay) = hand_over(gateway, &*self.0.connect, target, &handover).await {
+            if let Ok(relay) = hand_over(gateway, target, &handover).await {
                 return Ok(Opened::Relayed(relay));
             }
         }
-        hand_over(gateway, &*self.0.connect, last, &handover).await.map(Opened::Relayed)
+        hand_over(gateway, last, &handover).await.map(Opened::Relayed)
     }
 }
 
@@ -166,7 +166,6 @@ async fn run_while_connected(gateway: &Gateway, end: RelayEnd, work: impl Future
 /// Connects to the peer port of `target`, and sends the handover.
 async fn hand_over(
     gateway: &Gateway,
-    net: &dyn Connect,
     target: &NodeRecord,
     handover: &peer::Handover,
 ) -> Result<Relay, Refusal> {
@@ -174,7 +173,7 @@ async fn hand_over(
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
 
     let send = async {
-        let mut socket = net.open(&target.peer_address).await?;
+        let mut socket = gateway.dialler().open(target.node).await?;
         socket.write_all(&[&[RELAY_MARKER][..], &length.to_be_bytes(), &body].concat()).await?;
         socket.flush().await?;
         io::Result::Ok(Relay {

@@ -1,7 +1,7 @@
 //! The node's knowledge about itself and the other nodes: identity, addresses, connections, liveness and clocks.
 
 pub(crate) mod advice;
-pub(crate) mod callers;
+pub(crate) mod dialler;
 pub(crate) mod drain_wait;
 pub(crate) mod exit_watch;
 pub(crate) mod formation;

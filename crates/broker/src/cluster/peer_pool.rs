@@ -1,56 +1,47 @@
 //! A cache of gRPC channels to the other nodes (*peers*). Raft does not use it and has its own channels.
 
+use crate::cluster::dialler::Dialler;
 use parking_lot::Mutex;
-use quorate_types::Refusal;
+use quorate_types::NodeId;
 use quorate_wire::peer::peers_client::PeersClient;
-use quorate_wire::{ChannelOptions, Connect, PEER_BYTES_MAX, Traffic};
+use quorate_wire::{ChannelOptions, PEER_BYTES_MAX, Traffic, node_channel};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tonic::transport::Channel;
 
-/// Creates and caches one channel for each peer address and kind of traffic.
+/// Creates and caches one channel for each node and kind of traffic.
 pub(crate) struct PeerPool {
-    connect: Arc<dyn Connect>,
+    dialler: Dialler,
     options: ChannelOptions,
-    channels: Mutex<BTreeMap<(String, Traffic), Channel>>,
+    channels: Mutex<BTreeMap<(NodeId, Traffic), Channel>>,
 }
 
 impl PeerPool {
-    /// Creates an empty pool that connects through `connect`.
-    pub(crate) fn new(connect: Arc<dyn Connect>) -> Self {
-        Self::with_options(connect, ChannelOptions::peer())
+    /// Creates an empty pool that connects through `dialler`.
+    pub(crate) fn new(dialler: Dialler) -> Self {
+        Self::with_options(dialler, ChannelOptions::peer())
     }
 
     /// Like [`Self::new`], but the channels use `options`.
-    pub(crate) fn with_options(connect: Arc<dyn Connect>, options: ChannelOptions) -> Self {
-        Self { connect, options, channels: Mutex::default() }
+    pub(crate) fn with_options(dialler: Dialler, options: ChannelOptions) -> Self {
+        Self { dialler, options, channels: Mutex::default() }
     }
 
-    /// Returns a client for the peer at `host:port`. The connection is made on the first call.
-    ///
-    /// # Errors
-    /// `INVALID_ARGUMENT` if the address is malformed.
-    pub(crate) fn client(&self, address: &str) -> Result<PeersClient<Channel>, Refusal> {
-        Ok(PeersClient::new(self.channel(address, Traffic::Control)?)
+    pub(crate) fn dialler(&self) -> &Dialler {
+        &self.dialler
+    }
+
+    /// Returns a client for a node. The connection is made on the first call.
+    pub(crate) fn client(&self, node: NodeId) -> PeersClient<Channel> {
+        PeersClient::new(self.channel(node, Traffic::Control))
             .max_decoding_message_size(PEER_BYTES_MAX)
-            .max_encoding_message_size(PEER_BYTES_MAX))
+            .max_encoding_message_size(PEER_BYTES_MAX)
     }
 
-    /// Returns the channel to the peer at `host:port`. The connection is made on the first call.
-    ///
-    /// # Errors
-    /// `INVALID_ARGUMENT` if the address is malformed.
-    pub(crate) fn channel(&self, address: &str, traffic: Traffic) -> Result<Channel, Refusal> {
-        let key = (address.to_owned(), traffic);
-        let mut channels = self.channels.lock();
-        if let Some(channel) = channels.get(&key) {
-            return Ok(channel.clone());
-        }
+    /// Returns the channel to a node. The connection is made on the first call.
+    pub(crate) fn channel(&self, node: NodeId, traffic: Traffic) -> Channel {
+        let new = || node_channel(Arc::new(self.dialler.clone()), node, &self.options.for_traffic(traffic));
 
-        let channel =
-            self.connect.channel(address, &self.options.for_traffic(traffic)).map_err(Refusal::invalid)?;
-        channels.insert(key, channel.clone());
-
-        Ok(channel)
+        self.channels.lock().entry((node, traffic)).or_insert_with(new).clone()
     }
 }

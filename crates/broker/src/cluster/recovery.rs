@@ -1,9 +1,8 @@
 //! `quorate cluster recover`: restarts a cluster from the data of one node, after a majority of its disks was lost.
 //! The recovery of a standby is its *promotion*.
 
-use crate::cluster::formation::{identify_peer, record_from_proto};
+use crate::cluster::formation::record_from_proto;
 use crate::cluster::identity::{Identity, IdentityError, REPLACED_PATH};
-use crate::cluster::peer_pool::PeerPool;
 use crate::environment::Environment;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -12,6 +11,9 @@ use quorate_consensus::recovery::{GroupRecovery, start_empty};
 use quorate_machine::{Envelope, Link, NodeRecord, Op, Origin, System, SystemOp, VhostOp, VhostState, entry};
 use quorate_storage::{OpenError, Storage, StorageError, file};
 use quorate_types::{ClusterId, GroupId, Millis, NodeId};
+use quorate_wire::ChannelOptions;
+use quorate_wire::peer::IdentifyRequest;
+use quorate_wire::peer::peers_client::PeersClient;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io;
@@ -279,8 +281,11 @@ impl Recovery {
             return Err(RecoveryError::NodeAnswers { node, address });
         }
 
-        let pool = PeerPool::new(Arc::clone(&self.environment.connect));
-        let Some(answer) = identify_peer(&address, &pool).await else {
+        let identify = async {
+            let channel = self.environment.connect.channel(&address, &ChannelOptions::peer()).ok()?;
+            Some(PeersClient::new(channel).identify(IdentifyRequest {}).await.ok()?.into_inner())
+        };
+        let Ok(Some(answer)) = timeout(PROBE_TIMEOUT, identify).await else {
             return Err(RecoveryError::NodeUnidentified { node, address });
         };
 

@@ -361,7 +361,7 @@ impl Config {
     }
 
     /// Whether this is a single node whose peer port no other host can reach.
-    pub(crate) fn is_isolated(&self) -> bool {
+    fn is_isolated(&self) -> bool {
         self.is_single_node() && tls::is_loopback(&self.listen.peer)
     }
 

@@ -32,7 +32,7 @@ pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Hando
     let outcome = match change {
         Change::AddLearner(record) => {
             tracing::info!(group = %group.id(), voter = %record.voter(), "adding a learner");
-            group.add_learner(record.voter(), record.peer_address).await
+            group.add_learner(record.voter()).await
         }
         Change::SetVoters(voters) => {
             let (me, members) = (gateway.me(), group.members());
@@ -49,7 +49,6 @@ pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Hando
             group.change_voters(voters).await
         }
         Change::RemoveLearner(voter) => group.remove_learner(voter).await,
-        Change::SetAddress(record) => group.add_learner(record.voter(), record.peer_address).await,
     };
     if let Err(error) = outcome {
         tracing::warn!(group = %group.id(), %error, "the members were not changed: retrying");
@@ -65,14 +64,8 @@ fn pending_change(group: &Group, handover: &Handover) -> Option<Change> {
     desired.postpone_lost_nodes(&members.voting_nodes(), |node| handover.is_lost(node));
     desired.silent_voters = desired.voters.iter().filter(|record| handover.is_silent(record.node)).count();
 
-    let change = next_change(&members.voters, &members.learners, members.is_changing, &desired, |v| {
+    next_change(&members.voters, &members.learners, members.is_changing, &desired, |v| {
         is_caught_up(&group.status(), v)
-    });
-    let has_moved = |record: &NodeRecord| {
-        members.addresses.get(&record.voter()).is_some_and(|address| *address != record.peer_address)
-    };
-    change.or_else(|| {
-        desired.voters.into_iter().chain(desired.learners).find(has_moved).map(Change::SetAddress)
     })
 }
 
@@ -108,8 +101,6 @@ enum Change {
     /// Stop replicating to a learner that is no longer wanted, for example because its disk was lost before it was
     /// promoted.
     RemoveLearner(Voter),
-    /// Record the new address of a member.
-    SetAddress(NodeRecord),
 }
 
 /// The members that a group should have.

@@ -8,7 +8,7 @@
 use super::StartError;
 use super::registration::register_request;
 use super::startup::own_record;
-use crate::cluster::formation::PeerList;
+use crate::cluster::dialler::Dialler;
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::cluster::peer_pool::PeerPool;
 use crate::cluster::state::ClusterState;
@@ -54,10 +54,10 @@ pub(super) async fn open(
     identity.incarnation = Incarnation::new(entropy.next_u64());
     if let Some(cluster) = identity.cluster {
         tracing::error!(%damage, "the data of this node is damaged: asking the other nodes to rebuild it");
-        let request = register_request(cluster, &own_record(config, &identity, ports), &config.zone);
-        let request = RegisterRequest { rebuild: true, ..request };
-        let pool = PeerPool::new(Arc::clone(&environment.connect));
-        if let Err(reason) = register_for_rebuild(request, peers(config, &identity), pool).await {
+        let me = own_record(config, &identity, ports);
+        let request = RegisterRequest { rebuild: true, ..register_request(cluster, &me, &config.zone) };
+        let dialler = Dialler::load(environment, &identity, &me.peer_address, &config.peers).await;
+        if let Err(reason) = register_for_rebuild(request, PeerPool::new(dialler)).await {
             return Err(StartError::Damaged { damage, reason });
         }
     }
@@ -149,32 +149,21 @@ async fn finish_move(identity: &mut Identity, environment: &Environment) -> Resu
     Ok(identity.save(disk).await?)
 }
 
-/// Returns the addresses of the other nodes, from the configuration and from the identity file.
-fn peers(config: &Config, identity: &Identity) -> PeerList {
-    let mut peers = config.peers.clone();
-    peers.extend(identity.first.iter().chain(&identity.nodes).map(|r| (r.node, r.peer_address.clone())));
-    peers.remove(&config.node);
-    peers
-}
-
 /// Asks the cluster to rebuild all replicas of this node, by registering its new incarnation. Returns once group 0 has
 /// committed that incarnation, which proves that a majority works without this node.
 ///
 /// # Errors
 /// The reason why the cluster cannot rebuild the node.
-async fn register_for_rebuild(
-    request: RegisterRequest,
-    peers: PeerList,
-    pool: PeerPool,
-) -> Result<(), String> {
+async fn register_for_rebuild(request: RegisterRequest, pool: PeerPool) -> Result<(), String> {
+    let peers = pool.dialler().known_nodes();
     if peers.is_empty() {
         return Err("it is the only node of its cluster".to_owned());
     }
     let started = Instant::now();
     let mut reason = "no other node answered".to_owned();
     while started.elapsed() < REBUILD_TIMEOUT {
-        for (node, address) in &peers {
-            let Ok(mut client) = pool.client(address) else { continue };
+        for node in &peers {
+            let mut client = pool.client(*node);
             let Ok(answer) = timeout(REQUEST_TIMEOUT, client.register(request.clone())).await else {
                 continue;
             };

@@ -1,7 +1,6 @@
 //! Tests that nodes with damaged data keep that data and their cluster ID.
 
 use super::*;
-use crate::cluster::callers::Callers;
 use crate::cluster::formation::{Candidates, find_cluster};
 use crate::config::ports::Protocol;
 use quorate_storage::{SimDisk, SimStore};
@@ -81,9 +80,11 @@ async fn nodes_that_are_all_damaged_form_no_new_cluster_and_keep_their_data() {
             let disk = &*test_node.environment.disk;
             let mut identity = Identity::read(disk).await.unwrap().unwrap();
             let me = own_record(&test_node.config, &identity, &addresses());
-            let pool = PeerPool::new(Arc::clone(&test_node.environment.connect));
-            let callers = Callers::default();
-            let peers = Candidates { peer_list: &test_node.config.peers, callers: &callers, may_form: true };
+            let peer_list = &test_node.config.peers;
+            let pool = PeerPool::new(
+                Dialler::load(&test_node.environment, &identity, &me.peer_address, peer_list).await,
+            );
+            let peers = Candidates { peer_list, may_form: true };
             let found =
                 find_cluster(&mut identity, &me, peers, disk, &pool, &*test_node.environment.entropy).await;
             assert_eq!(found.unwrap(), ClusterId::new(9));

@@ -33,8 +33,6 @@ pub(super) struct Heartbeats {
     pub(super) registry: Registry,
     pub(super) state: ClusterState,
     pub(super) failure: FailureSignal,
-    /// This node's peer address.
-    pub(super) address: String,
 }
 
 impl Heartbeats {
@@ -130,13 +128,12 @@ impl Heartbeats {
             health: Some(health.own_report()),
             shortage_critical: shortage.critical,
             machine_version: Machine::VERSION,
-            peer_address: self.address.clone(),
             groups: led_by_peer
                 .iter()
                 .map(|id| HeartbeatGroup { group: id.get(), is_stalled: stalled.contains(id) })
                 .collect(),
         };
-        let Ok(mut client) = gateway.peer(&peer.peer_address) else { return };
+        let mut client = gateway.peer(peer.node);
         let sent_at = Instant::now();
         let answer = match timeout(liveness.session_timeout() / 4, client.heartbeat(request)).await {
             Ok(Ok(answer)) => answer.into_inner(),

@@ -10,19 +10,17 @@ use futures::future::join3;
 use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_consensus::TickSchedule;
 use quorate_machine::{NodeRecord, System};
-use quorate_types::{NodeId, Refusal};
-use quorate_wire::Connect;
+use quorate_types::NodeId;
 use quorate_wire::peer::peers_client::PeersClient;
 use quorate_wire::peer::{EchoMessage, RelayList};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, sleep_until, timeout};
 use tonic::transport::Channel;
 
 /// The size of a large test message. It fills several packets, also with jumbo frames.
 const LARGE_BYTES: usize = 32 << 10;
-/// The time limit for the echo of a large message. With a new TLS connection, it takes up to six round trips.
+/// The time limit for the echo of a large message. With a new TLS connection, it takes up to seven round trips.
 const LARGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A link whose round trip takes longer is busy or down, so a failure of the large message would prove nothing.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(120);
@@ -33,7 +31,6 @@ const RELAY_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 pub(super) struct PeerChecks {
     pub(super) gateway: Gateway,
     pub(super) state: ClusterState,
-    pub(super) net: Arc<dyn Connect>,
     pub(super) schedule: TickSchedule,
 }
 
@@ -61,7 +58,7 @@ impl PeerChecks {
         let health = self.gateway.health();
         let mut state = self.state.clone();
         let changed = async { while self.peers().contains(&peer) && state.wait_for_change().await {} };
-        let watch_exit = exit_watch::watch(&*self.net, health, self.gateway.me().node, &peer);
+        let watch_exit = exit_watch::watch(self.gateway.dialler(), health, self.gateway.me().node, peer.node);
 
         tokio::select! {
             biased;
@@ -94,26 +91,23 @@ impl PeerChecks {
 
             if has_failed || health.is_reported(|report| report.is_waiting) {
                 let is_up = health.report_of(peer.node).is_some();
-                has_failed =
-                    is_up && self.loses_large_packets(&peer.peer_address).await.unwrap_or(has_failed);
+                has_failed = is_up && self.loses_large_packets(peer.node).await.unwrap_or(has_failed);
                 health.set_loses_large_packets(peer.node, has_failed);
             }
         }
     }
 
     /// `None` if small messages do not pass quickly either.
-    async fn loses_large_packets(&self, address: &str) -> Option<bool> {
-        echo(self.gateway.peer(address), 0, ROUND_TRIP_MAX).await?;
+    async fn loses_large_packets(&self, node: NodeId) -> Option<bool> {
+        echo(self.gateway.peer(node), 0, ROUND_TRIP_MAX).await?;
 
         // A lost packet blocks its connection, so this one has a connection of its own.
-        if echo(PeerPool::new(Arc::clone(&self.net)).client(address), LARGE_BYTES, LARGE_TIMEOUT)
-            .await
-            .is_some()
-        {
+        let own_connection = PeerPool::new(self.gateway.dialler().clone()).client(node);
+        if echo(own_connection, LARGE_BYTES, LARGE_TIMEOUT).await.is_some() {
             return Some(false);
         }
 
-        echo(self.gateway.peer(address), 0, ROUND_TRIP_MAX).await.map(|()| true)
+        echo(self.gateway.peer(node), 0, ROUND_TRIP_MAX).await.map(|()| true)
     }
 
     async fn compare_relays(&self, peer: &NodeRecord) {
@@ -124,8 +118,8 @@ impl PeerChecks {
 
             let request = RelayList { link: Some(self.gateway.link(peer.voter())), relays };
             if !request.relays.is_empty()
-                && let Ok(mut client) = self.gateway.peer(&peer.peer_address)
-                && let Ok(Ok(ended)) = timeout(RELAY_CHECK_INTERVAL, client.check_relays(request)).await
+                && let Ok(Ok(ended)) =
+                    timeout(RELAY_CHECK_INTERVAL, self.gateway.peer(peer.node).check_relays(request)).await
             {
                 for id in ended.into_inner().relays {
                     self.gateway.relays().record_orphaned(peer.node, id);
@@ -136,7 +130,7 @@ impl PeerChecks {
 }
 
 /// `None` unless a message of this size returns in time.
-async fn echo(peer: Result<PeersClient<Channel>, Refusal>, bytes: usize, time_limit: Duration) -> Option<()> {
+async fn echo(mut peer: PeersClient<Channel>, bytes: usize, time_limit: Duration) -> Option<()> {
     let message = EchoMessage { content: vec![0; bytes].into() };
-    timeout(time_limit, peer.ok()?.echo(message)).await.ok()?.ok().map(drop)
+    timeout(time_limit, peer.echo(message)).await.ok()?.ok().map(drop)
 }

@@ -4,8 +4,7 @@
 use super::failure::{Failure, FailureSignal};
 use super::heartbeat::is_removed;
 use crate::admin::read_system;
-use crate::cluster::callers::Callers;
-use crate::cluster::formation::{PeerList, record_to_proto};
+use crate::cluster::formation::record_to_proto;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use quorate_machine::{NodeRecord, System};
@@ -26,11 +25,10 @@ pub(super) struct Registration {
     pub(super) join: bool,
     /// [`crate::Config::standby`].
     pub(super) standby: bool,
+    /// Whether [`crate::Config::peers`] lists this node.
+    pub(super) is_listed: bool,
     /// True if this node was present when the cluster formed, and so knows the founding nodes.
     pub(super) knows_founders: bool,
-    /// Peer addresses from the configuration.
-    pub(super) peers: PeerList,
-    pub(super) callers: Callers,
     pub(super) gateway: Gateway,
     pub(super) state: ClusterState,
     pub(super) failure: FailureSignal,
@@ -62,23 +60,24 @@ impl Registration {
     }
 
     async fn register_through_peers(&self) {
-        let mut addresses = self.callers.with(&self.peers);
-        let records = self.state.read(|system| system.nodes()).unwrap_or_default();
-        addresses.extend(records.into_iter().map(|record| (record.node, record.peer_address)));
-        addresses.remove(&self.me.node);
         // This node itself comes last: group 0 may be led here if it is the only node, or if all others are down.
-        for address in addresses.into_values().chain([self.me.peer_address.clone()]) {
-            let Ok(mut client) = self.gateway.peer(&address) else { continue };
+        for node in self.gateway.dialler().known_nodes().into_iter().chain([self.me.node]) {
+            let mut client = self.gateway.peer(node);
             let request = register_request(self.gateway.cluster(), &self.me, &self.zone);
-            let request = RegisterRequest { join: self.join, standby: self.standby, ..request };
+            let request = RegisterRequest {
+                join: self.join,
+                standby: self.standby,
+                is_listed: self.is_listed,
+                ..request
+            };
             match timeout_at(self.gateway.deadline(), client.register(request)).await {
                 Ok(Ok(_)) => return,
                 Ok(Err(status)) if is_removed(&status) => {
                     tracing::error!(reason = status.message(), "not registered");
                     return self.failure.fail_for_good(Failure::Removed).await;
                 }
-                Ok(Err(status)) => tracing::info!(%address, reason = status.message(), "not registered yet"),
-                Err(_) => tracing::info!(%address, "not registered yet: no answer"),
+                Ok(Err(status)) => tracing::info!(%node, reason = status.message(), "not registered yet"),
+                Err(_) => tracing::info!(%node, "not registered yet: no answer"),
             }
         }
     }

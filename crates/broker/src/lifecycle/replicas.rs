@@ -2,7 +2,6 @@
 
 use super::failure::{Failure, FailureSignal};
 use crate::admin::cluster::drain::end_drain;
-use crate::cluster::formation::PeerList;
 use crate::cluster::identity::Identity;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
@@ -11,7 +10,7 @@ use quorate_consensus::recovery::copy_to_new_group;
 use quorate_consensus::{Registry, StartError, spawn_supervised};
 use quorate_machine::Placement;
 use quorate_storage::Storage;
-use quorate_types::{GroupId, NodeId, Voter};
+use quorate_types::{GroupId, Voter};
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,9 +23,6 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// When a group leaves this node, its consumers get this long to detach and have the detach committed.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The initial voters of a new group, with their peer addresses.
-type FirstVoters = Vec<(Voter, String)>;
-
 /// Starts, stops and deletes the replicas of this node.
 #[derive(Clone)]
 pub(super) struct Replicas {
@@ -35,8 +31,6 @@ pub(super) struct Replicas {
     pub(super) storage: Storage,
     pub(super) state: ClusterState,
     pub(super) leader_tasks: Arc<LeaderTasks>,
-    /// Peer addresses from the configuration, for nodes that group 0 does not know yet.
-    pub(super) peers: PeerList,
     pub(super) failure: FailureSignal,
 }
 
@@ -46,7 +40,7 @@ impl Replicas {
     /// # Errors
     /// `Damaged` until other nodes have repaired the group's log, and `Stopping` during a shutdown. After any other
     /// error, the node must stop.
-    async fn start(&self, id: GroupId, first_voters: Option<FirstVoters>) -> Result<(), StartError> {
+    async fn start(&self, id: GroupId, first_voters: Option<Vec<Voter>>) -> Result<(), StartError> {
         let group = self.registry.start_group(id, first_voters).await?;
         self.gateway.add_group(group.clone());
         spawn_supervised("leader tasks", Arc::clone(&self.leader_tasks).run(group));
@@ -61,8 +55,7 @@ impl Replicas {
         // A list without this node initializes nothing. It names the sources of a repair, if the damage hides the membership.
         let others = identity.nodes.iter().filter(|record| record.node != self.gateway.me().node);
         let known = if identity.is_founder() { Vec::from_iter(&identity.first) } else { others.collect() };
-        let first_voters: Option<FirstVoters> =
-            Some(known.iter().map(|record| (record.voter(), record.peer_address.clone())).collect());
+        let first_voters = Some(Vec::from_iter(known.iter().map(|record| record.voter())));
 
         let diverged = self.storage.diverged_groups().await;
         for group in diverged.map_err(|source| StartError::Storage { group: GroupId::SYSTEM, source })? {
@@ -229,9 +222,7 @@ impl Replicas {
             {
                 self.copy_if_recovered(placement).await?;
 
-                let address = |v: &Voter| Some((*v, self.peer_address(v.node)?));
-                let first_voters = placement.initial_voters.iter().map(address).collect();
-                match self.start(placement.group, first_voters).await {
+                match self.start(placement.group, Some(placement.initial_voters.clone())).await {
                     Ok(()) => tracing::info!(group = %placement.group, "started the group's replica"),
                     Err(StartError::Stopping) => return Ok(true),
                     // Other nodes are repairing its log.
@@ -248,11 +239,6 @@ impl Replicas {
             }
         }
         Ok((!is_current || self.delete_unwanted(&wanted).await) && all_intact)
-    }
-
-    fn peer_address(&self, node: NodeId) -> Option<String> {
-        let address = self.state.read(|system| system.node(node).map(|record| record.peer_address.clone()));
-        address.flatten().or_else(|| self.peers.get(&node).cloned())
     }
 
     /// Deletes the files of groups that are not in `wanted`, including leftovers from before a restart. Returns false

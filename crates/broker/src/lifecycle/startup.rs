@@ -20,10 +20,10 @@ use crate::admin::node_status::NodeStatus;
 use crate::admin::rabbitmq_reporter::RabbitMqReporter;
 use crate::api::{Broker, Proxy, Services};
 use crate::auth::{AccessControl, Passwords};
-use crate::cluster::callers::Callers;
+use crate::cluster::dialler::{Dialler, PeerList};
 use crate::cluster::drain_wait::DrainWait;
 use crate::cluster::formation::{
-    Candidates, ForeignPeer, PeerList, find_cluster, wait_for_foreign_peer, wait_for_promotion,
+    Candidates, ForeignPeer, find_cluster, wait_for_foreign_peer, wait_for_promotion,
 };
 use crate::cluster::identity::{BootCounter, Identity};
 use crate::cluster::leader_clock::LeaderClock;
@@ -50,15 +50,13 @@ use quorate_consensus::{Registry, StartError as GroupStartError, spawn_supervise
 use quorate_journal::Journal;
 use quorate_machine::{NodeRecord, NodeStart, System};
 use quorate_storage::Storage;
-use quorate_types::{ClusterId, GroupId};
+use quorate_types::{ClusterId, GroupId, NodeId};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-/// A single node with an empty disk may belong to a cluster that has grown. Its other nodes get this time to call.
-const LONE_FOUNDER_WAIT: Duration = Duration::from_secs(3);
 
 /// How long logins wait for the current users after a restart. An operator may need to log in while there is no majority.
 const USERS_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -81,12 +79,12 @@ pub(super) async fn start(
     let me = own_record(&config, &identity, ports);
     let mut peer_list = config.peers.clone();
     peer_list.entry(config.node).or_insert_with(|| me.peer_address.clone());
-    let pool = Arc::new(PeerPool::new(Arc::clone(&environment.connect)));
-    let callers = Callers::default();
+    let dialler = Dialler::load(&environment, &identity, &me.peer_address, &peer_list).await;
+    let pool = Arc::new(PeerPool::new(dialler.clone()));
     let replicas = OwnReplicas { identity: identity.clone(), storage: storage.clone(), registry: None };
-    let surveyor = Surveyor::new(Arc::new(replicas), Arc::clone(&pool), peer_list.clone(), callers.clone());
+    let surveyor = Surveyor::new(Arc::new(replicas), Arc::clone(&pool));
     let surveyor = broker.0.surveyor.get_or_init(|| surveyor).clone();
-    let peers = PeersService::new(me.clone(), peer_list.clone(), callers, surveyor);
+    let peers = PeersService::new(me.clone(), peer_list.clone(), config.join, dialler, surveyor);
     peers.set_identity(&identity);
 
     let tls = [("client", &environment.client_tls), ("peer", &environment.peer_tls)];
@@ -175,7 +173,10 @@ impl Startup {
             self.raft.clone(),
             protocols,
         );
-        let mut tasks = vec![supervisor.spawn("peer port", peers)];
+        let addresses =
+            self.peers.dialler.clone().store_addresses(Arc::clone(&self.environment.disk), self.stop.clone());
+        let mut tasks =
+            vec![supervisor.spawn("peer port", peers), supervisor.spawn("address book", addresses)];
 
         for (port, server) in clients {
             let serving = port
@@ -194,15 +195,8 @@ impl Startup {
     async fn run(mut self, pool: Arc<PeerPool>) {
         let stop = self.stop.clone();
         let (disk, entropy) = (&*self.environment.disk, &*self.environment.entropy);
-        if self.identity.cluster.is_none() && self.peer_list.len() <= 1 && !self.config.is_isolated() {
-            stop.run_until_cancelled(tokio::time::sleep(LONE_FOUNDER_WAIT)).await;
-        }
 
-        let peers = Candidates {
-            peer_list: &self.peer_list,
-            callers: &self.peers.callers,
-            may_form: self.config.may_form_cluster(),
-        };
+        let peers = Candidates { peer_list: &self.peer_list, may_form: self.config.may_form_cluster() };
         let cluster_result = tokio::select! {
             biased;
             () = stop.cancelled() => return,
@@ -245,30 +239,25 @@ impl Startup {
 
     /// The known peers that the cluster has not removed. Removed nodes may have formed a cluster of their own, as the nodes
     /// of a lost region do when they return with empty disks.
-    fn remaining_peers(&self) -> PeerList {
+    fn remaining_peers(&self) -> Vec<NodeId> {
         let removed = self.read_system(System::removed_nodes).unwrap_or_default();
 
-        // The settings of a cluster that has grown can list only its first node.
+        // Nodes that have joined later are not in the settings.
         let known = self
             .read_system(System::serving_nodes)
             .filter(|nodes| !nodes.is_empty())
             .unwrap_or_else(|| self.identity.nodes.clone());
-        let mut peers =
-            PeerList::from_iter(known.into_iter().map(|record| (record.node, record.peer_address)));
-        peers.extend(self.peer_list.clone());
+        let mut peers = BTreeSet::from_iter(known.into_iter().map(|record| record.node));
+        peers.extend(self.peer_list.keys());
 
-        // That node forms a second cluster if it loses its disk while the others are down. Only their heartbeats reveal the first.
-        if peers.keys().all(|node| *node == self.me.node) {
-            peers = self.peers.callers.with(&peers);
-        }
-        peers.retain(|node, _| !removed.contains(node) && !self.identity.removed_nodes.contains(node));
-        peers
+        peers.retain(|node| !removed.contains(node) && !self.identity.removed_nodes.contains(node));
+        peers.into_iter().collect()
     }
 
-    /// The addresses of the standbys. Empty until the node serves.
-    fn standbys(&self) -> PeerList {
+    /// Empty until the node serves.
+    fn standbys(&self) -> Vec<NodeId> {
         let standbys = self.read_system(System::standbys).unwrap_or_default();
-        standbys.into_iter().map(|record| (record.node, record.peer_address)).collect()
+        standbys.into_iter().map(|record| record.node).collect()
     }
 
     fn read_system<T>(&self, query: fn(&System) -> T) -> Option<T> {
@@ -326,7 +315,7 @@ impl Startup {
             self.identity.voter(),
             cluster,
             self.storage.clone(),
-            Arc::clone(&environment.connect),
+            Arc::new(pool.dialler().clone()),
             consensus,
             effects.clone(),
         );
@@ -373,7 +362,6 @@ impl Startup {
             storage: self.storage.clone(),
             state: plane.state.clone(),
             leader_tasks: Arc::new(leader_tasks),
-            peers: self.peer_list.clone(),
             failure: self.failure.clone(),
         }
     }
@@ -402,8 +390,7 @@ impl Startup {
             provisioning: Mutex::new(Provisioning::initial_status(&self.config)),
         });
         self.peers.serve(Arc::clone(&status));
-        let proxy =
-            Arc::new(Proxy::new(gateway.clone(), state.clone(), Arc::clone(&self.environment.connect)));
+        let proxy = Arc::new(Proxy::new(gateway.clone(), state.clone()));
         spawn_supervised("proxy placement", Arc::clone(&proxy).follow_placement());
         let stores = Arc::clone(&self.environment.store);
         spawn_supervised("store cleanup", clean_up_stores(Arc::clone(&status), stores, self.stop.clone()));
@@ -500,9 +487,8 @@ impl Startup {
             zone: self.config.zone.clone(),
             join: self.config.join,
             standby: self.config.standby,
-            callers: self.peers.callers.clone(),
+            is_listed: self.config.peers.contains_key(&self.me.node),
             knows_founders: !self.identity.first.is_empty(),
-            peers: self.peer_list.clone(),
             gateway: gateway.clone(),
             state: state.clone(),
             failure: self.failure.clone(),
@@ -517,18 +503,13 @@ impl Startup {
             storage: self.storage.clone(),
         };
         spawn_supervised("health check", own_check.run());
-        let peer_checks = PeerChecks {
-            gateway: gateway.clone(),
-            state: state.clone(),
-            net: Arc::clone(&self.environment.connect),
-            schedule: registry.tick_schedule(),
-        };
+        let peer_checks =
+            PeerChecks { gateway: gateway.clone(), state: state.clone(), schedule: registry.tick_schedule() };
         spawn_supervised("checks of other nodes", peer_checks.run());
 
-        let address = self.me.peer_address.clone();
         spawn_supervised(
             "heartbeats",
-            Heartbeats { address, gateway, registry, state, failure: self.failure.clone() }.run(),
+            Heartbeats { gateway, registry, state, failure: self.failure.clone() }.run(),
         );
     }
 }

@@ -56,14 +56,9 @@ pub(super) async fn run(gateway: Gateway, registry: Registry) {
 
 /// Asks the other voters of each group for their hashes, with one request for each node.
 async fn ask_voters(gateway: &Gateway, own: &[(Group, Vec<StateHash>)]) -> Answers {
-    let mut requests: BTreeMap<(Voter, String), Vec<peer::StateHash>> = BTreeMap::new();
+    let mut requests: BTreeMap<Voter, Vec<peer::StateHash>> = BTreeMap::new();
     for (group, states) in own {
-        let members = group.members();
-        let others = members
-            .addresses
-            .into_iter()
-            .filter(|(voter, _)| members.voters.contains(voter) && *voter != gateway.me());
-        for other in others {
+        for other in group.members().voters.into_iter().filter(|voter| *voter != gateway.me()) {
             let entries = states.iter().map(|state| peer::StateHash {
                 group: group.id().get(),
                 index: state.index,
@@ -73,11 +68,11 @@ async fn ask_voters(gateway: &Gateway, own: &[(Group, Vec<StateHash>)]) -> Answe
         }
     }
 
-    let calls = requests.into_iter().map(|((voter, address), mut entries)| async move {
+    let calls = requests.into_iter().map(|(voter, mut entries)| async move {
         // The newest entry may also be the newest sample.
         entries.dedup();
         let request = peer::StateHashesRequest { link: Some(gateway.link(voter)), entries };
-        let response = timeout(INTERVAL, gateway.peer(&address).ok()?.state_hashes(request)).await;
+        let response = timeout(INTERVAL, gateway.peer(voter.node).state_hashes(request)).await;
         Some(response.ok()?.ok()?.into_inner().entries)
     });
 

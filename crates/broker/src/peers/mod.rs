@@ -15,10 +15,8 @@ use crate::admin::cluster::stats::stats_to_proto;
 use crate::admin::node_status::{NodeStatus, placed_groups};
 use crate::admin::reader::trace::continue_search;
 use crate::admin::topology::listing;
-use crate::cluster::callers::Callers;
-use crate::cluster::formation::{
-    PeerList, format_peer_list, identify_peer, record_from_proto, record_to_proto,
-};
+use crate::cluster::dialler::{Dialler, PeerList};
+use crate::cluster::formation::{format_peer_list, record_from_proto, record_to_proto};
 use crate::cluster::identity::Identity;
 use crate::cluster::liveness::has_fresh_quorum;
 use crate::cluster::survey::Surveyor;
@@ -39,28 +37,38 @@ use tonic::{Request, Response, Status, Streaming};
 pub(crate) struct PeersService {
     me: NodeRecord,
     peer_list: Arc<PeerList>,
+    /// [`crate::Config::join`].
+    join: bool,
     /// The node's identity. It is set as soon as it names a cluster, long before the node serves, so that a peer that
     /// asks in between does not mistake this node for an empty one.
     identity: Arc<OnceLock<Identity>>,
     serving: Arc<OnceLock<Arc<NodeStatus>>>,
-    pub(crate) callers: Callers,
+    pub(crate) dialler: Dialler,
     pub(crate) surveyor: Surveyor,
 }
 
 impl PeersService {
-    pub(crate) fn new(me: NodeRecord, peer_list: PeerList, callers: Callers, surveyor: Surveyor) -> Self {
+    pub(crate) fn new(
+        me: NodeRecord,
+        peer_list: PeerList,
+        join: bool,
+        dialler: Dialler,
+        surveyor: Surveyor,
+    ) -> Self {
         Self {
             me,
             peer_list: Arc::new(peer_list),
+            join,
             identity: Arc::default(),
             serving: Arc::default(),
-            callers,
+            dialler,
             surveyor,
         }
     }
 
-    /// Makes `Identify` report this node's cluster, if the identity names one.
+    /// Makes the hello and `Identify` report this node's cluster, if the identity names one.
     pub(crate) fn set_identity(&self, identity: &Identity) {
+        self.dialler.set_cluster(identity);
         if identity.cluster.is_some() {
             // The cluster never changes while the node runs, so a second call has the same value.
             drop(self.identity.set(identity.clone()));
@@ -73,14 +81,29 @@ impl PeersService {
         drop(self.serving.set(local));
     }
 
-    /// Remembers the sender of a refused heartbeat, if the heartbeat was meant for this node.
-    fn record_caller(&self, request: &peer::HeartbeatRequest) {
-        let Some(peer::Link { source: Some(source), target: Some(target), .. }) = &request.link else {
-            return;
-        };
-        if voter(target).node == self.me.node {
-            self.callers.record(voter(source).node, request.peer_address.clone());
+    /// Checks that a node whose `peers` list only itself gets no partner that could confirm messages. After the loss of its disk, it
+    /// would form a second cluster without asking that partner.
+    fn check_may_join(
+        &self,
+        local: &NodeStatus,
+        node: NodeId,
+        request: &peer::RegisterRequest,
+    ) -> Result<(), Refusal> {
+        // A StatefulSet gives the same settings to all nodes, but restarts its first node only after the new ones are ready.
+        let awaits_longer_list = self.join && request.is_listed;
+        if self.peer_list.len() > 1
+            || awaits_longer_list
+            || request.standby
+            || local.record_of(node).is_some()
+        {
+            return Ok(());
         }
+
+        let text = format!(
+            "node {node} cannot join, because the setting `peers` of node {} lists no other node: list three nodes there, and restart it",
+            self.me.node
+        );
+        Err(Refusal::invalid(text))
     }
 
     fn serving(&self) -> Result<&Arc<NodeStatus>, Status> {
@@ -131,23 +154,6 @@ async fn check_can_rebuild(local: &NodeStatus, node: NodeId) -> Result<(), Refus
     Err(Refusal::new(Reason::QuorumAtRisk, text))
 }
 
-/// Checks that no other process runs as this node. A replaced machine that starts again must not displace its successor.
-async fn check_not_replaced(local: &NodeStatus, record: &NodeRecord) -> Result<(), Refusal> {
-    let known = local.state.read(|system| system.node(record.node).cloned()).flatten();
-    let other = known
-        .filter(|known| known.incarnation != record.incarnation && known.peer_address != record.peer_address);
-    let Some(other) = other else { return Ok(()) };
-
-    let answer = identify_peer(&other.peer_address, local.gateway.peer_pool()).await;
-    if answer.and_then(|answer| record_from_proto(&answer.self_?)).as_ref() != Some(&other) {
-        return Ok(());
-    }
-    Err(Refusal::new(
-        Reason::NodeRemoved,
-        format!("node {} already runs at {}", other.node, other.peer_address),
-    ))
-}
-
 fn refuse(reason: Reason, text: impl Into<String>) -> Status {
     status_of(&Refusal::new(reason, text))
 }
@@ -189,7 +195,9 @@ impl Peers for PeersService {
         }
         let record = request.node.as_ref().and_then(record_from_proto);
         let node = record.ok_or_else(|| refuse(Reason::InvalidArgument, "the request names no node"))?;
-        check_not_replaced(local, &node).await.map_err(|r| status_of(&r))?;
+        if request.join {
+            self.check_may_join(local, node.node, &request).map_err(|r| status_of(&r))?;
+        }
         if request.rebuild {
             check_can_rebuild(local, node.node).await.map_err(|r| status_of(&r))?;
         }
@@ -222,8 +230,7 @@ impl Peers for PeersService {
         request: Request<peer::HeartbeatRequest>,
     ) -> RpcResult<peer::HeartbeatResponse> {
         let request = request.into_inner();
-        let (local, from) =
-            self.admit(request.link.as_ref()).inspect_err(|_| self.record_caller(&request))?;
+        let (local, from) = self.admit(request.link.as_ref())?;
         local.gateway.liveness().record_heartbeat(from, request.machine_version);
         if local.state.is_within_region(local.me(), from) {
             local.gateway.health().record_heartbeat(from, request.health.unwrap_or_default());

@@ -77,6 +77,7 @@ pub(crate) async fn serve(
     let Protocols { servers, proxied_calls, node_calls, .. } = protocols;
     let stop = broker.stopping();
 
+    let dialler = peers.dialler.clone();
     let peers = PeersServer::new(peers)
         .max_decoding_message_size(PEER_BYTES_MAX)
         .max_encoding_message_size(PEER_BYTES_MAX);
@@ -100,7 +101,8 @@ pub(crate) async fn serve(
 
     let stop_appends = stop.clone();
     // A connection that gets this far is from a node: it has passed mutual TLS, or the port is trusted without TLS.
-    let dispatch = move |mut connection: Connection, admission: Arc<Admission>| async move {
+    let dispatch = move |connection: Connection, admission: Arc<Admission>| async move {
+        let Ok(mut connection) = dialler.accept(connection).await else { return };
         let sender = match connection.read_peer_use().await {
             Ok(PeerUse::Append) => return raft.serve_appends(connection, &admission, &stop_appends).await,
             Ok(PeerUse::ExitWatch) => return serve_exit_watch(&watched, connection, &admission).await,

@@ -5,7 +5,7 @@ use super::{DecodeError, Input};
 use crate::type_config::{LeaderId, Membership, RaftLogId, Vote, raft_log_id};
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_types::{Incarnation, LogId, NodeId, Voter};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A value that can be part of a format. [`Input`] has the methods that read it.
 pub(super) trait Field {
@@ -65,7 +65,7 @@ impl<T: Field> Field for Option<T> {
 ///
 /// ```text
 /// [configs u32] { [voters u32] { [node u64][incarnation u64] } }
-/// [members u32] { [node u64][incarnation u64][address length u32][address] }
+/// [members u32] { [node u64][incarnation u64] }
 /// ```
 impl Field for Membership {
     fn put(&self, out: &mut BytesMut) {
@@ -76,11 +76,7 @@ impl Field for Membership {
             voters.iter().for_each(|voter| voter.put(out));
         }
         put_count(out, self.nodes().count());
-        for (voter, address) in self.nodes() {
-            voter.put(out);
-            put_count(out, address.len());
-            out.put_slice(address.as_bytes());
-        }
+        self.nodes().for_each(|(voter, ())| voter.put(out));
     }
 }
 
@@ -108,13 +104,7 @@ impl Input {
             let voters = (0..self.count(16)?).map(|_| self.voter());
             configs.push(voters.collect::<Result<BTreeSet<_>, _>>()?);
         }
-        let mut members = BTreeMap::new();
-        for _ in 0..self.count(20)? {
-            let voter = self.voter()?;
-            let len = self.count(1)?;
-            let address = String::from_utf8(self.bytes(len)?.to_vec()).map_err(|_| self.invalid())?;
-            members.insert(voter, address);
-        }
+        let members = (0..self.count(16)?).map(|_| self.voter()).collect::<Result<BTreeSet<_>, _>>()?;
         // An uninitialized group has no configs. openraft's constructor validates the rest.
         Membership::new(configs, members).map_err(|_| self.invalid())
     }

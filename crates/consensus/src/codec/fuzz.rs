@@ -8,7 +8,7 @@ use bytes::Bytes;
 use openraft::raft::{AppendError, TransferLeaderError};
 use quorate_fuzz::{Codec, Source, Target, run};
 use quorate_types::{Incarnation, LogId, NodeId, Voter};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 /// Memory allowed per input byte. A membership decodes into maps and sets, so a few bytes of input can allocate a
@@ -37,9 +37,8 @@ pub(super) fn vote(source: &mut Source<'_>) -> Vote {
 }
 
 pub(super) fn membership(source: &mut Source<'_>) -> Membership {
-    let nodes: BTreeMap<Voter, String> =
-        (0..=source.below(5)).map(|_| (voter(source), source.text())).collect();
-    let members: Vec<Voter> = nodes.keys().copied().collect();
+    let nodes: BTreeSet<Voter> = (0..=source.below(5)).map(|_| voter(source)).collect();
+    let members = Vec::from_iter(nodes.clone());
     let voters: BTreeSet<Voter> = members[..=source.below(members.len())].iter().copied().collect();
     let configs = if source.boolean() { vec![voters, members.into_iter().collect()] } else { vec![voters] };
     Membership::new(configs, nodes).unwrap()

@@ -34,7 +34,7 @@ pub enum DecodeError {
         /// Number of trailing bytes.
         bytes: usize,
     },
-    /// The named value is invalid, for example a string that is not UTF-8 or a voter without an address.
+    /// The named value is invalid, for example a voter that is not a member.
     #[error("{0} is invalid")]
     Invalid(&'static str),
 }

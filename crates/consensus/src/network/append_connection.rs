@@ -62,7 +62,7 @@ impl AppendConnection {
 
     async fn shake_hands(client: &Client) -> io::Result<Self> {
         let permit = client.peers.reserve_append_connection()?;
-        let mut socket = client.peers.connect.open(&client.address).await?;
+        let mut socket = client.peers.dial.open(client.target.node).await?;
         socket.write_u8(APPEND_MARKER).await?;
 
         let (mut reader, mut writer) = framed::split(socket);

@@ -5,7 +5,7 @@ use super::append_stream;
 use super::peers::Peers;
 use crate::codec::{self, AppendRequest, AppendResponse, DecodeError, VoteRequest, VoteResponse};
 use crate::replica::{Image, Replica};
-use crate::type_config::{Address, TypeConfig, Vote, log_id};
+use crate::type_config::{TypeConfig, Vote, log_id};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -43,12 +43,12 @@ pub(crate) struct ClientFactory {
 impl RaftNetworkFactory<TypeConfig> for ClientFactory {
     type Network = Client;
 
-    async fn new_client(&mut self, target: Voter, address: &Address) -> Client {
-        Client::new(&self.peers, &self.replica, target, address)
+    async fn new_client(&mut self, target: Voter, (): &()) -> Client {
+        Client::new(&self.peers, &self.replica, target)
     }
 
-    async fn new_heartbeat_client(&mut self, target: Voter, address: &Address) -> Client {
-        Client { is_for_heartbeats: true, ..Client::new(&self.peers, &self.replica, target, address) }
+    async fn new_heartbeat_client(&mut self, target: Voter, (): &()) -> Client {
+        Client { is_for_heartbeats: true, ..Client::new(&self.peers, &self.replica, target) }
     }
 }
 
@@ -56,12 +56,11 @@ impl RaftNetworkFactory<TypeConfig> for ClientFactory {
 /// backs off at once after that error, but only after about ten timeouts or network errors.
 #[derive(Clone)]
 pub(crate) struct Client {
-    /// The channel for heartbeats and votes, or the error if the peer's address is invalid.
-    control_channel: Result<Channel, Status>,
+    /// The channel for heartbeats and votes.
+    control_channel: Channel,
     /// The channel for entries and snapshots.
-    pub(super) bulk_channel: Result<Channel, Status>,
+    pub(super) bulk_channel: Channel,
     pub(super) peers: Arc<Peers>,
-    pub(super) address: Arc<str>,
     /// The cluster, sender and receiver that every request names.
     pub(super) link: Link,
     pub(super) target: Voter,
@@ -91,12 +90,11 @@ pub(super) fn stub(channel: Channel) -> RaftClient<Channel> {
 }
 
 impl Client {
-    pub(crate) fn new(peers: &Arc<Peers>, replica: &Arc<Replica>, target: Voter, address: &str) -> Self {
+    pub(crate) fn new(peers: &Arc<Peers>, replica: &Arc<Replica>, target: Voter) -> Self {
         Self {
-            control_channel: peers.channel(address, Traffic::Control),
-            bulk_channel: peers.channel(address, Traffic::Bulk),
+            control_channel: peers.channel(target.node, Traffic::Control),
+            bulk_channel: peers.channel(target.node, Traffic::Bulk),
             peers: Arc::clone(peers),
-            address: address.into(),
             link: peers.link(target),
             target,
             is_for_heartbeats: false,
@@ -134,7 +132,7 @@ impl Client {
         let frame = self.frame(codec::encode_append(&request).concat());
         let option =
             RPCOption::new(self.replica.options.request_timeout + slow_transfer_time(frame.data.len()));
-        let mut stub = stub(self.bulk_channel.clone().map_err(unreachable)?);
+        let mut stub = stub(self.bulk_channel.clone());
 
         let result = call("an append", option, stub.append(frame), codec::decode_append_response).await;
         let response = result.inspect_err(|_| {
@@ -164,8 +162,8 @@ impl Client {
         Ok(())
     }
 
-    fn stub(&self) -> Result<RaftClient<Channel>, RpcError> {
-        self.control_channel.clone().map(stub).map_err(unreachable)
+    fn stub(&self) -> RaftClient<Channel> {
+        stub(self.control_channel.clone())
     }
 
     pub(super) fn frame(&self, data: Bytes) -> Frame {
@@ -207,7 +205,7 @@ impl NetStreamAppend<TypeConfig> for Client {
             }
             let frame = self.frame(codec::encode_append(&first).concat());
             let answer =
-                call("heartbeat", option, self.stub()?.append(frame), codec::decode_append_response).await?;
+                call("heartbeat", option, self.stub().append(frame), codec::decode_append_response).await?;
             self.check_for_lost_entries(&answer);
             Ok(stream::iter([Ok(answer)]).boxed())
         })
@@ -217,12 +215,12 @@ impl NetStreamAppend<TypeConfig> for Client {
 impl NetVote<TypeConfig> for Client {
     async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
         let frame = self.frame(codec::encode_vote_request(&request));
-        call("a vote", option, self.stub()?.vote(frame), codec::decode_vote_response).await
+        call("a vote", option, self.stub().vote(frame), codec::decode_vote_response).await
     }
 
     async fn pre_vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
         let frame = self.frame(codec::encode_vote_request(&request));
-        call("a pre-vote", option, self.stub()?.pre_vote(frame), codec::decode_vote_response).await
+        call("a pre-vote", option, self.stub().pre_vote(frame), codec::decode_vote_response).await
     }
 }
 
@@ -232,7 +230,7 @@ impl NetTransferLeader<TypeConfig> for Client {
         request: codec::TransferRequest,
         option: RPCOption,
     ) -> Result<codec::TransferResponse, RpcError> {
-        let (mut stub, frame) = (self.stub()?, self.frame(codec::encode_leader_transfer(&request)));
+        let (mut stub, frame) = (self.stub(), self.frame(codec::encode_leader_transfer(&request)));
         call("a leadership transfer", option, stub.transfer_leader(frame), codec::decode_transfer_response)
             .await
     }

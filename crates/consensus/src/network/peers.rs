@@ -10,7 +10,7 @@ use crate::tick_schedule::TickSchedule;
 use parking_lot::Mutex;
 use quorate_types::{ClusterId, NodeId, Reason, Refusal, Voter};
 use quorate_wire::peer::{IdleGroup, IdleGroups, Link};
-use quorate_wire::{Connect, LogLimit, Traffic, member, status_of, voter};
+use quorate_wire::{Dial, LogLimit, Traffic, member, node_channel, status_of, voter};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::AtomicUsize;
@@ -28,7 +28,7 @@ const TRANSFERS_PER_LEARNER_MAX: usize = 2;
 pub(crate) struct Peers {
     pub(crate) me: Voter,
     cluster: ClusterId,
-    pub(crate) connect: Arc<dyn Connect>,
+    pub(crate) dial: Arc<dyn Dial>,
     pub(crate) options: Arc<ConsensusOptions>,
     /// The schedule on which all groups of this node send heartbeats.
     pub(crate) tick_schedule: TickSchedule,
@@ -38,21 +38,16 @@ pub(crate) struct Peers {
     limit_warning: Once,
     /// Limits the warnings about requests that cannot be decoded, because their sender retries at once.
     pub(super) malformed_requests: LogLimit,
-    channels: Mutex<BTreeMap<(String, Traffic), Channel>>,
+    channels: Mutex<BTreeMap<(NodeId, Traffic), Channel>>,
     transfers: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
 }
 
 impl Peers {
-    pub(crate) fn new(
-        me: Voter,
-        cluster: ClusterId,
-        connect: Arc<dyn Connect>,
-        options: ConsensusOptions,
-    ) -> Self {
+    pub(crate) fn new(me: Voter, cluster: ClusterId, dial: Arc<dyn Dial>, options: ConsensusOptions) -> Self {
         Self {
             me,
             cluster,
-            connect,
+            dial,
             append_connections: Arc::new(Semaphore::new(options.append_connections_max)),
             limit_warning: Once::new(),
             group_count: AtomicUsize::new(0),
@@ -87,29 +82,20 @@ impl Peers {
         transfers.acquire_owned().await.ok()
     }
 
-    /// Returns the channel to an address, creating it on first use. It reconnects automatically.
-    pub(crate) fn channel(&self, address: &str, traffic: Traffic) -> Result<Channel, Status> {
-        let key = (address.to_owned(), traffic);
-        let mut channels = self.channels.lock();
-        if let Some(channel) = channels.get(&key) {
-            return Ok(channel.clone());
-        }
+    /// Returns the channel to a node, creating it on first use. It reconnects automatically.
+    pub(crate) fn channel(&self, node: NodeId, traffic: Traffic) -> Channel {
+        let new = || node_channel(Arc::clone(&self.dial), node, &self.options.channel.for_traffic(traffic));
 
-        let channel = self.connect.channel(address, &self.options.channel.for_traffic(traffic));
-        let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
-        channels.insert(key, channel.clone());
-
-        Ok(channel)
+        self.channels.lock().entry((node, traffic)).or_insert_with(new).clone()
     }
 
     /// Returns the groups that `target` confirms, or `None` if it does not answer within a lease.
     pub(crate) async fn shared_heartbeat(
         &self,
         target: Voter,
-        address: &str,
         groups: Vec<IdleGroup>,
     ) -> Option<Vec<IdleGroup>> {
-        let mut client = stub(self.channel(address, Traffic::Control).ok()?);
+        let mut client = stub(self.channel(target.node, Traffic::Control));
         let call = client.shared_heartbeat(IdleGroups { link: Some(self.link(target)), groups });
 
         Some(timeout(self.options.election_timeout_max, call).await.ok()?.ok()?.into_inner().groups)

@@ -169,7 +169,7 @@ impl Pipeline {
 mod tests {
     use super::*;
     use crate::network::Peers;
-    use crate::test_support::{ADDRESS, CLUSTER, DeadNetwork, GROUP, isolated_node};
+    use crate::test_support::{CLUSTER, DeadNetwork, GROUP, isolated_node};
     use crate::type_config::{Vote, raft_log_id};
     use quorate_types::{LogId, Voter};
     use std::sync::Arc;
@@ -190,7 +190,7 @@ mod tests {
         let group = registry.start_group(GROUP, None).await.unwrap();
 
         let peers = Arc::new(Peers::new(me, CLUSTER, Arc::new(DeadNetwork), Default::default()));
-        let client = Client::new(&peers, group.replica(), Voter::from(2), ADDRESS);
+        let client = Client::new(&peers, group.replica(), Voter::from(2));
         let connection = AppendConnection::try_open(&client).await.unwrap();
         let mut pipeline = Pipeline::new(client, connection);
         pipeline.queue(&empty_request_after(4)).unwrap();

@@ -19,10 +19,9 @@ use tonic::Status;
 pub(crate) async fn request_entry(
     peers: &Peers,
     voter: Voter,
-    address: &str,
     entry: &DamagedEntry,
 ) -> Result<FoundEntry, Status> {
-    let mut stub = stub(peers.channel(address, Traffic::Bulk)?);
+    let mut stub = stub(peers.channel(voter.node, Traffic::Bulk));
     let request = FindEntryRequest {
         link: Some(peers.link(voter)),
         group: entry.group.get(),
@@ -45,13 +44,8 @@ pub(crate) async fn request_entry(
 ///
 /// # Errors
 /// When the peer does not run the group or does not list this node as a member, or the transfer fails.
-pub(crate) async fn request_snapshot(
-    peers: &Peers,
-    voter: Voter,
-    address: &str,
-    group: GroupId,
-) -> Result<(), Status> {
-    let mut stub = stub(peers.channel(address, Traffic::Bulk)?);
+pub(crate) async fn request_snapshot(peers: &Peers, voter: Voter, group: GroupId) -> Result<(), Status> {
+    let mut stub = stub(peers.channel(voter.node, Traffic::Bulk));
     let frame = Frame { link: Some(peers.link(voter)), group: group.get(), data: Bytes::new() };
     let sent = timeout(peers.options.transfer_timeout, stub.send_snapshot(frame)).await;
     sent.map_err(|_| Status::deadline_exceeded("the transfer took too long"))?.map(drop)

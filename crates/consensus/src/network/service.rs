@@ -162,11 +162,13 @@ impl raft_server::Raft for RaftService {
         let group = self.group_of(&frame)?;
         let to = frame.link.and_then(|link| link.source).map(|source| voter_of(&source));
         let to = to.ok_or_else(missing_link)?;
-        let address = group.members().addresses.get(&to).cloned();
-        let address = address.ok_or_else(|| Status::failed_precondition(format!("{to} is not a member")))?;
+        if !group.members().contains(to) {
+            return Err(Status::failed_precondition(format!("{to} is not a member")));
+        }
+
         // The caller asks for a snapshot: it cannot start, because it has a damaged entry that this replica has purged.
         let replica = group.replica();
-        let client = Client::new(&self.registry.peers, replica, to, &address);
+        let client = Client::new(&self.registry.peers, replica, to);
         let vote = || replica.storage.vote().unwrap_or_default();
         client.send_snapshot(replica.applied_state().0, vote).await.map_err(stopped)?;
         Ok(Response::new(response_frame(Bytes::new())))

@@ -285,19 +285,18 @@ mod tests {
     use crate::{ConsensusOptions, Registry};
     use quorate_storage::{SimDisk, SimStore, Storage, StorageOptions};
     use quorate_types::{ClusterId, GroupId, Voter};
-    use std::collections::BTreeMap;
 
     #[tokio::test]
     async fn entries_that_arrived_before_an_older_snapshot_are_applied() {
         let (disk, store) = (SimDisk::new(1).mount(), SimStore::new(1).mount());
         let storage = Storage::open(disk, store, StorageOptions::default()).await.unwrap();
         let (leader, me, options) = (Voter::from(1), Voter::from(2), ConsensusOptions::default());
-        let (network, effects) = (Arc::new(quorate_wire::TcpNet), Arc::new(NoEffects));
+        let (network, effects) = (Arc::new(crate::test_support::DeadNetwork), Arc::new(NoEffects));
         let registry = Registry::new(me, ClusterId::new(1), storage, network, options, effects);
         let group = registry.start_group(GroupId::new(1), None).await.unwrap();
 
         let id = |index| raft_log_id(LogId { term: 1, index });
-        let peers = BTreeMap::from([leader, me].map(|voter| (voter, "127.0.0.1:1".to_owned())));
+        let peers = BTreeSet::from([leader, me]);
         let members = Membership::new(vec![BTreeSet::from([leader])], peers).unwrap();
         let payloads = [Payload::Membership(members.clone()), Payload::Blank, Payload::Blank, Payload::Blank];
         let entries = (0..).zip(payloads).map(|(index, payload)| Entry { log_id: id(index), payload });

@@ -81,7 +81,7 @@ impl Client {
         last: Option<LogId>,
         vote: impl FnOnce() -> Vec<u8>,
     ) -> Result<Vote, SendError> {
-        let (channel, replica) = (self.bulk_channel.clone()?, &self.replica);
+        let (channel, replica) = (self.bulk_channel.clone(), &self.replica);
         // Retain the log after `last` from now on, because reading the image may take a while.
         let index = last.map_or(0, |last| last.index);
         let _log_guard = replica.retain_log_after(index);

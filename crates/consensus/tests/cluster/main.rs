@@ -10,7 +10,7 @@ use quorate_machine::Answer;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use support::batch::{self, commit, stored_count, tick};
-use support::{Cluster, MemoryNetwork, Publisher, TestNode, address, until, voter};
+use support::{Cluster, MemoryNetwork, Publisher, TestNode, until, voter};
 use tokio::time::Instant;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -154,7 +154,7 @@ async fn wiped_node_rejoins_as_a_learner_and_is_promoted() {
     cluster.nodes.get_mut(&wiped).unwrap().kill();
 
     let (former, present) = (voter(wiped, 1), voter(wiped, 2));
-    let node = TestNode::new(present, address(wiped), cluster.hub.clone(), 77);
+    let node = TestNode::new(present, cluster.hub.clone(), 77);
     cluster.nodes.insert(wiped, node);
     // The new incarnation is not among the initial voters, so it must not initialize the group again.
     cluster.boot(wiped).await;
@@ -166,7 +166,7 @@ async fn wiped_node_rejoins_as_a_learner_and_is_promoted() {
     assert_eq!(cluster.group(wiped).status().role, Role::Learner);
 
     until("the learner is added", || async {
-        cluster.group(cluster.leader().await).add_learner(present, address(wiped)).await.ok()
+        cluster.group(cluster.leader().await).add_learner(present).await.ok()
     })
     .await;
     let group = cluster.group(cluster.leader().await);
@@ -179,7 +179,7 @@ async fn wiped_node_rejoins_as_a_learner_and_is_promoted() {
     .await;
     cluster.converge().await;
     assert_eq!(cluster.group(wiped).members().voters, voters);
-    assert!(!group.members().addresses.contains_key(&former), "the former incarnation has left the group");
+    assert!(!group.members().contains(former), "the former incarnation has left the group");
     let body = batch::body(&cluster.group(wiped), entry.index).await;
     assert_eq!(body.unwrap(), b"kept by the others".as_slice());
 

@@ -1,13 +1,13 @@
 //! Tests of the peer port: it refuses invalid frames, and accepts many streams.
 
 use crate::support::batch::stored_count;
-use crate::support::{CLUSTER, Cluster, GROUP, Publisher, address, voter};
+use crate::support::{CLUSTER, Cluster, GROUP, Publisher, voter};
 use prost::Message as _;
-use quorate_types::ClusterId;
+use quorate_types::{ClusterId, NodeId};
 use quorate_wire::framed::{self, FrameReader, FrameWriter};
 use quorate_wire::peer::raft_client::RaftClient;
 use quorate_wire::peer::{Frame, Link};
-use quorate_wire::{APPEND_MARKER, ChannelOptions, Connect, member};
+use quorate_wire::{APPEND_MARKER, Dial, member};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tonic::Code;
@@ -24,7 +24,7 @@ fn frame(cluster: ClusterId, target: u64, incarnation: u64, group: u64) -> Frame
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn misaddressed_and_malformed_frames_are_refused() {
     let cluster = Cluster::start().await;
-    let channel = cluster.hub.channel(&address(1), &ChannelOptions::peer()).unwrap();
+    let channel = cluster.hub.channel(1);
     let mut stub = RaftClient::new(channel);
     let group = GROUP.get();
     let cases = [
@@ -47,7 +47,7 @@ async fn misaddressed_and_malformed_frames_are_refused() {
 
 /// Opens an append connection. Returns `None` if the node refuses it.
 async fn connect(cluster: &Cluster, node: u64, header: &Frame) -> Option<(FrameReader, FrameWriter)> {
-    let mut socket = cluster.hub.open(&address(node)).await.ok()?;
+    let mut socket = cluster.hub.open(NodeId::new(node)).await.ok()?;
     socket.write_u8(APPEND_MARKER).await.ok()?;
 
     let (mut reader, mut writer) = framed::split(socket);
@@ -114,7 +114,7 @@ async fn entries_reach_a_follower_that_has_no_append_connection_left() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peer_connection_allows_more_streams_than_a_client_connection() {
     let cluster = Cluster::start().await;
-    let channel = cluster.hub.channel(&address(1), &ChannelOptions::peer()).unwrap();
+    let channel = cluster.hub.channel(1);
     let mut stub = RaftClient::new(channel);
     let open = |_| {
         let mut stub = stub.clone();

@@ -1,11 +1,11 @@
 //! Tests that damaged log entries are repaired from any replica that has them.
 
 use crate::support::batch::{self, stored_count};
-use crate::support::{CLUSTER, Cluster, GROUP, Publisher, TestNode, address, until, voter};
+use crate::support::{CLUSTER, Cluster, GROUP, Publisher, TestNode, until, voter};
 use futures::{StreamExt, stream};
+use quorate_wire::member;
 use quorate_wire::peer::raft_client::RaftClient;
 use quorate_wire::peer::{Link, SnapshotEnd, SnapshotFrame, SnapshotHeader, snapshot_frame::Frame};
-use quorate_wire::{ChannelOptions, Connect, member};
 use std::time::Duration;
 
 /// Returns a unique message body, which tests can find in the log files.
@@ -243,7 +243,7 @@ async fn damaged_replica_refuses_a_snapshot_that_is_not_newer_than_its_state() {
     };
     let frames = [Frame::Header(header), Frame::End(SnapshotEnd::default())];
     let frames = stream::iter(frames.map(|frame| SnapshotFrame { frame: Some(frame) }));
-    let channel = cluster.hub.channel(&address(1), &ChannelOptions::peer()).unwrap();
+    let channel = cluster.hub.channel(1);
     let replies: Vec<_> =
         RaftClient::new(channel).snapshot(frames).await.unwrap().into_inner().collect().await;
     let refusal = replies.last().unwrap().as_ref().unwrap_err();

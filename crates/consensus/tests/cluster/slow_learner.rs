@@ -1,8 +1,6 @@
 //! Tests of a learner behind a network that carries 1 MB/s.
 
-use crate::support::{
-    Cluster, GROUP, MemoryNetwork, Publisher, TestNode, address, batch, node, until, voter,
-};
+use crate::support::{Cluster, GROUP, MemoryNetwork, Publisher, TestNode, batch, node, until, voter};
 use quorate_consensus::ConsensusOptions;
 use std::time::Duration;
 
@@ -10,16 +8,16 @@ const LEARNER: u64 = 4;
 const MESSAGE_BYTES: usize = 20_000;
 
 async fn start_voters(options: ConsensusOptions) -> Cluster {
-    Cluster::start_with(MemoryNetwork::slow_towards(address(LEARNER)), options).await
+    Cluster::start_with(MemoryNetwork::slow_towards(LEARNER), options).await
 }
 
 async fn add_learner(cluster: &mut Cluster) {
-    let mut learner = TestNode::new(voter(LEARNER, 1), address(LEARNER), cluster.hub.clone(), LEARNER);
+    let mut learner = TestNode::new(voter(LEARNER, 1), cluster.hub.clone(), LEARNER);
     learner.boot(None).await;
     cluster.nodes.insert(LEARNER, learner);
 
     until("the learner is added", || async {
-        cluster.group(cluster.leader().await).add_learner(voter(LEARNER, 1), address(LEARNER)).await.ok()
+        cluster.group(cluster.leader().await).add_learner(voter(LEARNER, 1)).await.ok()
     })
     .await;
 }

@@ -80,7 +80,7 @@ async fn forward(
     let Some(admission) = request.extensions().get::<Arc<Admission>>().cloned() else {
         return tonic::Status::internal("the call did not arrive on a client connection").into_http();
     };
-    let mut channel = match proxy.channel(admission.owner(), &remote.peer_address) {
+    let mut channel = match proxy.channel(admission.owner(), remote.node) {
         Ok(channel) => channel,
         Err(refusal) => return unavailable(refusal.to_string()),
     };

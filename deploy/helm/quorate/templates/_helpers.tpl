@@ -147,6 +147,9 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- if and .Values.service.nodePorts (eq .Values.service.type "ClusterIP") -}}
 {{- fail "service.nodePorts needs service.type NodePort or LoadBalancer" -}}
 {{- end -}}
+{{- if and (eq (int .Values.firstNodes) 1) (eq (int .Values.replicas) 2) -}}
+{{- fail "a single node cannot grow to two nodes: set replicas to 3 or more" -}}
+{{- end -}}
 {{- if and .Values.links.allow .Values.networkPolicy.enabled (not .Values.networkPolicy.egress) -}}
 {{- fail "the network policy would block the hosts of links.allow: add them to networkPolicy.egress" -}}
 {{- end -}}

@@ -167,6 +167,7 @@ INVALID_VALUES = {
     "TLS without authentication": {"insecure": False, "tls": {"enabled": True}},
     "client certificates without authentication": {"tls": {"enabled": True, "clientCertificates": True}},
     "even": {"firstNodes": 2},
+    "one grown to two": {"firstNodes": 1, "replicas": 2},
     "too few": {"replicas": 2},
     "typo": {"replica": 3},
     "nested typo": {"tls": {"enable": True}},

@@ -43,7 +43,7 @@ pub(crate) struct ClusterService {
 impl ClusterService {
     fn client_for(&self, node: NodeId) -> Result<RemoteCluster, Refusal> {
         let record = self.local.record_of(node).ok_or(OpError::NodeNotFound(node))?;
-        Ok(ClusterClient::with_interceptor(self.local.gateway.channel(&record.peer_address)?, AsNode)
+        Ok(ClusterClient::with_interceptor(self.local.gateway.channel(record.node), AsNode)
             .max_decoding_message_size(PEER_BYTES_MAX))
     }
 

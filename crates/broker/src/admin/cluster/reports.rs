@@ -60,7 +60,7 @@ pub(super) async fn call_peer<R, F: Future<Output = RpcResult<R>>>(
     record: &NodeRecord,
     call: impl FnOnce(PeersClient<Channel>, Option<peer::Link>) -> F,
 ) -> Result<R, Option<Reason>> {
-    let client = local.gateway.peer(&record.peer_address).map_err(|refusal| Some(refusal.reason))?;
+    let client = local.gateway.peer(record.node);
     let answer = timeout(REPORT_TIMEOUT, call(client, Some(local.gateway.link(record.voter())))).await;
     remote_result(answer.map_err(|_| None)?).map_err(|refusal| Some(refusal.reason))
 }

@@ -115,11 +115,12 @@ impl ClusterService {
         let drain = system.drain().filter(|drain| drain.node == record.node);
         let remaining_ms = drain.map(|drain| drain.until.get().saturating_sub(self.local.wall_clock().get()));
         let silence = self.handover.liveness.last_heartbeat_at(record.node).map(|at| at.elapsed());
+        let dialled = self.local.gateway.dialler().address_of(record.node);
         v1::Node {
             id: record.node.get(),
             incarnation: format!("{:x}", record.incarnation.get()),
             client_address: record.client_address.clone(),
-            peer_address: record.peer_address.clone(),
+            peer_address: dialled.unwrap_or_else(|| record.peer_address.clone()),
             reachable: reports.get(record.node).is_some(),
             version: report.version,
             uptime_ms: report.uptime_ms,

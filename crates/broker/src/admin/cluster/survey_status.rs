@@ -56,7 +56,7 @@ fn describe_node(survey: &Survey, id: NodeId) -> Node {
     let mut node = Node {
         id: id.get(),
         incarnation: report.map(|report| format!("{:x}", report.voter.incarnation.get())).unwrap_or_default(),
-        peer_address: view.and_then(|view| view.addresses.get(&id).cloned()).unwrap_or_default(),
+        peer_address: survey.addresses.get(&id).cloned().unwrap_or_default(),
         standby: view.is_some_and(|view| view.standbys.contains(&id)),
         reachable: report.is_some_and(|report| why_not_serving(survey, report).is_none()),
         ..Node::default()

@@ -197,7 +197,7 @@ impl<'a> Tracer<'a> {
             names_only,
         };
         let answer = async {
-            let response = gateway.peer(&peer.peer_address).ok()?.search_journal(request).await.ok()?;
+            let response = gateway.peer(peer.node).search_journal(request).await.ok()?;
             Search::decode(&response.get_ref().search)
         };
 

@@ -32,7 +32,7 @@ fn healthy() -> Survey {
         (voter.node, NodeReport { voter, cluster, view: view.clone(), replicas, ..NodeReport::default() })
     };
 
-    Survey { cluster, reports: voters().into_iter().map(report).collect(), silent: BTreeSet::new() }
+    Survey { cluster, reports: voters().into_iter().map(report).collect(), ..Survey::default() }
 }
 
 impl Survey {

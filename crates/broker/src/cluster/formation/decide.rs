@@ -6,12 +6,10 @@
 //!
 //! The *founders* are the incarnations that formed the cluster.
 
+use crate::cluster::dialler::PeerList;
 use quorate_machine::NodeRecord;
 use quorate_types::{ClusterId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The configured peers: the peer address of each node.
-pub(crate) type PeerList = BTreeMap<NodeId, String>;
 
 /// The state that a peer reported in its `Identify` response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,11 +82,8 @@ pub(crate) fn decide(
     let mut records = vec![me.clone()];
     for (node, address) in peer_list.iter().filter(|(node, _)| **node != me.node) {
         match reports.get(node) {
-            Some(PeerState::Empty { record, peers }) if record.node == *node && peers == peer_list => {
+            Some(PeerState::Empty { record, peers }) if peers == peer_list => {
                 records.push(record.clone());
-            }
-            Some(PeerState::Empty { record, .. }) if record.node != *node => {
-                return Decision::Wait(format!("the node at {address} is node {}, not {node}", record.node));
             }
             Some(PeerState::Empty { .. }) => {
                 return Decision::Wait(format!("node {node} at {address} has a different peer list"));

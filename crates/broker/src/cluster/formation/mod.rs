@@ -5,9 +5,9 @@ mod decide;
 #[cfg(test)]
 mod fuzz;
 
-pub(crate) use decide::{Decision, PeerList, PeerState, decide};
+pub(crate) use decide::{Decision, PeerState, decide};
 
-use crate::cluster::callers::Callers;
+use crate::cluster::dialler::PeerList;
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::cluster::peer_pool::PeerPool;
 use futures::future::join_all;
@@ -29,12 +29,11 @@ const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// A peer that does not answer within this time counts as unreachable.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The nodes that a node without a cluster asks.
+/// The nodes with which a node without a cluster may form one.
 #[derive(Clone, Copy)]
 pub(crate) struct Candidates<'a> {
     /// The configured peers, with this node.
     pub(crate) peer_list: &'a PeerList,
-    pub(crate) callers: &'a Callers,
     /// Whether the node may form a new cluster with the configured peers. Otherwise it waits to join theirs.
     pub(crate) may_form: bool,
 }
@@ -49,7 +48,7 @@ pub(crate) struct Candidates<'a> {
 pub(crate) async fn find_cluster(
     identity: &mut Identity,
     me: &NodeRecord,
-    Candidates { peer_list, callers, may_form }: Candidates<'_>,
+    Candidates { peer_list, may_form }: Candidates<'_>,
     disk: &dyn Disk,
     pool: &PeerPool,
     entropy: &dyn Entropy,
@@ -59,7 +58,8 @@ pub(crate) async fn find_cluster(
         if let Some(cluster) = identity.cluster {
             return Ok(cluster);
         }
-        let reports = identify_all(me, &callers.with(peer_list), pool).await;
+        // The cluster may have survived only on a node that is not listed, and has called this one.
+        let reports = identify_all(me, pool.dialler().known_nodes(), pool).await;
         match decide(me, peer_list, may_form, &reports) {
             Decision::Wait(reason) => {
                 if reason != logged_reason {
@@ -117,12 +117,12 @@ pub(crate) struct ForeignPeer {
 /// recovery of this cluster left them out.
 pub(crate) async fn wait_for_foreign_peer(
     me: &NodeRecord,
-    peers: impl Fn() -> PeerList,
+    peers: impl Fn() -> Vec<NodeId>,
     pool: &PeerPool,
     (own_cluster, own_former_ids): (ClusterId, &[ClusterId]),
 ) -> ForeignPeer {
     loop {
-        let reports = identify_all(me, &peers(), pool).await;
+        let reports = identify_all(me, peers(), pool).await;
         if let Some(peer) = find_foreign_peer(&reports, own_cluster, own_former_ids) {
             return peer;
         }
@@ -136,12 +136,12 @@ pub(crate) async fn wait_for_foreign_peer(
 /// messages that the new cluster never gets.
 pub(crate) async fn wait_for_promotion(
     me: &NodeRecord,
-    standbys: impl Fn() -> PeerList,
+    standbys: impl Fn() -> Vec<NodeId>,
     pool: &PeerPool,
     own_cluster: ClusterId,
 ) -> ForeignPeer {
     loop {
-        for (node, state) in identify_all(me, &standbys(), pool).await {
+        for (node, state) in identify_all(me, standbys(), pool).await {
             if let PeerState::Formed { cluster, former_ids, .. } = state
                 && former_ids.contains(&own_cluster)
             {
@@ -179,20 +179,21 @@ fn find_foreign_peer(
     strangers.into_iter().find(|peer| peer.is_recovered || !has_majority)
 }
 
-async fn identify_all(me: &NodeRecord, peer_list: &PeerList, pool: &PeerPool) -> BTreeMap<NodeId, PeerState> {
-    let others = peer_list.iter().filter(|(node, _)| **node != me.node);
-    let requests = others.map(|(node, address)| async move {
-        (*node, identify_peer(address, pool).await.map_or(PeerState::Unreachable, parse_peer_state))
-    });
+async fn identify_all(me: &NodeRecord, nodes: Vec<NodeId>, pool: &PeerPool) -> BTreeMap<NodeId, PeerState> {
+    let others = nodes.into_iter().filter(|node| *node != me.node);
+    let requests = others.map(|node| async move { (node, identify(node, pool).await) });
+
     join_all(requests).await.into_iter().collect()
 }
 
-/// Asks the node at a peer address who it is. `None` if it does not answer in time.
-pub(crate) async fn identify_peer(address: &str, pool: &PeerPool) -> Option<IdentifyResponse> {
-    let mut client = pool.client(address).ok()?;
-    let response = timeout(IDENTIFY_TIMEOUT, client.identify(IdentifyRequest {})).await.ok()?.ok()?;
+async fn identify(node: NodeId, pool: &PeerPool) -> PeerState {
+    if let Ok(Ok(answer)) = timeout(IDENTIFY_TIMEOUT, pool.client(node).identify(IdentifyRequest {})).await {
+        return parse_peer_state(answer.into_inner());
+    }
 
-    Some(response.into_inner())
+    // A node of another cluster answers only the hello.
+    let formed = |cluster| PeerState::Formed { cluster, founders: Vec::new(), former_ids: Vec::new() };
+    pool.dialler().stranger_at(node).map_or(PeerState::Unreachable, formed)
 }
 
 fn parse_peer_state(answer: IdentifyResponse) -> PeerState {

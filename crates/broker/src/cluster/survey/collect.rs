@@ -1,8 +1,6 @@
 //! Asks all nodes for their reports, and answers the same question of other nodes.
 
 use super::{NodeReport, Survey};
-use crate::cluster::callers::Callers;
-use crate::cluster::formation::PeerList;
 use crate::cluster::peer_pool::PeerPool;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -30,19 +28,11 @@ pub(crate) trait ReportSource: Send + Sync {
 pub(crate) struct Surveyor {
     source: Arc<Mutex<Arc<dyn ReportSource>>>,
     pool: Arc<PeerPool>,
-    peers: Arc<PeerList>,
-    callers: Callers,
 }
 
 impl Surveyor {
-    /// `peers` are the addresses of the configuration.
-    pub(crate) fn new(
-        source: Arc<dyn ReportSource>,
-        pool: Arc<PeerPool>,
-        peers: PeerList,
-        callers: Callers,
-    ) -> Self {
-        Self { source: Arc::new(Mutex::new(source)), pool, peers: Arc::new(peers), callers }
+    pub(crate) fn new(source: Arc<dyn ReportSource>, pool: Arc<PeerPool>) -> Self {
+        Self { source: Arc::new(Mutex::new(source)), pool }
     }
 
     /// Replaces the source of this node's report.
@@ -70,24 +60,24 @@ impl Surveyor {
     /// Asks all nodes that this node knows, and all that their answers name.
     pub(crate) async fn collect(&self) -> Survey {
         let own = self.own_report().await;
-        let configured = self.callers.with(&self.peers);
 
-        // The configuration may still list nodes that were removed, so it counts only if the node knows no better.
+        // The address book may still list nodes that were removed, so it counts only if the node knows no better.
         let knows_cluster = own.halt.is_none() && own.view.is_complete();
-        let mut wanted: Vec<NodeId> = configured.keys().copied().filter(|_| !knows_cluster).collect();
+        let mut wanted = if knows_cluster { Vec::new() } else { self.pool.dialler().known_nodes() };
         wanted.extend(own.view.nodes.union(&own.view.vacant));
 
         let mut asked = BTreeSet::from([own.voter.node]);
-        let mut addresses = configured;
-        addresses.extend(own.view.addresses.clone());
-        let mut survey =
-            Survey { cluster: own.cluster, reports: [(own.voter.node, own)].into(), ..Survey::default() };
+        let mut survey = Survey {
+            cluster: own.cluster,
+            reports: [(own.voter.node, own)].into(),
+            addresses: self.pool.dialler().addresses(),
+            ..Survey::default()
+        };
 
         let mut calls = FuturesUnordered::new();
         loop {
             for node in wanted.drain(..).filter(|node| asked.insert(*node)) {
-                let address = addresses.get(&node).cloned();
-                calls.push(async move { (node, self.inspect(node, address).await) });
+                calls.push(async move { (node, self.inspect(node).await) });
             }
 
             let Some((node, answer)) = calls.next().await else { return survey };
@@ -98,15 +88,14 @@ impl Surveyor {
             if survey.cluster.is_none() || report.cluster == survey.cluster || report.succeeds(survey.cluster)
             {
                 wanted.extend(report.view.nodes.union(&report.view.vacant));
-                addresses.extend(report.view.addresses.clone());
             }
             survey.reports.insert(node, report);
         }
     }
 
     /// `None` unless that node answers in time, in a format that this node knows.
-    async fn inspect(&self, node: NodeId, address: Option<String>) -> Option<NodeReport> {
-        let mut client = self.pool.client(&address?).ok()?;
+    async fn inspect(&self, node: NodeId) -> Option<NodeReport> {
+        let mut client = self.pool.client(node);
         let answer =
             timeout(INSPECT_TIMEOUT, client.inspect(InspectRequest {})).await.ok()?.ok()?.into_inner();
         if answer.version != VERSION {

@@ -25,6 +25,8 @@ pub(crate) struct Survey {
     pub(crate) reports: BTreeMap<NodeId, NodeReport>,
     /// The nodes that were asked, and have not answered.
     pub(crate) silent: BTreeSet<NodeId>,
+    /// The peer addresses that the node that has asked knows.
+    pub(crate) addresses: BTreeMap<NodeId, String>,
 }
 
 impl Survey {

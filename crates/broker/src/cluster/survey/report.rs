@@ -45,8 +45,6 @@ pub(crate) struct ClusterView {
     pub(crate) stopping: BTreeSet<NodeId>,
     /// The removed nodes, while the cluster has fewer nodes than its groups should have replicas.
     pub(crate) vacant: BTreeSet<NodeId>,
-    /// The peer address of each node.
-    pub(crate) addresses: BTreeMap<NodeId, String>,
     /// The virtual host of each group, without the system group.
     pub(crate) vhosts: BTreeMap<GroupId, String>,
     /// The revision of each virtual host that is not being restored.
@@ -129,11 +127,7 @@ impl ClusterView {
 
     /// The view of a node that cannot read the system group, and only remembers these nodes.
     pub(crate) fn of_nodes(records: &[NodeRecord]) -> Self {
-        Self {
-            nodes: records.iter().map(|record| record.node).collect(),
-            addresses: records.iter().map(|record| (record.node, record.peer_address.clone())).collect(),
-            ..Self::default()
-        }
+        Self { nodes: records.iter().map(|record| record.node).collect(), ..Self::default() }
     }
 
     /// Whether the view is that of a replica, and so lists the groups.

@@ -19,8 +19,6 @@ pub(crate) enum Route {
     Remote {
         /// The leader's node ID and incarnation.
         leader: Voter,
-        /// The leader's peer address.
-        address: String,
     },
 }
 
@@ -37,10 +35,7 @@ pub(crate) trait Routes: Send + Sync + 'static {
 
     /// Opens a link without blocking. Its events carry the ID `link`. Later failures are reported through
     /// [`LinkEvents::broken`].
-    ///
-    /// # Errors
-    /// `INVALID_ARGUMENT` if the leader's address is malformed.
-    fn open(&self, route: &Route, link: u64, events: LinkEvents) -> Result<Link, Refusal>;
+    fn open(&self, route: &Route, link: u64, events: LinkEvents) -> Link;
 }
 
 /// The channels on which links report to the forwarder. Responses have their own channel, because batchers send them

@@ -88,8 +88,8 @@ impl Routes for ToBatcher {
         self.leadership.subscribe()
     }
 
-    fn open(&self, _: &Route, link: u64, events: LinkEvents) -> Result<Link, Refusal> {
-        Ok(Link::local(self.batcher.clone(), link, events, 1_000))
+    fn open(&self, _: &Route, link: u64, events: LinkEvents) -> Link {
+        Link::local(self.batcher.clone(), link, events, 1_000)
     }
 }
 

@@ -37,9 +37,7 @@ impl Routes for GroupRoutes {
         let leadership = self.group.leadership().borrow().clone();
         match leadership {
             Leadership { is_leader: true, .. } => Some(Route::Local),
-            Leadership { leader: Some(leader), leader_address: Some(address), .. } if leader != self.me => {
-                Some(Route::Remote { leader, address })
-            }
+            Leadership { leader: Some(leader), .. } if leader != self.me => Some(Route::Remote { leader }),
             _ => None,
         }
     }
@@ -54,11 +52,11 @@ impl Routes for GroupRoutes {
         self.group.leadership()
     }
 
-    fn open(&self, route: &Route, link: u64, events: LinkEvents) -> Result<Link, Refusal> {
-        let Route::Remote { leader, address } = route else {
-            return Ok(Link::local(self.batcher.clone(), link, events, self.in_flight_ops_max));
+    fn open(&self, route: &Route, link: u64, events: LinkEvents) -> Link {
+        let Route::Remote { leader } = route else {
+            return Link::local(self.batcher.clone(), link, events, self.in_flight_ops_max);
         };
-        let mut channel = self.peers.channel(address, Traffic::Bulk)?;
+        let mut channel = self.peers.channel(leader.node, Traffic::Bulk);
         let (requests, receiver) = mpsc::channel(self.in_flight_ops_max + 1);
         let (group, source, target) = (self.group.id().get(), Some(member(self.me)), Some(member(*leader)));
         let mut header = Some(peer::Link { cluster_id: self.cluster.to_string(), source, target });
@@ -72,7 +70,7 @@ impl Routes for GroupRoutes {
             let refusal = relay_responses(opened, link, &events).await.err().unwrap_or_else(link_lost);
             drop(events.broken.send((link, refusal)));
         };
-        Ok(Link { requests, _task: TaskGuard(spawn_supervised("forwarding link", task)) })
+        Link { requests, _task: TaskGuard(spawn_supervised("forwarding link", task)) }
     }
 }
 

@@ -211,11 +211,9 @@ impl Task {
         let Some(route) = self.parts.routes.route() else { return false };
         self.link_number += 1;
         self.last_progress = Instant::now();
-        match self.parts.routes.open(&route, self.link_number, self.events.clone()) {
-            Ok(link) => self.link = Some((route, link)),
-            Err(refusal) => self.lose_link(&refusal),
-        }
-        self.link.is_some()
+        let link = self.parts.routes.open(&route, self.link_number, self.events.clone());
+        self.link = Some((route, link));
+        true
     }
 
     fn send(&mut self, id: u64, envelope: Envelope, fragment: Rope) {

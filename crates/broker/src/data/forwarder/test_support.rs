@@ -8,7 +8,7 @@ use crate::observe::metrics::DataMetrics;
 use parking_lot::Mutex;
 use quorate_consensus::Leadership;
 use quorate_machine::{Answer, Op, SessionOp};
-use quorate_types::{BootId, GroupId, Incarnation, NodeId, Refusal, Rope, SessionId, Voter};
+use quorate_types::{BootId, GroupId, Incarnation, NodeId, Rope, SessionId, Voter};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -71,11 +71,11 @@ impl Routes for FakeRoutes {
         self.changed.subscribe()
     }
 
-    fn open(&self, route: &Route, number: u64, events: LinkEvents) -> Result<Link, Refusal> {
+    fn open(&self, route: &Route, number: u64, events: LinkEvents) -> Link {
         let (tx, requests) = mpsc::channel(64);
         drop(self.links.send(FakeLink { number, route: route.clone(), requests, events }));
         let task = TaskGuard(tokio::spawn(std::future::pending()));
-        Ok(Link { requests: tx, _task: task })
+        Link { requests: tx, _task: task }
     }
 }
 
@@ -91,7 +91,7 @@ pub(crate) struct Fixture {
 /// The route to another node.
 pub(crate) fn remote(node: u64) -> Route {
     let leader = Voter { node: NodeId::new(node), incarnation: Incarnation::new(1) };
-    Route::Remote { leader, address: format!("node-{node}:1") }
+    Route::Remote { leader }
 }
 
 impl Fixture {

@@ -4,6 +4,7 @@
 //! [`LocalGroup`]), and draining, during which the node serves no clients.
 
 use super::{LocalGroup, RequestLimits};
+use crate::cluster::dialler::Dialler;
 use crate::cluster::health::Health;
 use crate::cluster::identity::BootCounter;
 use crate::cluster::leader_clock::LeaderClock;
@@ -197,23 +198,17 @@ impl Gateway {
     }
 
     /// Returns a client for another node's peer service.
-    ///
-    /// # Errors
-    /// `INVALID_ARGUMENT` if the address is malformed.
-    pub(crate) fn peer(&self, address: &str) -> Result<PeersClient<Channel>, Refusal> {
-        self.inner.parts.peers.client(address)
-    }
-
-    pub(crate) fn peer_pool(&self) -> &PeerPool {
-        &self.inner.parts.peers
+    pub(crate) fn peer(&self, node: NodeId) -> PeersClient<Channel> {
+        self.inner.parts.peers.client(node)
     }
 
     /// The connection to another node's peer port.
-    ///
-    /// # Errors
-    /// `INVALID_ARGUMENT` if the address is malformed.
-    pub(crate) fn channel(&self, address: &str) -> Result<Channel, Refusal> {
-        self.inner.parts.peers.channel(address, Traffic::Control)
+    pub(crate) fn channel(&self, node: NodeId) -> Channel {
+        self.inner.parts.peers.channel(node, Traffic::Control)
+    }
+
+    pub(crate) fn dialler(&self) -> &Dialler {
+        self.inner.parts.peers.dialler()
     }
 
     /// Builds the header of a peer request, which identifies the cluster, this node and the target.

@@ -57,7 +57,7 @@ impl Gateway {
             connection,
         };
 
-        let mut peer = self.peer(&node.peer_address).ok()?;
+        let mut peer = self.peer(node.node);
         let answer = timeout(ANSWER_TIMEOUT, peer.check_session(request)).await.ok()?.ok()?;
         Some(answer.into_inner().is_serving)
     }

@@ -51,16 +51,16 @@ impl Gateway {
             if simulation::bug_enabled("read without a quorum check") {
                 return 0;
             }
-            let index = match (current.is_leader, current.leader, current.leader_address) {
-                (true, _, _) => replica.read_index().await.ok(),
-                (false, Some(leader), Some(address)) => {
+            let index = match (current.is_leader, current.leader) {
+                (true, _) => replica.read_index().await.ok(),
+                (false, Some(leader)) => {
                     tokio::select! {
                         biased;
-                        index = self.remote_read_index(replica.id(), leader, &address) => index,
+                        index = self.remote_read_index(replica.id(), leader) => index,
                         Ok(()) = leadership.changed() => continue,
                     }
                 }
-                _ => None,
+                (false, None) => None,
             };
             if let Some(index) = index {
                 return index;
@@ -75,8 +75,8 @@ impl Gateway {
         }
     }
 
-    async fn remote_read_index(&self, group: GroupId, leader: Voter, address: &str) -> Option<u64> {
-        let mut client = self.peer(address).ok()?;
+    async fn remote_read_index(&self, group: GroupId, leader: Voter) -> Option<u64> {
+        let mut client = self.peer(leader.node);
         let request = peer::ReadIndexRequest { link: Some(self.link(leader)), group: group.get() };
         let response = timeout(Duration::from_secs(1), client.read_index(request)).await;
         Some(response.ok()?.ok()?.into_inner().index)

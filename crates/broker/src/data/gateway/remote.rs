@@ -79,7 +79,7 @@ impl Gateway {
             group: group.get(),
             envelope: entry::encode_envelope(&envelope),
         };
-        let mut client = self.peer(&remote.peer_address)?;
+        let mut client = self.peer(remote.node);
         reply_from_peer(&await_remote(remote.node, group, deadline, client.propose(request)).await?.reply)?
     }
 
@@ -130,7 +130,7 @@ impl Gateway {
             };
             let link = Some(self.link(remote.voter()));
             let request = peer::QueryRequest { link, group: group.get(), target: Some(target) };
-            let mut client = self.peer(&remote.peer_address)?;
+            let mut client = self.peer(remote.node);
             await_remote(remote.node, group, deadline, client.query(request)).await
         })
     }
@@ -147,7 +147,7 @@ impl Gateway {
     ) -> Result<peer::ListResponse, Refusal> {
         let link = Some(self.link(remote.voter()));
         let request = peer::ListRequest { link, group: group.get(), query: Some(query) };
-        let mut client = self.peer(&remote.peer_address)?;
+        let mut client = self.peer(remote.node);
         await_remote(remote.node, group, self.deadline(), client.list(request)).await
     }
 
@@ -216,7 +216,7 @@ impl Gateway {
         let link = Some(self.link(leader));
         let request =
             peer::QueryRequest { link, group: group.get(), target: Some(Target::LinkStatuses(true)) };
-        let mut client = self.peer(&leadership.leader_address?).ok()?;
+        let mut client = self.peer(leader.node);
 
         let response =
             await_remote(leader.node, group, Instant::now() + STATUS_TIMEOUT, client.query(request));

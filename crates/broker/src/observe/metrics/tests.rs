@@ -40,7 +40,7 @@ fn full() -> NodeStats {
     let status = GroupStatus {
         group: GroupId::new(1),
         role: Role::Leader,
-        leadership: Leadership { term: 4, leader: Some(voter), leader_address: None, is_leader: true },
+        leadership: Leadership { term: 4, leader: Some(voter), is_leader: true },
         members: Members { voters: BTreeSet::from([voter]), ..Members::default() },
         last_index: Some(20),
         committed: None,

@@ -51,7 +51,7 @@ pub async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut check: impl
 pub struct Cluster {
     pub hub: MemoryNetwork,
     pub nodes: BTreeMap<u64, TestNode>,
-    pub initial_voters: Vec<(Voter, String)>,
+    pub initial_voters: Vec<Voter>,
 }
 
 impl Cluster {
@@ -65,10 +65,10 @@ impl Cluster {
     }
 
     pub async fn start_with(hub: MemoryNetwork, options: ConsensusOptions) -> Self {
-        let initial_voters: Vec<_> = (1..=3).map(|node| (voter(node, 1), address(node))).collect();
+        let initial_voters: Vec<_> = (1..=3).map(|node| voter(node, 1)).collect();
         let mut nodes = BTreeMap::new();
-        for (me, address) in &initial_voters {
-            let mut node = TestNode::new(*me, address.clone(), hub.clone(), me.node.get());
+        for me in &initial_voters {
+            let mut node = TestNode::new(*me, hub.clone(), me.node.get());
             node.options = options.clone();
             nodes.insert(me.node.get(), node);
         }
@@ -121,8 +121,4 @@ impl Cluster {
         })
         .await
     }
-}
-
-pub fn address(node: u64) -> String {
-    format!("node-{node}:7000")
 }

@@ -4,7 +4,8 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
-use quorate_wire::{AddressError, ChannelOptions, Connect, Connection, channel};
+use quorate_types::NodeId;
+use quorate_wire::{APPEND_MARKER, ChannelOptions, Connection, Dial, Socket, node_channel};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -17,13 +18,13 @@ use tonic::transport::Channel;
 /// Buffer size of a connection in each direction.
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// Connects clients to listeners by address.
+/// Connects clients to listeners by node ID.
 #[derive(Clone, Default)]
 pub struct MemoryNetwork {
-    listeners: Arc<Mutex<BTreeMap<String, UnboundedSender<io::Result<Connection>>>>>,
+    listeners: Arc<Mutex<BTreeMap<NodeId, UnboundedSender<io::Result<Connection>>>>>,
     is_slow: bool,
-    /// Connections to this address are slow, even in a fast network.
-    slow_address: Option<String>,
+    /// Connections to this node are slow, even in a fast network.
+    slow_node: Option<NodeId>,
     swallows_appends: bool,
 }
 
@@ -33,9 +34,9 @@ impl MemoryNetwork {
         Self { is_slow: true, ..Self::default() }
     }
 
-    /// A network in which only the connections to `address` are slow.
-    pub fn slow_towards(address: String) -> Self {
-        Self { slow_address: Some(address), ..Self::default() }
+    /// A network in which only the connections to `node` are slow.
+    pub fn slow_towards(node: u64) -> Self {
+        Self { slow_node: Some(NodeId::new(node)), ..Self::default() }
     }
 
     /// A network in which an append connection completes its handshake, and then never answers.
@@ -43,39 +44,50 @@ impl MemoryNetwork {
         Self { swallows_appends: true, ..Self::default() }
     }
 
-    /// Listens on an address, replacing any previous listener.
-    pub fn listen(&self, address: &str) -> BoxStream<'static, io::Result<Connection>> {
+    /// Listens as a node, replacing any previous listener.
+    pub fn listen(&self, node: NodeId) -> BoxStream<'static, io::Result<Connection>> {
         let (listener, connections) = unbounded_channel();
-        self.listeners.lock().insert(address.to_owned(), listener);
+        self.listeners.lock().insert(node, listener);
         futures::stream::unfold(connections, |mut connections| async move {
             connections.recv().await.map(|connection| (connection, connections))
         })
         .boxed()
     }
 
-    pub fn close(&self, address: &str) {
-        self.listeners.lock().remove(address);
+    pub fn close(&self, node: NodeId) {
+        self.listeners.lock().remove(&node);
     }
 
-    fn dial(&self, address: &str) -> io::Result<DuplexStream> {
+    pub fn channel(&self, node: u64) -> Channel {
+        node_channel(Arc::new(self.clone()), NodeId::new(node), &ChannelOptions::peer())
+    }
+
+    fn dial(&self, node: NodeId) -> io::Result<DuplexStream> {
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let listeners = self.listeners.lock();
-        let listener = listeners.get(address).ok_or_else(refused)?;
+        let listener = listeners.get(&node).ok_or_else(refused)?;
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
         let from = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
         listener.send(Ok(Connection::new(far, from))).map_err(|_| refused())?;
-        let is_slow = self.is_slow || self.slow_address.as_deref() == Some(address);
+        let is_slow = self.is_slow || self.slow_node == Some(node);
         Ok(if is_slow { throttle(near) } else { near })
     }
 }
 
-/// Returns a stream that receives one empty frame and nothing else.
-fn accept_and_ignore() -> DuplexStream {
+/// Returns a stream that leads to `stream`, unless it turns out to be an append connection. It then receives one empty frame and
+/// nothing else.
+fn swallow_appends(mut stream: DuplexStream) -> DuplexStream {
     let (near, mut far) = tokio::io::duplex(BUFFER_BYTES);
 
     tokio::spawn(async move {
-        far.write_u32(0).await?;
-        tokio::io::copy(&mut far, &mut tokio::io::sink()).await
+        let first_byte = far.read_u8().await?;
+        if first_byte == APPEND_MARKER {
+            far.write_u32(0).await?;
+            return tokio::io::copy(&mut far, &mut tokio::io::sink()).await.map(drop);
+        }
+
+        stream.write_u8(first_byte).await?;
+        tokio::io::copy_bidirectional(&mut far, &mut stream).await.map(drop)
     });
     near
 }
@@ -99,18 +111,17 @@ fn throttle(stream: DuplexStream) -> DuplexStream {
     near
 }
 
-impl Connect for MemoryNetwork {
-    fn channel(&self, address: &str, options: &ChannelOptions) -> Result<Channel, AddressError> {
-        let (hub, to) = (self.clone(), address.to_owned());
-        channel(address, options, move |_| std::future::ready(hub.dial(&to)))
+impl Dial for MemoryNetwork {
+    fn open(&self, node: NodeId) -> BoxFuture<'static, io::Result<Socket>> {
+        let hub = self.clone();
+
+        Box::pin(async move {
+            let stream = hub.dial(node)?;
+            Ok(Box::pin(if hub.swallows_appends { swallow_appends(stream) } else { stream }) as Socket)
+        })
     }
 
-    fn open(&self, address: &str) -> BoxFuture<'static, io::Result<quorate_wire::Socket>> {
-        let stream = if self.swallows_appends { Ok(accept_and_ignore()) } else { self.dial(address) };
-        quorate_wire::open(address, |_| std::future::ready(stream))
-    }
-
-    fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>> {
-        Box::pin(async move { self.dial(address).map(drop) })
+    fn probe(&self, node: NodeId) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move { self.dial(node).map(drop) })
     }
 }

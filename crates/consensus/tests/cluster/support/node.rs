@@ -35,7 +35,6 @@ impl Events {
 
 pub struct TestNode {
     pub me: Voter,
-    pub address: String,
     hub: MemoryNetwork,
     disk: SimDisk,
     store: SimStore,
@@ -67,23 +66,23 @@ pub fn options() -> ConsensusOptions {
 }
 
 impl TestNode {
-    pub fn new(me: Voter, address: String, hub: MemoryNetwork, seed: u64) -> Self {
+    pub fn new(me: Voter, hub: MemoryNetwork, seed: u64) -> Self {
         let (disk, store) = (SimDisk::new(seed), SimStore::new(seed));
-        Self { me, address, hub, disk, store, options: options(), running: None }
+        Self { me, hub, disk, store, options: options(), running: None }
     }
 
     /// Starts the node from its state on disk. With `initial_voters`, it may initialize the group.
-    pub async fn boot(&mut self, initial_voters: Option<Vec<(Voter, String)>>) {
+    pub async fn boot(&mut self, initial_voters: Option<Vec<Voter>>) {
         assert!(self.running.is_none(), "the node is already running");
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let (disk, store) = (self.disk.mount(), self.store.mount());
         let (me, hub, options, events) = (self.me, self.hub.clone(), self.options.clone(), Events::default());
-        let (sink, address) = (events.clone(), self.address.clone());
+        let sink = events.clone();
         let started = runtime.spawn(async move {
             let storage = Storage::open(disk, store, StorageOptions::default()).await.unwrap();
-            let connect = Arc::new(hub.clone());
-            let registry = Registry::new(me, CLUSTER, storage.clone(), connect, options, Arc::new(sink));
-            tokio::spawn(serve_peers(registry.service(), hub.listen(&address)));
+            let dial = Arc::new(hub.clone());
+            let registry = Registry::new(me, CLUSTER, storage.clone(), dial, options, Arc::new(sink));
+            tokio::spawn(serve_peers(registry.service(), hub.listen(me.node)));
             match registry.start_group(GROUP, initial_voters.clone()).await {
                 Ok(_) => {}
                 // The other nodes may have to start first.
@@ -151,7 +150,7 @@ impl TestNode {
 
     /// Simulates a power failure.
     pub fn kill(&mut self) {
-        self.hub.close(&self.address);
+        self.hub.close(self.me.node);
         let runtime = self.running.take().unwrap().runtime;
         // Wait for the runtime to stop, or a running task could still respond to a peer. Use another thread, because a
         // runtime cannot be dropped inside another runtime.
@@ -165,12 +164,12 @@ impl TestNode {
         let running = self.running.take().unwrap();
         let registry = running.registry.clone();
         running.runtime.spawn(async move { registry.shutdown().await }).await.unwrap();
-        self.hub.close(&self.address);
+        self.hub.close(self.me.node);
         running.runtime.shutdown_background();
     }
 }
 
-async fn start_after_repair(registry: Registry, initial_voters: Option<Vec<(Voter, String)>>) {
+async fn start_after_repair(registry: Registry, initial_voters: Option<Vec<Voter>>) {
     while let Err(StartError::Damaged(_)) = registry.start_group(GROUP, initial_voters.clone()).await {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
