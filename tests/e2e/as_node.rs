@@ -1,11 +1,18 @@
 //! Tests `--as-node` with authentication and TLS. Commands get their settings from the environment, as in a pod of the Helm chart.
 
-use crate::access::ADMIN_PASSWORD;
-use crate::harness::{Authority, Cluster, CommandOutput, Node, run_with_variables, wait_until};
+use crate::access::{ADMIN_PASSWORD, expect_refusal};
+use crate::harness::{
+    Authority, Cluster, CommandOutput, Node, consume, numbered_payloads, publish, run_with_variables,
+    wait_until,
+};
+use crate::recovery::lose_disks;
 use anyhow::{Result, ensure};
 use quorate_client::v1::access_client::AccessClient;
-use quorate_client::{Credentials, v1};
+use quorate_client::v1::step::Action;
+use quorate_client::{Credentials, Reason, v1};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 use tonic::Code;
 use tonic::metadata::MetadataValue;
 
@@ -75,6 +82,11 @@ impl Release {
         run_with_variables(&self.variables, arguments).await
     }
 
+    /// Runs `quorate cluster recover --yes` with the identity of the first node.
+    async fn recover(&self, lost: &str, wait: &str) -> Result<CommandOutput> {
+        self.exec(&["cluster", "recover", "--lost", lost, "--yes", "--wait", wait, &self.as_node]).await
+    }
+
     /// Sets the password of `admin` to that of the secret.
     async fn reset_password(&self, timeout: &str) -> Result<CommandOutput> {
         let file = text(&self.secret);
@@ -134,6 +146,63 @@ async fn lost_password_is_reset_with_the_key_of_a_node() -> Result<()> {
     .await?;
 
     release.cluster.options.credentials = Some(Credentials::password("admin", NEW_PASSWORD)?);
+    release.cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_key_of_a_node_recovers_a_cluster_also_after_an_interruption() -> Result<()> {
+    let mut release = Release::install().await?;
+    release.cluster.create_subscribed_topic("orders").await?;
+    let client = release.cluster.client_of(0)?;
+    let published = publish(&client, "orders", numbered_payloads("p", 100), &Arc::default()).await?;
+    release.cluster.wait_converged().await?;
+
+    // The first node asks the second for its data over TLS.
+    lose_disks(&mut release.cluster.nodes[2..]).await?;
+    let needless = release.recover("2,3", "40s").await?;
+    ensure!(needless.code == Some(1) && needless.stderr.contains("needs no recovery"), "{needless:?}");
+
+    lose_disks(&mut release.cluster.nodes[1..2]).await?;
+    release.cluster.nodes[1].start()?;
+    let as_admin = release.exec(&["cluster", "recover", "--lost", "2,3", "--yes"]).await?;
+    ensure!(
+        as_admin.stderr.contains("PERMISSION_DENIED") && as_admin.stderr.contains("--as-node"),
+        "{as_admin:?}"
+    );
+
+    // This time is too short for a second call, so the command ends after the order to halt.
+    release.cluster.wait_for_step(0, Action::Recover, &[2, 3]).await?;
+    let interrupted = release.recover("2,3", "1ms").await?;
+    ensure!(interrupted.code == Some(3), "{interrupted:?}");
+    release.cluster.nodes[0].wait_halted("a recovery has halted it").await?;
+
+    let as_admin = release.exec(&["cluster", "recover", "--lost", "2,3", "--yes", "--timeout", "1s"]).await?;
+    ensure!(as_admin.code == Some(3) && as_admin.stderr.contains("--as-node"), "{as_admin:?}");
+    let status = release.exec(&["cluster", "status", &release.as_node]).await?;
+    ensure!(status.stdout.contains("a recovery has halted it"), "{status:?}");
+
+    let recovered = release.recover("2,3", "40s").await?;
+    ensure!(recovered.code == Some(0), "{recovered:?}");
+    ensure!(release.cluster.nodes[0].log().contains(r#"act="recover""#), "the recovery is not audited");
+
+    release.cluster.wait_ready().await?;
+    consume(&client, "orders", 100).await?.check(&[published])?;
+    release.cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rebuild_of_a_running_node_needs_the_permission_to_administer() -> Result<()> {
+    let mut release = Release::install().await?;
+    let clerk = release.cluster.create_clerk(&[(&["configure", "observe"], "#")]).await?;
+    let aside = release.cluster.nodes[2].directory.join("aside-1");
+    release.cluster.wait_converged().await?;
+
+    expect_refusal(Reason::PermissionDenied, clerk.rebuild(3, Duration::from_secs(20)).await)?;
+    ensure!(!aside.exists());
+
+    let as_admin = release.exec(&["cluster", "rebuild", "3"]).await?;
+    ensure!(as_admin.code == Some(0) && aside.exists(), "{as_admin:?}");
+    ensure!(release.cluster.nodes[2].check_alive()?, "the node has not kept its process");
     release.cluster.finish().await
 }
 

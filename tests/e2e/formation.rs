@@ -1,7 +1,7 @@
 //! Tests that a cluster forms only once, and that a data directory is tied to one node of one cluster.
 
 use crate::harness::{Cluster, Node, consume, free_ports, get, numbered_payloads, publish, wait_until};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -99,17 +99,15 @@ async fn directory_of_another_node_or_cluster_is_refused_and_untouched() -> Resu
         Node::new(1, cluster.nodes[0].ports, foreign.directory.clone(), cluster.nodes[0].peers.clone());
     wrong_cluster.log.set_extension("intruder.log");
     wrong_cluster.start()?;
-    let status = wrong_cluster
-        .wait(EXIT_TIMEOUT)
-        .await
-        .context("the node joined another cluster, or is waiting forever")?;
-    assert_eq!(status.code(), CANNOT_START);
-    let log = wrong_cluster.log();
-    ensure!(
-        log.contains("WRONG_CLUSTER") || log.contains("another cluster"),
-        "the error must give the reason:\n{log}"
-    );
-    cluster.nodes[0].start()?;
+    wrong_cluster.wait_halted("its peers belong to another cluster").await?;
+    cluster.wait_ready().await?;
+
+    // The halt ends with its cause.
+    for node in &mut cluster.nodes[1..] {
+        node.kill().await?;
+    }
+    wrong_cluster.wait_ready().await?;
+    wrong_cluster.kill().await?;
     cluster.finish().await
 }
 

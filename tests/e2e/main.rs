@@ -45,6 +45,7 @@ mod pods;
 mod prefetch;
 mod quorum;
 mod quotas;
+mod recovery;
 mod refusals;
 mod rejoin;
 mod restored_permissions;

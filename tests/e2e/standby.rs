@@ -1,9 +1,9 @@
 //! Tests that a cluster survives the loss of two nodes with five replicas, and the loss of its region with a standby. The
 //! commands come from docs/operations/standby.md.
 
-use crate::harness::{Cluster, consume, numbered_payloads, publish, run, wait_until};
+use crate::harness::{Cluster, consume, numbered_payloads, publish, wait_until};
+use crate::recovery::{expect_refused_recovery, wait_for_paused_link};
 use anyhow::{Context, Result, ensure};
-use quorate_client::v1::LinkState;
 use quorate_client::{Client, Message, PublisherOptions};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,8 @@ use tokio::time::Instant;
 const ORDERS: &str = "orders";
 /// The index of the standby, which joins a cluster of three nodes.
 const STANDBY: usize = 3;
+/// The IDs of those three nodes, as the value of `--lost`.
+const REGION: &str = "1,2,3";
 /// The longest time from the start of the promotion to the first confirm.
 const PROMOTION_TIME_MAX: Duration = Duration::from_secs(10);
 /// The lag at which the region is lost. It is long enough for the standby to miss many messages.
@@ -115,7 +117,7 @@ async fn five_replicas_survive_the_loss_of_two_disks() -> Result<()> {
 #[ignore = "run by `cargo xtask check e2e`"]
 async fn nodes_stay_ready_while_only_a_vhost_with_three_replicas_is_down() -> Result<()> {
     let mut cluster = Cluster::start(5).await?;
-    run_at(&cluster.nodes[0].address(), &["vhost", "add", "logs"]).await?;
+    cluster.nodes[0].run_command(&["vhost", "add", "logs"]).await?;
     cluster.run_command(&["replicas", "5", "--vhost", "/"]).await?;
     cluster.wait_ready().await?;
 
@@ -150,12 +152,13 @@ async fn promoted_standby_lacks_only_its_lag_and_moves_back() -> Result<()> {
     traffic.wait_for_progress().await?;
 
     restore_backup_of_standby(&cluster).await.context("the drill")?;
-    expect_refused_promotion(&mut cluster).await?;
+    expect_refused_recovery(&cluster.nodes[STANDBY], REGION, "needs no recovery").await?;
     traffic.wait_for_progress().await?;
 
     let complete_until = lose_region(&mut cluster).await?;
     let confirm_times = traffic.abort();
-    promote(&mut cluster).await?;
+    cluster.nodes[0].start()?;
+    promote(&cluster, REGION).await?;
 
     let required = confirm_times.partition_point(|time| *time < complete_until);
     let kept = consume_numbers(&cluster).await?;
@@ -172,11 +175,11 @@ async fn promoted_standby_lacks_only_its_lag_and_moves_back() -> Result<()> {
 #[ignore = "run by `cargo xtask check e2e`"]
 async fn region_that_returns_with_empty_disks_does_not_stop_the_promoted_standby() -> Result<()> {
     let mut cluster = start_with_standby().await?;
-    for node in &mut cluster.nodes {
+    let mut old_region: Vec<_> = cluster.nodes.drain(..STANDBY).collect();
+    for node in &mut old_region {
         node.kill().await?;
     }
-    let mut old_region: Vec<_> = cluster.nodes.drain(..STANDBY).collect();
-    promote(&mut cluster).await?;
+    promote(&cluster, REGION).await?;
     cluster.nodes[0].kill().await?;
 
     for node in &mut old_region {
@@ -199,21 +202,25 @@ async fn promotion_can_be_repeated_but_not_with_a_second_standby() -> Result<()>
     let mut cluster = start_with_standby().await?;
     cluster.add_node()?.arguments.push("--standby".to_owned());
     join(&mut cluster, STANDBY + 1).await?;
-    for node in &mut cluster.nodes {
+    let mut second = cluster.nodes.remove(STANDBY + 1);
+    second.kill().await?;
+    for mut node in cluster.nodes.drain(..STANDBY) {
         node.kill().await?;
     }
-    let second = cluster.nodes.remove(STANDBY + 1).directory.display().to_string();
-    cluster.nodes.drain(..STANDBY);
 
-    let plan = run(&["cluster", "recover", "--data-dir", &second]).await?;
-    ensure!(plan.stdout.matches("Connection refused").count() == 4, "{plan:?}");
+    // The second standby could have newer messages.
+    expect_refused_recovery(&cluster.nodes[0], REGION, "no data of node 5 has answered").await?;
+    promote(&cluster, "1,2,3,5").await?;
+    let cluster_id = cluster.status().await?.cluster_id;
 
-    promote(&mut cluster).await?;
     cluster.nodes[0].kill().await?;
-    promote(&mut cluster).await.context("the repetition")?;
+    cluster.nodes[0].start()?;
+    cluster.run_command(&["recover", "--lost", "1,2,3,5", "--yes"]).await.context("the repetition")?;
+    assert_eq!(cluster.status().await?.cluster_id, cluster_id);
 
-    let refused = run(&["cluster", "recover", "--data-dir", &second, "--yes"]).await?;
-    ensure!(refused.code != Some(0) && refused.stderr.contains("node 4 accepts connections"), "{refused:?}");
+    second.start()?;
+    expect_refused_recovery(&second, "1,2,3,4", "needs no recovery").await?;
+    second.wait_halted("its cluster was recovered without it").await?;
     cluster.finish().await
 }
 
@@ -224,7 +231,7 @@ async fn start_with_standby() -> Result<Cluster> {
         cluster.create_subscribed_topic(name).await?;
     }
     let link = ["link", "create", "relay", "--src-queue", "outbox", "--dest-queue", "archive"];
-    run_at(&cluster.nodes[0].address(), &link).await?;
+    cluster.nodes[0].run_command(&link).await?;
 
     cluster.add_node()?.arguments.push("--standby".to_owned());
     join(&mut cluster, STANDBY).await?;
@@ -238,26 +245,14 @@ async fn start_with_standby() -> Result<Cluster> {
 
 async fn restore_backup_of_standby(cluster: &Cluster) -> Result<()> {
     let file = cluster.directory()?.join("drill.backup").display().to_string();
-    let standby = cluster.nodes[STANDBY].address();
-    run_at(&standby, &["backup", "--all", "--from-replica", "--file", &file]).await?;
+    cluster.nodes[STANDBY].run_command(&["backup", "--all", "--from-replica", "--file", &file]).await?;
 
     let copy = Cluster::start(1).await?;
-    run_at(&copy.nodes[0].address(), &["restore", "--file", &file]).await?;
+    copy.nodes[0].run_command(&["restore", "--file", &file]).await?;
 
     ensure!(consume_numbers(&copy).await? > 0, "the copy has no messages");
     wait_for_paused_link(&copy).await?;
     copy.finish().await
-}
-
-async fn expect_refused_promotion(cluster: &mut Cluster) -> Result<()> {
-    let standby = &mut cluster.nodes[STANDBY];
-    standby.terminate(EXIT_TIMEOUT).await?;
-
-    let directory = standby.directory.display().to_string();
-    let refused = run(&["cluster", "recover", "--data-dir", &directory, "--yes"]).await?;
-    ensure!(refused.code != Some(0) && refused.stderr.contains("accepts connections"), "{refused:?}");
-
-    join(cluster, STANDBY).await
 }
 
 /// Lets the standby fall behind, and then kills all nodes. Only the standby remains in the cluster. Returns the time up
@@ -286,16 +281,13 @@ async fn lose_region(cluster: &mut Cluster) -> Result<Instant> {
     Ok(complete_until)
 }
 
-/// Promotes the only remaining node, and publishes one message to the source of the link.
-async fn promote(cluster: &mut Cluster) -> Result<()> {
-    let directory = cluster.nodes[0].directory.display().to_string();
-    let plan = run(&["cluster", "recover", "--data-dir", &directory]).await?;
-    ensure!(plan.code == Some(2) && plan.stdout.contains("links are paused"), "{plan:?}");
+/// Promotes the only remaining node, which runs, and publishes one message to the source of the link.
+async fn promote(cluster: &Cluster, lost: &str) -> Result<()> {
+    let plan = cluster.nodes[0].plan_recovery(&["--lost", lost]).await?;
+    ensure!(plan.contains("promotes the standby on node 4") && plan.contains("links are paused"), "{plan}");
 
     let started = Instant::now();
-    let promoted = run(&["cluster", "recover", "--data-dir", &directory, "--yes"]).await?;
-    ensure!(promoted.code == Some(0), "{promoted:?}");
-    cluster.nodes[0].start()?;
+    cluster.run_command(&["recover", "--lost", lost, "--yes"]).await?;
     cluster.client(0)?.publisher(PublisherOptions::default()).publish("outbox", Message::new("a")).await?;
 
     let elapsed = started.elapsed();
@@ -315,7 +307,7 @@ async fn resume_link(cluster: &Cluster) -> Result<()> {
     wait_for_paused_link(cluster).await?;
     assert_eq!(cluster.counters("archive").await?.ready, 0);
 
-    run_at(&cluster.nodes[0].address(), &["link", "resume", "relay"]).await?;
+    cluster.nodes[0].run_command(&["link", "resume", "relay"]).await?;
     wait_until("the link to move its message", async || {
         let counters = cluster.counters("archive").await?;
         ensure!(counters.ready == 1, "{counters:?}");
@@ -358,13 +350,6 @@ async fn join(cluster: &mut Cluster, index: usize) -> Result<()> {
     cluster.run_command(&["join", &cluster.nodes[index].id.to_string()]).await
 }
 
-/// Runs a `quorate` command that must succeed, with the address of one node.
-async fn run_at(address: &str, arguments: &[&str]) -> Result<()> {
-    let output = run(&[arguments, &["--nodes", address]].concat()).await?;
-    ensure!(output.code == Some(0), "`quorate {}`: {output:?}", arguments.join(" "));
-    Ok(())
-}
-
 async fn standby_lag(cluster: &Cluster) -> Result<Duration> {
     let status = cluster.status().await?;
     let standby = status.nodes.iter().find(|node| node.standby).context("the status has no standby")?;
@@ -376,15 +361,6 @@ async fn wait_for_tolerated_failures(cluster: &Cluster, count: u32) -> Result<()
     wait_until(&format!("the cluster to tolerate {count} failures"), async || {
         let status = cluster.status().await?;
         ensure!(status.failures_tolerated == count, "it tolerates {}", status.failures_tolerated);
-        Ok(())
-    })
-    .await
-}
-
-async fn wait_for_paused_link(cluster: &Cluster) -> Result<()> {
-    wait_until("the link to be paused", async || {
-        let links = cluster.client(0)?.links().await?.links;
-        ensure!(matches!(&links[..], [link] if link.state() == LinkState::Paused), "{links:?}");
         Ok(())
     })
     .await

@@ -1,7 +1,7 @@
 //! Tests TLS on the client and peer ports: certificate checks and certificate rotation.
 
 use crate::harness::{
-    Authority, Cluster, WAIT_TIMEOUT, consume, get, numbered_payloads, publish, run, wait_until,
+    Authority, Cluster, WAIT_TIMEOUT, consume, get, numbered_payloads, publish, wait_until,
 };
 use anyhow::{Context, Result, bail, ensure};
 use quorate_client::{CallError, Client, ClientOptions, KeyFiles, Reason, Refusal};
@@ -222,38 +222,4 @@ async fn expect_connect_failure(address: &str, options: ClientOptions) -> Result
         Err(CallError::TimedOut { last, .. }) => Ok(last.message),
         Err(error) => Err(error.into()),
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn recovery_needs_the_certificate_of_its_node_to_ask_running_nodes_for_their_data() -> Result<()> {
-    let TlsCluster { mut cluster, peers, .. } = TlsCluster::start(3, true).await?;
-    cluster.wait_converged().await?;
-    cluster.nodes[2].kill().await?;
-
-    let KeyFiles { cert, key } = peers.issue("peer-3", EXPIRY_YEARS[0])?;
-    let config = cluster.directory()?.join("quorate.toml").display().to_string();
-    std::fs::write(
-        &config,
-        format!("tls = {{ peer_cert = {cert:?}, peer_key = {key:?}, peer_ca = {:?} }}", peers.ca),
-    )?;
-
-    let directory = cluster.nodes[2].directory.display().to_string();
-    let without_config = ["cluster", "recover", "--data-dir", &directory, "--yes"];
-    let with_config = [&without_config[..], &["--config", &config]].concat();
-    ensure!(run(&without_config).await?.stderr.contains("add --config"));
-    ensure!(run(&with_config).await?.stderr.contains("with its data"));
-
-    for node in &mut cluster.nodes[..2] {
-        node.kill().await?;
-        node.wipe()?;
-    }
-    cluster.nodes[1].start()?;
-    wait_until("the emptied node to listen", async || get(cluster.nodes[1].ports.http, "/metrics").await)
-        .await?;
-
-    let flags =
-        cluster.nodes[2].arguments.iter().map(String::as_str).filter(|flag| flag.starts_with("--tls-peer"));
-    let recovered = run(&Vec::from_iter(without_config.into_iter().chain(flags))).await?;
-    ensure!(recovered.code == Some(0), "{recovered:?}");
-    cluster.finish().await
 }

@@ -7,8 +7,9 @@ use crate::net::{self, SimNet};
 use crate::plan::{Plan, host};
 use crate::rng::{Rng, SeededEntropy};
 use crate::trace;
+use quorate_client::{Client, ClientOptions};
 use quorate_consensus::Group;
-use quorate_node::{Config, Environment, Node, Pauses};
+use quorate_node::{Config, Environment, Failure, Node, Pauses, connect_as_node_over};
 use quorate_storage::{SimDisk, SimStore};
 use quorate_types::{GroupId, NodeId};
 use std::cell::{Cell, RefCell};
@@ -31,6 +32,8 @@ pub(crate) enum ProcessState {
     Up,
     /// The process exited: it failed, could not start, or shut down on request.
     Exited,
+    /// The process is about to replace itself with a new one.
+    Restarting,
     /// The process was killed, or its machine lost power.
     Down,
 }
@@ -117,22 +120,42 @@ impl Cluster {
     }
 }
 
+/// A client that calls the node of these settings as `--as-node` does.
+pub(crate) fn client_as_node(config: &Config) -> Client {
+    let options = ClientOptions {
+        entropy: Arc::new(SeededEntropy::new(config.node.get())),
+        ..ClientOptions::default()
+    };
+    let Ok(services) = connect_as_node_over(Arc::new(SimNet::default()), config) else {
+        unreachable!("the node addresses are valid")
+    };
+
+    Client::in_process(services, options)
+}
+
 /// The main function of a node's host: runs the node and records how it exited.
 async fn host_main(config: Config, environment: Environment, control: Rc<ProcessControl>) -> turmoil::Result {
     control.state.set(ProcessState::Up);
-    let failure = run_node(config, environment, &control).await;
+    let exit = run_node(config, environment, &control).await;
     control.node.take();
-    *control.failure.borrow_mut() = failure;
-    control.state.set(ProcessState::Exited);
+
+    let is_restart =
+        matches!(exit.as_ref().and_then(|error| error.downcast_ref()), Some(Failure::Restart(_)));
+    *control.failure.borrow_mut() = exit.map(|error| error.to_string());
+    control.state.set(if is_restart { ProcessState::Restarting } else { ProcessState::Exited });
     // The simulator sees the exit and crashes the host, which also drops any tasks that the node left behind.
     std::future::pending().await
 }
 
 /// Starts a node and runs it until it fails or is asked to stop. Returns the error, if any.
-async fn run_node(config: Config, environment: Environment, control: &ProcessControl) -> Option<String> {
+async fn run_node(
+    config: Config,
+    environment: Environment,
+    control: &ProcessControl,
+) -> Option<anyhow::Error> {
     let node = match Node::start(config, environment).await {
         Ok(node) => node,
-        Err(error) => return Some(error.to_string()),
+        Err(error) => return Some(error.into()),
     };
     let mut failed = node.failed();
     *control.node.borrow_mut() = Some(node);
@@ -140,8 +163,8 @@ async fn run_node(config: Config, environment: Environment, control: &ProcessCon
         tokio::select! {
             biased;
             failed = failed.wait_for(Option::is_some) => return match failed {
-                Ok(failure) => failure.as_ref().map(ToString::to_string),
-                Err(_) => Some("the node was dropped".to_owned()),
+                Ok(failure) => failure.clone().map(Into::into),
+                Err(_) => Some(anyhow::anyhow!("the node was dropped")),
             },
             () = control.stop.notified() => break,
             () = control.transfer_leadership.notified() => transfer_leadership(control).await,
@@ -187,6 +210,11 @@ fn remove_voter(control: &ProcessControl) {
 
 impl SimNode {
     fn new(plan: &Plan, n: u64, is_standby: bool) -> Self {
+        Self::on_host(plan, n, host(NodeId::new(n)), is_standby)
+    }
+
+    /// Creates node `n` with an empty disk. Does not start it.
+    pub(crate) fn on_host(plan: &Plan, n: u64, host: String, is_standby: bool) -> Self {
         let mut rng = Rng::new(plan.seed, &format!("node {n}"));
         let control = ProcessControl {
             node: RefCell::new(None),
@@ -200,14 +228,14 @@ impl SimNode {
         };
         Self {
             id: NodeId::new(n),
-            host: host(NodeId::new(n)),
             is_standby,
             disk: SimDisk::new(rng.next()),
             store: SimStore::new(rng.next()),
             clock: Arc::new(SimClock::default()),
             memory: Arc::new(SimMemory::default()),
             pauses: Pauses::default(),
-            entropy: Arc::new(SeededEntropy::new(Rng::new(plan.seed, &host(NodeId::new(n))).next())),
+            entropy: Arc::new(SeededEntropy::new(Rng::new(plan.seed, &host).next())),
+            host,
             control: Rc::new(control),
             may_fail: Rc::default(),
             disk_full: Rc::default(),
@@ -217,10 +245,15 @@ impl SimNode {
 
     /// Registers the node as a turmoil host, which starts it.
     fn register(&self, sim: &mut Sim<'_>, plan: &Plan) {
-        let node = self.clone();
         let config = Config { standby: self.is_standby, ..plan.config(self.id) };
+        self.register_with(sim, Rc::new(RefCell::new(config)));
+    }
+
+    /// Like [`Self::register`]. Each process reads `config` at its start.
+    pub(crate) fn register_with(&self, sim: &mut Sim<'_>, config: Rc<RefCell<Config>>) {
+        let node = self.clone();
         sim.host(self.host.as_str(), move || {
-            host_main(config.clone(), node.environment(), Rc::clone(&node.control))
+            host_main(config.borrow().clone(), node.environment(), Rc::clone(&node.control))
         });
     }
 
@@ -266,6 +299,15 @@ impl SimNode {
         }
     }
 
+    /// Whether the node is ready, and is no standby.
+    pub(crate) fn serves_applications(&self) -> bool {
+        let is_standby = |group: &Group| {
+            group.read(|machine| machine.system().is_some_and(|system| system.is_standby(self.id)))
+        };
+
+        self.unready_reason().is_none() && !self.groups().iter().any(is_standby)
+    }
+
     /// Kills the process, like `kill -9`. Unsynced writes survive in the simulated page cache.
     pub(crate) fn kill(&self, sim: &mut Sim<'_>) {
         // Disconnect the disk first, so that destructors cannot write to it.
@@ -295,6 +337,16 @@ impl SimNode {
         self.control.state.set(ProcessState::Up);
         net::set_exited(&self.host, false);
         sim.bounce(self.host.as_str());
+    }
+
+    /// Ends a process that is [restarting](ProcessState::Restarting), and starts the next one.
+    pub(crate) fn restart(&self, sim: &mut Sim<'_>) {
+        trace::line(format_args!("{}: {}", self.host, self.take_failure().unwrap_or_default()));
+        let may_fail = self.may_fail.get();
+
+        self.kill(sim);
+        self.start(sim);
+        self.may_fail.set(may_fail);
     }
 
     /// Requests a graceful shutdown, like SIGTERM.

@@ -3,7 +3,7 @@
 //! The standby loses power during the faults, and stays down. The voters finish the run without it, so all other invariants are
 //! checked as usual. Then they are killed, and the standby is promoted.
 
-use crate::cluster::{ProcessState, SimNode};
+use crate::cluster::{ProcessState, SimNode, client_as_node};
 use crate::faults::Undo;
 use crate::oracle::{Violation, conservation};
 use crate::rng::Rng;
@@ -11,12 +11,13 @@ use crate::run::{advance, wait_for};
 use crate::trace;
 use crate::workload::HOSTS;
 use crate::world::World;
-use quorate_client::{Client, ConsumerOptions, Message, PublisherOptions, Settings};
+use quorate_client::v1::{RecoverResponse, RecoveryOutcome};
+use quorate_client::{CallError, Client, ConsumerOptions, Message, PublisherOptions, Settings};
 use quorate_consensus::Group;
 use quorate_consensus::recovery::GroupRecovery;
 use quorate_machine::Machine;
-use quorate_node::{Environment, Recovery, RecoveryError, RecoveryOptions};
-use quorate_storage::Storage;
+use quorate_node::Config;
+use quorate_storage::{SimDisk, SimStore, Storage};
 use quorate_types::{GroupId, LogId, Voter, simulation};
 use std::error::Error;
 use std::rc::Rc;
@@ -26,7 +27,6 @@ use std::time::Duration;
 const SERVING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limit for each step that works on the stopped standby.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
-const OPTIONS: RecoveryOptions = RecoveryOptions { forget_others: false, start_empty: true };
 
 /// The moments that decide which data the standby has, counted from the start of the faults.
 #[derive(Clone, Copy, Debug)]
@@ -99,7 +99,7 @@ fn promote_and_check(world: &mut World<'_>, stopped: &StoppedStandby) -> Result<
     let standby = world.cluster.standby().ok_or("there is no standby")?.clone();
     HOSTS.iter().for_each(|host| world.sim.crash(*host));
 
-    let states = match finish(world, "inspector", newest_states(standby.environment()))? {
+    let states = match finish(world, "inspector", newest_states(standby.clone()))? {
         Ok(states) => states,
         // A standby that has lost data may have too little for a promotion.
         Err(_) if world.is_standby_damaged => return Ok(()),
@@ -113,11 +113,6 @@ fn promote_and_check(world: &mut World<'_>, stopped: &StoppedStandby) -> Result<
         }
     }
 
-    let too_early = finish(world, "hasty", promote(standby.environment()))?;
-    if !matches!(too_early, Err(RecoveryError::NodeAnswers { .. })) {
-        return Err(format!("the promotion was not refused while the voters ran: {too_early:?}"));
-    }
-
     replace_voters(world, &standby)?;
     check_serves(world, &standby)?;
     check_groups(world, &standby)?;
@@ -128,7 +123,7 @@ fn promote_and_check(world: &mut World<'_>, stopped: &StoppedStandby) -> Result<
     Ok(())
 }
 
-/// Kills all voters, promotes the stopped standby, and starts it.
+/// Kills all voters, starts the stopped standby, and promotes it.
 pub(crate) fn replace_voters(world: &mut World<'_>, standby: &SimNode) -> Result<(), String> {
     for voter in world.cluster.nodes.iter().filter(|node| !node.is_standby) {
         voter.retired.set(true);
@@ -137,11 +132,23 @@ pub(crate) fn replace_voters(world: &mut World<'_>, standby: &SimNode) -> Result
     world.shared.oracle.borrow_mut().record_promotion();
 
     trace::line(format_args!("the standby is promoted"));
-    finish(world, "promoter", promote(standby.environment()))?
-        .map_err(|error| format!("it failed: {error}"))?;
     standby.retired.set(false);
     standby.start(&mut world.sim);
+
+    let promotion = recover(world.plan.config(standby.id), (1..=world.plan.voters).collect());
+    let plan = finish(world, "promoter", promotion)?.map_err(|error| format!("it failed: {error}"))?;
+    if plan.groups.iter().any(|group| group.outcome() == RecoveryOutcome::Empty) {
+        simulation::reached("standby promoted with an empty group");
+    }
     Ok(())
+}
+
+/// Runs `quorate cluster recover --start-empty --yes` on the node of these settings.
+pub(crate) async fn recover(config: Config, lost: Vec<u64>) -> Result<RecoverResponse, CallError> {
+    let client = client_as_node(&config);
+    let plan = client.plan_recovery(&lost, STEP_TIMEOUT).await?;
+
+    client.recover(&plan, true, STEP_TIMEOUT).await
 }
 
 /// Runs `work` on a new host, and returns its result.
@@ -159,10 +166,14 @@ pub(crate) fn finish<T: 'static>(
 }
 
 /// The state of each group that a promotion would keep.
-async fn newest_states(environment: Environment) -> Result<Vec<KeptState>, RecoveryError> {
-    Recovery::open(environment.clone()).await?.close().await;
+async fn newest_states(standby: SimNode) -> Result<Vec<KeptState>, Box<dyn Error>> {
+    // A salvage changes the disk.
+    let disk = SimDisk::new(0);
+    let store = SimStore::new(0);
+    disk.copy_from(&standby.disk);
+    store.copy_from(&standby.store);
 
-    let (storage, cuts) = Storage::salvage(environment.disk, environment.store).await?;
+    let (storage, cuts) = Storage::salvage(disk.mount(), store.mount()).await?;
     let mut states = Vec::new();
     for (id, cut) in cuts {
         let Some(mut plan) = GroupRecovery::plan(&storage, id, cut).await? else { continue };
@@ -177,16 +188,14 @@ async fn newest_states(environment: Environment) -> Result<Vec<KeptState>, Recov
     }
 
     storage.close().await;
-    Ok(states)
-}
 
-async fn promote(environment: Environment) -> Result<(), RecoveryError> {
-    let recovery = Recovery::open(environment).await?;
-    if !recovery.missing().is_empty() {
-        simulation::reached("standby promoted with an empty group");
+    let has_nodes =
+        |state: &KeptState| state.intact.system().is_some_and(|system| !system.nodes().is_empty());
+    if states.iter().any(has_nodes) {
+        Ok(states)
+    } else {
+        Err("it has no replica of the system group".into())
     }
-
-    recovery.run(OPTIONS).await.map(drop)
 }
 
 fn check_serves(world: &mut World<'_>, standby: &SimNode) -> Result<(), String> {

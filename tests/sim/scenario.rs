@@ -8,13 +8,14 @@ use crate::faults::Sickness;
 use crate::net::SimNet;
 use crate::oracle::Violation;
 use crate::plan::{AMQP_PORT, CLIENT_PORT, Plan, host};
+use crate::promotion::recover;
 use crate::rng::SeededEntropy;
 use crate::world::{ClientTask, World};
 use crate::{determinism, own_process, trace};
 use quorate_amqp::client as amqp;
 use quorate_client::{Client, ClientOptions};
 use quorate_machine::{System, VhostState};
-use quorate_node::{Config, Recovery, RecoveryOptions};
+use quorate_node::Config;
 use quorate_storage::{OpenError, SimDisk, Storage};
 use quorate_types::{GroupId, NodeId, Voter, simulation};
 use quorate_wire::Socket;
@@ -316,50 +317,31 @@ impl Scenario {
         self.world.cluster.nodes[node_index(node)].start(&mut self.world.sim);
     }
 
-    /// Destroys the disks of all nodes except `survivor`, runs `quorate cluster recover` on that one, and starts all nodes
-    /// again.
+    /// Destroys the disks of all nodes except `survivor`, runs `quorate cluster recover` on that one, and starts the others again.
     ///
     /// # Panics
     /// If the recovery fails.
     pub fn recover_from(&mut self, survivor: u64) {
-        self.recover_alone(survivor);
-        (1..=self.node_count()).filter(|node| *node != survivor).for_each(|node| self.start(node));
-    }
+        self.keep_only(survivor);
 
-    /// Like [`Self::recover_from`], but the other nodes stay down.
-    ///
-    /// # Panics
-    /// If the recovery fails.
-    pub fn recover_alone(&mut self, survivor: u64) {
-        for node in 1..=self.node_count() {
-            self.kill(node);
-            if node != survivor {
-                self.world.cluster.node(node_index(node)).wipe();
-            }
+        for node in (1..=self.node_count()).filter(|node| *node != survivor) {
+            self.world.cluster.node(node_index(node)).wipe();
+            self.start(node);
         }
-        self.world.shared.oracle.borrow_mut().record_recovery();
-
-        self.recover(survivor, RecoveryOptions::default());
     }
 
-    /// Kills all nodes, runs `quorate cluster recover --forget-others` on `survivor`, and starts it. The other nodes keep their data.
+    /// Kills all nodes except `survivor`, and runs `quorate cluster recover` on that one. The other nodes keep their data.
     ///
     /// # Panics
     /// If the recovery fails.
     pub fn keep_only(&mut self, survivor: u64) {
-        (1..=self.node_count()).for_each(|node| self.kill(node));
+        let lost: Vec<u64> = (1..=self.node_count()).filter(|node| *node != survivor).collect();
+        lost.iter().for_each(|node| self.kill(*node));
         self.world.shared.oracle.borrow_mut().record_recovery();
 
-        self.recover(survivor, RecoveryOptions { forget_others: true, start_empty: false });
-    }
-
-    fn recover(&mut self, survivor: u64, options: RecoveryOptions) {
-        let environment = self.world.cluster.node(node_index(survivor)).environment();
-        let recovery = self.spawn_host(async move { Recovery::open(environment).await?.run(options).await });
+        let recovery = self.spawn_host(recover(self.world.plan.config(NodeId::new(survivor)), lost));
         let recovered = self.finish(&recovery);
         assert!(recovered.is_ok(), "the recovery failed: {recovered:?}");
-
-        self.start(survivor);
     }
 
     /// Starts an additional node, which joins the cluster. Returns its ID.
@@ -400,7 +382,13 @@ impl Scenario {
     /// Whether a node is ready.
     #[must_use]
     pub fn is_ready(&self, node: u64) -> bool {
-        self.world.cluster.nodes[node_index(node)].unready_reason().is_none()
+        self.unready_reason(node).is_none()
+    }
+
+    /// Why a node is not ready.
+    #[must_use]
+    pub fn unready_reason(&self, node: u64) -> Option<String> {
+        self.world.cluster.nodes[node_index(node)].unready_reason()
     }
 
     /// The groups that run on a node.

@@ -277,6 +277,8 @@ impl World<'_> {
             let torn = node.disk.is_power_cut() && self.torn_writes.contains(&node_index);
             if torn || node.process() == ProcessState::Exited {
                 self.handle_exit(node_index, torn);
+            } else if node.process() == ProcessState::Restarting {
+                node.restart(&mut self.sim);
             }
         }
         if let Some(node_index) = self.impaired.keys().copied().find(|index| self.has_recovered(*index)) {

@@ -29,7 +29,7 @@ pub use admin::topology::typed_binding::{exchange_kind, typed_binding};
 pub use admin::{Responses, definitions};
 pub use api::{
     Admin, Broker, Handover, HostReplicas, Opened, PeerPortError, Proxy, Relay, VirtualHost, connect_as_node,
-    definitions_requirements,
+    connect_as_node_over, definitions_requirements,
 };
 pub use auth::tags::shown_tags;
 pub use auth::{
@@ -39,7 +39,6 @@ pub use auth::{
 };
 pub use cluster::drain_wait::WAITING_TO_DRAIN;
 pub use cluster::identity::IdentityError;
-pub use cluster::recovery::{NodeProbe, RecoverableGroup, Recovery, RecoveryError, RecoveryOptions};
 pub use config::address_range::AddressRange;
 pub use config::amqp::AmqpConfig;
 pub use config::auth::{AuthConfig, DefaultUser};
@@ -53,7 +52,7 @@ pub use data::gateway::{CREDIT_DEFAULT, PUBLISH_BYTES_MAX, RequestLimits};
 pub use environment::production::{EnvironmentError, SystemClock};
 pub use environment::{Environment, OpenFiles, Pauses};
 pub use leader::{LinkTerm, RunLinks};
-pub use lifecycle::{Failure, RebuildError, RunningBroker, StartError, cancel_rebuild, request_rebuild};
+pub use lifecycle::{Failure, RunningBroker, StartError};
 pub use message::amqp_properties;
 pub use message::options::publish_options;
 pub use messaging::{

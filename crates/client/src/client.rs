@@ -127,8 +127,12 @@ impl Client {
 
     /// Returns a clone whose attempt timeout and call timeout are both `duration`.
     pub(crate) fn with_timeout(&self, duration: Duration) -> Self {
-        let options =
-            ClientOptions { attempt_timeout: duration, call_timeout: duration, ..(*self.options).clone() };
+        self.with_timeouts(duration, duration)
+    }
+
+    /// Returns a clone with other timeouts.
+    pub(crate) fn with_timeouts(&self, attempt_timeout: Duration, call_timeout: Duration) -> Self {
+        let options = ClientOptions { attempt_timeout, call_timeout, ..(*self.options).clone() };
         Self { options: Arc::new(options), ..self.clone() }
     }
 

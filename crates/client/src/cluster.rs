@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// Added to the timeout of a drain, so that the node's response arrives before the client times out.
 const DRAIN_TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
+/// One step of a recovery or a rebuild waits several times for silent nodes.
+const REMEDY_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Client {
     /// Returns the state and the problems of the cluster, as seen by the responding node.
@@ -94,19 +96,64 @@ impl Client {
         self.call(request, async |node, r| node.cluster().undrain(r).await).await.map(drop)
     }
 
-    /// Recovers a virtual host whose group has permanently lost its majority, or with `dry_run` only describes the plan.
-    /// Confirmed messages that had not reached the surviving replica are lost.
+    /// Returns the plan of a recovery without the nodes in `lost`, and changes nothing. If that recovery is done already, the
+    /// response has a `new_cluster_id`. Waits up to `time_limit` for nodes that are starting.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the group has a majority, if no replica has data, or if a replica does not answer;
-    /// [`CallError::TimedOut`].
-    pub async fn recover_group(
+    /// `INVALID_ARGUMENT` if no recovery is needed, or if `lost` is not exactly the nodes without data; `PERMISSION_DENIED` for
+    /// any user; [`CallError::TimedOut`].
+    pub async fn plan_recovery(
         &self,
-        group: u64,
-        dry_run: bool,
-    ) -> Result<v1::RecoverGroupResponse, CallError> {
-        let request = v1::RecoverGroupRequest { group, dry_run };
-        self.call(request, async |node, r| node.cluster().recover_group(r).await).await
+        lost: &[u64],
+        time_limit: Duration,
+    ) -> Result<v1::RecoverResponse, CallError> {
+        let request = v1::RecoverRequest { lost: lost.to_vec(), ..v1::RecoverRequest::default() };
+
+        self.with_call_timeout(time_limit)
+            .call(request, async |node, r| node.cluster().recover(r).await)
+            .await
+    }
+
+    /// Recovers the cluster of a [plan](Self::plan_recovery), and returns the plan that all survivors have applied. Confirmed
+    /// messages of a group without a majority can be lost. `start_empty` accepts virtual hosts without any replica.
+    ///
+    /// After an error or a cancellation, nodes may stay halted until the call is repeated.
+    ///
+    /// # Errors
+    /// As [`Self::plan_recovery`].
+    pub async fn recover(
+        &self,
+        plan: &v1::RecoverResponse,
+        start_empty: bool,
+        time_limit: Duration,
+    ) -> Result<v1::RecoverResponse, CallError> {
+        let request =
+            v1::RecoverRequest { lost: plan.lost.clone(), start_empty, cluster_id: plan.cluster_id.clone() };
+
+        self.with_call_timeout(time_limit)
+            .call(request, async |node, r| node.cluster().recover(r).await)
+            .await
+    }
+
+    /// Makes a node move its data to a subdirectory. Returns when it has, and copies all data from the other nodes.
+    ///
+    /// # Errors
+    /// `QUORUM_AT_RISK` if a group has no majority without the node; `NODE_NOT_FOUND` if the node does not answer;
+    /// [`CallError::TimedOut`] after `time_limit`.
+    pub async fn rebuild(&self, node: u64, time_limit: Duration) -> Result<(), CallError> {
+        let client = self.with_call_timeout(time_limit);
+        let call = async |incarnation| {
+            let request = v1::RebuildRequest { node, incarnation };
+            client.call(request, async |node, r| node.cluster().rebuild(r).await).await
+        };
+
+        // With the incarnation, a retry cannot rebuild the node twice.
+        call(call(String::new()).await?.incarnation).await.map(drop)
+    }
+
+    /// A client for a call that fails with `UNAVAILABLE` until its work is done.
+    fn with_call_timeout(&self, call_timeout: Duration) -> Self {
+        self.with_timeouts(REMEDY_ATTEMPT_TIMEOUT, call_timeout)
     }
 
     /// Starts moving all replicas off a node. [`Self::status`] lists the node until it has none left.

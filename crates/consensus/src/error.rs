@@ -134,16 +134,6 @@ pub enum Failure {
         /// The entry's index in the group's log.
         index: u64,
     },
-    /// An entry without which a group cannot start is damaged, and no other replica can supply it.
-    #[error(
-        "entry {index} of group {group} is damaged on this disk, and no other node has a copy of it. The data directory was not changed. Run `quorate cluster recover` to discard the damaged data and keep the rest"
-    )]
-    Irreparable {
-        /// The group.
-        group: GroupId,
-        /// The entry's index in the group's log.
-        index: u64,
-    },
     /// A replica stopped unexpectedly, because of a storage error, a committed entry that it cannot decode, or a bug.
     #[error("the replica of group {group} failed: {reason}")]
     Replica {
@@ -152,11 +142,4 @@ pub enum Failure {
         /// openraft's error message.
         reason: String,
     },
-}
-
-impl Failure {
-    /// Returns whether the failure is damaged data that no other node can repair.
-    pub fn is_damage(&self) -> bool {
-        matches!(self, Self::Irreparable { .. })
-    }
 }

@@ -15,8 +15,8 @@
 //! 2. If the entry is after the checkpoint and the group cannot start, it installs a snapshot from a member that has
 //!    purged the entry, or truncates the entry if it was never committed. A running group that is stuck before such a purged
 //!    entry cannot install a snapshot, so the node stops, and does this at its next start.
-//! 3. After [`GIVE_UP_AFTER`], it marks the entry as lost, so that reads of its messages fail. If the group cannot start
-//!    without the entry, the node stops instead.
+//! 3. After [`GIVE_UP_AFTER`], it marks the entry as lost, so that reads of its messages fail. A group that cannot start
+//!    without the entry stays stopped until a recovery.
 //!
 //! Truncation and step 3 happen only if all other voters have answered and no member has purged the entry.
 
@@ -58,7 +58,7 @@ enum RepairOutcome {
     NeedsSnapshot,
 }
 
-/// Repairs damaged entries until the storage stops, the registry is dropped, or an irreparable entry stops the node.
+/// Repairs damaged entries until the storage stops or the registry is dropped.
 pub(crate) async fn run(weak: Weak<RegistryState>) {
     let Some(mut damage) = weak.upgrade().map(|registry| registry.storage.log().watch_damage()) else {
         return;
@@ -107,7 +107,7 @@ async fn repair_all(
                 let since = previous_round.get(&key).copied().unwrap_or_else(Instant::now);
                 irreparable_since.insert(key, since);
                 if since.elapsed() >= GIVE_UP_AFTER {
-                    give_up(registry, entry, outcome).await;
+                    give_up(registry, entry, outcome);
                 }
             }
         }
@@ -116,12 +116,10 @@ async fn repair_all(
     Ok(remaining)
 }
 
-async fn give_up(registry: &RegistryState, entry: &DamagedEntry, outcome: RepairOutcome) {
+fn give_up(registry: &RegistryState, entry: &DamagedEntry, outcome: RepairOutcome) {
     let (group, index) = (entry.group, entry.id.index);
     if matches!(outcome, RepairOutcome::NeedsSnapshot) {
         registry.fail(Failure::NeedsSnapshot { group, index });
-    } else if is_blocked_by_damage(registry, group).await {
-        registry.fail(Failure::Irreparable { group, index });
     } else if registry.storage.log().mark_lost(entry) {
         tracing::error!(%group, index, "no node has an intact copy of a damaged entry; reads of its messages fail");
     }

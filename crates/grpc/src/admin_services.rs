@@ -10,7 +10,9 @@ use quorate_wire::v1::links_server::{Links, LinksServer};
 use quorate_wire::v1::mqtt_server::{Mqtt, MqttServer};
 use quorate_wire::v1::quotas_server::{Quotas, QuotasServer};
 use quorate_wire::v1::virtual_hosts_server::{VirtualHosts, VirtualHostsServer};
-use quorate_wire::v1::{StatusRequest, StatusResponse};
+use quorate_wire::v1::{
+    RebuildRequest, RebuildResponse, RecoverRequest, RecoverResponse, StatusRequest, StatusResponse,
+};
 use quorate_wire::{CLIENT_BYTES_MAX, status_of};
 use tonic::service::Routes;
 use tonic::{Request, Response};
@@ -88,6 +90,18 @@ service! {
             let client = client_of(request.metadata(), request.extensions());
             self.broker.status(client).await.map(Response::new).map_err(|refusal| status_of(&refusal))
         }
+
+        async fn recover(&self, request: Request<RecoverRequest>) -> RpcResult<RecoverResponse> {
+            let client = client_of(request.metadata(), request.extensions());
+            let response = self.broker.recover(&client, request.get_ref()).await;
+            response.map(Response::new).map_err(|refusal| status_of(&refusal))
+        }
+
+        async fn rebuild(&self, request: Request<RebuildRequest>) -> RpcResult<RebuildResponse> {
+            let client = client_of(request.metadata(), request.extensions());
+            let response = self.broker.rebuild(&client, request.get_ref()).await;
+            response.map(Response::new).map_err(|refusal| status_of(&refusal))
+        }
     }
 
     stats(StatsRequest) -> StatsResponse;
@@ -97,7 +111,6 @@ service! {
     undrain(UndrainRequest) -> UndrainResponse;
     remove_node(RemoveNodeRequest) -> RemoveNodeResponse;
     set_replicas(SetReplicasRequest) -> SetReplicasResponse;
-    recover_group(RecoverGroupRequest) -> RecoverGroupResponse;
     list_connections(ListConnectionsRequest) -> ListConnectionsResponse;
     close_connection(CloseConnectionRequest) -> CloseConnectionResponse;
 }

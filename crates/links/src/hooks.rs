@@ -5,7 +5,6 @@ use crate::{definition, memory, supervisor};
 use futures::FutureExt;
 use quorate_amqp_server::AmqpServer;
 use quorate_broker::{Broker, LinkSyntax, RunLinks};
-use quorate_machine::Link;
 use std::sync::Arc;
 
 /// Validates and redacts the definitions of all kinds of links.
@@ -22,11 +21,4 @@ pub fn runner(broker: Broker, amqp: Arc<AmqpServer>) -> RunLinks {
     let node = Arc::new(Node { broker, amqp, memory });
 
     Arc::new(move |term| supervisor::run(Arc::clone(&node), term).boxed())
-}
-
-/// The virtual hosts of a link's ends that are in its own cluster.
-pub fn local_vhosts(link: &Link) -> Vec<String> {
-    definition::summarize(link.key.kind, &link.definition.parse().unwrap_or_default())
-        .unwrap_or_default()
-        .vhosts
 }

@@ -15,4 +15,4 @@ mod supervisor;
 mod task;
 mod webhook;
 
-pub use hooks::{SYNTAX, local_vhosts, runner};
+pub use hooks::{SYNTAX, runner};

@@ -84,7 +84,7 @@ pub use system::users::{
     AccessChange, Grant, PasswordHash, RoleRecord, TopicPermission, TopicPermissionChange, UserChange,
     UserRecord,
 };
-pub use system::{Drain, Move, NodeStatus, Placement, RecoverySource, ReplicaCount, System, VhostView};
+pub use system::{Drain, Move, NodeStatus, Placement, RecoveredCluster, ReplicaCount, System, VhostView};
 pub use vhost::mqtt::{
     DeviceUsage, DueWill, MqttFilters, MqttMatch, MqttSessionView, MqttStats, RetainedView,
     SESSION_PACKET_IDS, UnknownIds, session_packet_id,

@@ -10,12 +10,10 @@ pub use quorate_broker::definitions::fields::decode_json_value;
 pub use quorate_broker::{
     AddressRange, AdvertiseConfig, AllowRule, AmqpConfig, AuthConfig, BackupCheck, BoundPort, Config,
     ConfigError, DefaultUser, Environment, EnvironmentError, ExposureError, Failure, IdentityError,
-    LinksConfig, ListenConfig, MqttConfig, NameMatcher, NodeProbe, Pauses, PeerPortError, Protocol,
-    RebuildError, RecoverableGroup, Recovery, RecoveryError, RecoveryOptions, StartError, SystemClock,
-    TlsConfig, TokenKeys, TokenKeysError, TraceConfig, WAITING_TO_DRAIN, cancel_rebuild, connect_as_node,
-    exchange_kind, request_rebuild, typed_binding,
+    LinksConfig, ListenConfig, MqttConfig, NameMatcher, Pauses, PeerPortError, Protocol, StartError,
+    SystemClock, TlsConfig, TokenKeys, TokenKeysError, TraceConfig, WAITING_TO_DRAIN, connect_as_node,
+    connect_as_node_over, exchange_kind, typed_binding,
 };
 pub use quorate_consensus::ConsensusOptions;
-pub use quorate_links::local_vhosts;
-pub use quorate_storage::{DiskOpenError, Mirror, StorageOptions};
+pub use quorate_storage::{DiskOpenError, StorageOptions};
 pub use quorate_wire::{ExternalTls, InProcess, TlsError};

@@ -30,8 +30,7 @@ pub struct Node {
 
 impl Node {
     /// Binds the ports and opens the data directory, then returns. The node finds or forms its cluster in the
-    /// background. If the data is damaged, this call first asks the cluster to rebuild this node, and moves the data
-    /// aside once the cluster has agreed.
+    /// background. A node that cannot use its data stays unready, and answers the status and the commands that lead out.
     ///
     /// # Errors
     /// [`StartError`] if the configuration is invalid or leaves a port unprotected, a port cannot be bound, or the data

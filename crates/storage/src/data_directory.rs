@@ -22,8 +22,6 @@ const DATA_NAMES: [&str; 8] = [
     snapshot::DIR,
     DEPARTED_GROUPS_FILE,
 ];
-/// The content of the [`DAMAGED_MARKER`] that [`request_rebuild`] writes.
-pub(crate) const REBUILD_REQUEST: &[u8] = b"an operator asked for a rebuild";
 /// The directory of the row store. The implementation of [`crate::OpenStore`] must use this name.
 pub const STORE_DIR: &str = "store";
 /// The name prefix of row stores that were moved aside.
@@ -99,27 +97,13 @@ pub async fn check_log_exists(disk: &dyn Disk) -> Result<(), OpenError> {
     Err(OpenError::LogLost { path: END_FILE, reason: "the record of its end is missing" })
 }
 
-/// Makes the next [`Storage::open`](crate::Storage::open) report damage, so that the node is rebuilt. Durable on return.
+/// Makes every later [`Storage::open`](crate::Storage::open) report damage, until the data is moved aside or salvaged. Durable
+/// on return.
 ///
 /// # Errors
 /// Fails if a disk operation fails.
-pub async fn request_rebuild(disk: &dyn Disk) -> Result<()> {
-    file::replace_checked(disk, DAMAGED_MARKER, REBUILD_REQUEST).await
-}
-
-/// Withdraws a [`request_rebuild`], and returns whether there was one. A record of real damage stays. Durable on return.
-///
-/// # Errors
-/// Fails if a disk operation fails.
-pub async fn cancel_rebuild(disk: &dyn Disk) -> Result<bool> {
-    let marker = file::read_checked(disk, DAMAGED_MARKER).await?;
-    if marker.as_deref() != Some(REBUILD_REQUEST) {
-        return Ok(false);
-    }
-
-    file::remove_if_exists(disk, DAMAGED_MARKER).await?;
-    disk.sync_dir("").await.map_err(io("syncing", "the data directory"))?;
-    Ok(true)
+pub async fn mark_damaged(disk: &dyn Disk, reason: &str) -> Result<()> {
+    file::replace_checked(disk, DAMAGED_MARKER, reason.as_bytes()).await
 }
 
 pub(crate) fn diverged_marker(group: GroupId) -> String {

@@ -18,9 +18,6 @@ pub enum Malformed {
     /// The checksum does not match.
     #[error("the checksum does not match")]
     Checksum,
-    /// An operator has declared the data unusable.
-    #[error("an operator asked for a rebuild, which `quorate cluster rebuild --cancel` withdraws")]
-    RebuildRequested,
     /// The content is truncated or is followed by extra bytes.
     #[error("the content has the wrong length")]
     Length,

@@ -65,6 +65,15 @@ pub async fn remove_if_exists(disk: &dyn Disk, path: &str) -> Result<()> {
     }
 }
 
+/// Deletes a file at the top of the data directory, if it exists. Durable on return.
+///
+/// # Errors
+/// If the disk fails.
+pub async fn remove_durably(disk: &dyn Disk, name: &str) -> Result<()> {
+    remove_if_exists(disk, name).await?;
+    disk.sync_dir("").await.map_err(io("syncing", "the data directory"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -35,10 +35,8 @@ mod stats;
 mod storage;
 mod store;
 
-pub use data_directory::{
-    STORE_DIR, cancel_rebuild, check_log_exists, has_data, request_rebuild, set_aside, unused_aside_name,
-};
-pub use disk::{DeferredWrite, Disk, DiskFile, DiskFuture, DiskOpenError, Mirror, OsDisk, SimDisk};
+pub use data_directory::{STORE_DIR, check_log_exists, has_data, mark_damaged, set_aside, unused_aside_name};
+pub use disk::{DeferredWrite, Disk, DiskFile, DiskFuture, DiskOpenError, OsDisk, SimDisk};
 pub use envelope::Malformed;
 pub use error::{OpenError, StorageError};
 pub use group_storage::{Checkpoint, GroupStorage, Recovered};

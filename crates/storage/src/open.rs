@@ -2,7 +2,6 @@
 //!
 //! The row store lists the live blocks, and the log holds their bytes.
 
-use crate::data_directory::REBUILD_REQUEST;
 use crate::departed_groups::{self, DepartedGroups};
 use crate::disk::Disk;
 use crate::envelope::Malformed;
@@ -191,9 +190,6 @@ fn reaches(id: Option<LogId>, target: Option<LogId>) -> bool {
 /// Fails if an earlier run recorded damage. This is necessary because a replay does not read every byte of the log.
 async fn check_damage_marker(disk: &dyn Disk) -> Result<()> {
     let Some(why) = file::read_checked(disk, DAMAGED_MARKER).await? else { return Ok(()) };
-    if why == REBUILD_REQUEST {
-        return Err(corrupt(DAMAGED_MARKER, 0, Malformed::RebuildRequested));
-    }
 
     tracing::warn!(why = %String::from_utf8_lossy(&why), "the previous run found damage in the log");
     Err(corrupt(DAMAGED_MARKER, 0, Malformed::Checksum))

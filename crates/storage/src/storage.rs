@@ -15,7 +15,7 @@ use crate::snapshot;
 use crate::stats::StorageStats;
 use crate::store::{Key, OpenStore, StoreError};
 use futures::future::BoxFuture;
-use quorate_types::GroupId;
+use quorate_types::{GroupId, LogId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -72,9 +72,6 @@ impl Storage {
     /// Fails if a disk operation fails.
     pub async fn accept_salvage(&self) -> Result<()> {
         departed_groups::write(&*self.shared.disk, &DepartedGroups::new()).await?;
-        for group in self.diverged_groups().await? {
-            file::remove_if_exists(&*self.shared.disk, &data_directory::diverged_marker(group)).await?;
-        }
         self.shared.log.accept_salvage().await?;
         // The row store may not list every block that the salvage retained.
         let mut changes = Vec::new();
@@ -156,13 +153,34 @@ impl Storage {
         self.shared.stop_if_fatal(result).await
     }
 
+    /// Replaces the [catch-up target](GroupStorage::catch_up_target) of each listed group. Durable on return.
+    ///
+    /// # Errors
+    /// All errors are fatal.
+    pub async fn set_catch_up_targets(&self, targets: &BTreeMap<GroupId, LogId>) -> Result<()> {
+        let change = |groups: &mut DepartedGroups| {
+            for (group, target) in targets {
+                groups.entry(*group).or_default().last = Some(*target);
+            }
+        };
+        self.shared.stop_if_fatal(self.shared.update_departed_groups(change).await).await
+    }
+
     /// Records that the state of a group differs from that of its other replicas. Durable on return. The record
-    /// stays until the data is moved aside or salvaged.
+    /// stays until the data is moved aside, or until [`Storage::unmark_diverged`].
     ///
     /// # Errors
     /// Fails if a disk operation fails.
     pub async fn mark_diverged(&self, group: GroupId) -> Result<()> {
         file::replace_checked(&*self.shared.disk, &data_directory::diverged_marker(group), &[]).await
+    }
+
+    /// Undoes [`Storage::mark_diverged`]. Durable on return.
+    ///
+    /// # Errors
+    /// Fails if a disk operation fails.
+    pub async fn unmark_diverged(&self, group: GroupId) -> Result<()> {
+        file::remove_durably(&*self.shared.disk, &data_directory::diverged_marker(group)).await
     }
 
     /// Returns the groups that were passed to [`Storage::mark_diverged`].

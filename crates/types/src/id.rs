@@ -64,7 +64,7 @@ impl SessionId {
     pub const NONE: Self = Self(0);
 }
 
-/// Identifies a cluster. Drawn at random when the cluster forms, and never changed. Displayed as 32 hex digits.
+/// Identifies a cluster. Drawn at random when the cluster forms, and by each recovery. Displayed as 32 hex digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ClusterId(u128);
@@ -73,6 +73,11 @@ impl ClusterId {
     /// Wraps the number.
     pub const fn new(value: u128) -> Self {
         Self(value)
+    }
+
+    /// Draws a new ID.
+    pub fn random(entropy: &dyn crate::Entropy) -> Self {
+        Self(u128::from(entropy.next_u64()) << 64 | u128::from(entropy.next_u64()))
     }
 
     /// The lower half of the number.

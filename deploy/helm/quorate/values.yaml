@@ -28,9 +28,6 @@ otherRegion:
 
 # Run one standby, which copies all data and serves no applications. Needs replicas: 1 and otherRegion.join.
 standby: false
-# Stop the standby, and run `quorate cluster recover` on its volume in the Job NAME-promotion-STEP. The steps are plan, apply, and
-# start-empty, which is apply with --start-empty. The step stop runs no Job.
-promotion: ""
 # Set this after a promotion. New pods then ignore the nodes in otherRegion.join, which may return as a separate cluster.
 promoted: false
 

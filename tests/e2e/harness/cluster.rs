@@ -10,6 +10,7 @@ use super::small_disk::SmallDisk;
 use super::test_lock::TestLock;
 use super::wait::wait_until;
 use anyhow::{Context, Result, ensure};
+use quorate_client::v1::step::Action;
 use quorate_client::v1::{Group, QueueCounters, Role, StatusResponse};
 use quorate_client::{Client, ClientOptions};
 use quorate_types::Entropy;
@@ -197,6 +198,18 @@ impl Cluster {
     pub async fn status(&self) -> Result<StatusResponse> {
         let running = self.nodes.iter().position(Node::is_running).context("no node is running")?;
         Ok(self.client(running)?.serving_status().await?)
+    }
+
+    /// Waits until the node at index `asked` advises this action for the nodes with these IDs.
+    pub async fn wait_for_step(&self, asked: usize, action: Action, nodes: &[u64]) -> Result<()> {
+        let client = self.client_of(asked)?;
+
+        wait_until("the next step", async || {
+            let step = client.status().await?.next_step.context("there is no step")?;
+            ensure!(step.action() == action && step.nodes == nodes, "{step:?}");
+            Ok(())
+        })
+        .await
     }
 
     /// Waits until a running node leads the default virtual host, and returns its index.

@@ -1,6 +1,6 @@
 //! Starts, stops and inspects one `quorate serve` process.
 
-use super::binary::quorate;
+use super::binary::{quorate, run};
 use super::http;
 use super::ports::Ports;
 use super::wait::wait_until;
@@ -172,6 +172,43 @@ impl Node {
             Ok(Ok(()))
         })
         .await?
+    }
+
+    /// Waits until the node is halted for this reason. It must pass its startup probe, and fail its readiness probe.
+    pub async fn wait_halted(&self, reason: &str) -> Result<()> {
+        let probe = async |path| http::get_at(self.location.address, self.ports.http, path).await;
+
+        wait_until(&format!("node {} to halt", self.id), async || {
+            let (status, body) = probe("/readyz").await?;
+            ensure!(status == 503 && body.contains("halted") && body.contains(reason), "{status}: {body}");
+            ensure!(probe("/startupz").await?.0 == 200, "the startup probe fails");
+            Ok(())
+        })
+        .await
+    }
+
+    /// Runs a `quorate` command with the address of this node, checks that it succeeds, and returns its output.
+    pub async fn run_command(&self, arguments: &[&str]) -> Result<String> {
+        let output = run(&[arguments, &["--nodes", &self.address()]].concat()).await?;
+
+        ensure!(output.code == Some(0), "`quorate {}`: {output:?}", arguments.join(" "));
+        Ok(output.stdout)
+    }
+
+    /// Runs `quorate cluster recover` without `--yes`, and returns the plan.
+    pub async fn plan_recovery(&self, options: &[&str]) -> Result<String> {
+        let plan = run(&[&["cluster", "recover", "--nodes", &self.address()], options].concat()).await?;
+
+        ensure!(plan.code == Some(2) && plan.stderr.contains("nothing was changed"), "{plan:?}");
+        Ok(plan.stdout)
+    }
+
+    /// Runs `quorate cluster recover` without and then with `--yes`. Returns the plan that the first run shows.
+    pub async fn recover(&self, options: &[&str]) -> Result<String> {
+        let plan = self.plan_recovery(options).await?;
+
+        self.run_command(&[&["cluster", "recover", "--yes"], options].concat()).await?;
+        Ok(plan)
     }
 
     /// Sends SIGKILL and waits for the process to exit.

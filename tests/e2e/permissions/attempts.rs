@@ -122,6 +122,8 @@ attempts! {
         VhostOp::CloseForRestore { .. } | VhostOp::Restore(_) | VhostOp::BeginTimeline { .. } => [Command("restore --file=BACKUP")],
         // Only the leader proposes these.
         VhostOp::Backfill { .. } | VhostOp::Rewrite(_) | VhostOp::MoveDeadLetters { .. } | VhostOp::Measure { .. } => [],
+        // Only a recovery writes this, and no user may start one.
+        VhostOp::PauseLinks => [],
         VhostOp::Mqtt(_) => [],
     }
 

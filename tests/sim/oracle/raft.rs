@@ -30,8 +30,6 @@ pub(super) struct RaftChecker {
     logs_before_truncation: BTreeMap<(Voter, GroupId), Vec<BTreeMap<u64, u64>>>,
     /// The cluster was recovered from one node, which is a majority until the others have joined again.
     recovered: bool,
-    /// The last entry of each log at its first start after a recovery, which has appended entries while the node was down.
-    recovered_ends: BTreeMap<(Voter, GroupId), LogId>,
     /// A node whose copies do not count for a majority.
     pub(super) standby: Option<NodeId>,
 }
@@ -77,10 +75,6 @@ impl RaftChecker {
                     *log = restored;
                 }
                 drop(log.split_off(&last.map_or(0, |last| last.index + 1)));
-                if let Some(last) = last.filter(|_| self.recovered) {
-                    log.insert(last.index, last.term);
-                    self.recovered_ends.entry((voter, group)).or_insert(last);
-                }
                 if let Some(purged) = purged {
                     *log = log.split_off(&purged.index);
                     log.insert(purged.index, purged.term);
@@ -166,12 +160,8 @@ impl RaftChecker {
     fn has_entry(&self, voter: Voter, group: GroupId, id: LogId) -> bool {
         let Some(log) = self.logs.get(&(voter, group)) else { return false };
         let purged = log.first_key_value().is_some_and(|(first, _)| *first > id.index);
-        let is_appended_by_recovery = self
-            .recovered_ends
-            .get(&(voter, group))
-            .is_some_and(|end| end.term == id.term && id.index <= end.index);
 
-        purged || is_appended_by_recovery || log.get(&id.index) == Some(&id.term)
+        purged || log.get(&id.index) == Some(&id.term)
     }
 
     fn check_vote(

@@ -208,7 +208,7 @@ fn node_serves_again_when_its_drain_expires() {
 }
 
 #[test]
-fn lost_nodes_are_replaced_one_at_a_time_after_a_recovery() {
+fn new_nodes_replace_the_lost_ones_after_a_recovery() {
     let _core = one_core();
 
     Scenario::run(
@@ -217,13 +217,11 @@ fn lost_nodes_are_replaced_one_at_a_time_after_a_recovery() {
         |scenario| {
             scenario.run_client(prepare).unwrap();
             scenario.advance(Duration::from_secs(1));
-            scenario.recover_alone(3);
+            scenario.keep_only(3);
 
-            for lost in [1, 2] {
+            for _ in 0..2 {
                 let new = scenario.join();
                 scenario.wait_until(|scenario| scenario.is_ready(new));
-                remove_lost_node(scenario, lost);
-                scenario.wait_until(|scenario| !is_member(scenario, 3, lost));
             }
 
             scenario.wait_until(|scenario| {

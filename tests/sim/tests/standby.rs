@@ -88,25 +88,28 @@ fn removed_standby_stops() {
     });
 }
 
+fn is_left_behind(scenario: &Scenario, node: u64) -> bool {
+    scenario.unready_reason(node).is_some_and(|reason| reason.contains("recovered without it"))
+}
+
 #[test]
-fn promoted_standby_has_the_messages_and_stops_the_nodes_that_return() {
+fn promoted_standby_has_the_messages_and_halts_the_nodes_that_return() {
     with_standby(|scenario| {
         scenario.keep_only(STANDBY);
         let consuming = scenario.spawn(Some(STANDBY), |client| consume(client, 100));
         assert_eq!(scenario.finish(&consuming), (0..100).collect::<Vec<_>>());
 
-        // Each node stops even without a majority of its own cluster.
+        // Each node halts even without a majority of its own cluster.
         for node in 1..=3 {
-            scenario.retire(node);
             scenario.start(node);
-            scenario.wait_until(|scenario| scenario.has_exited(node));
+            scenario.wait_until(|scenario| is_left_behind(scenario, node));
         }
         assert!(scenario.is_ready(STANDBY));
 
-        scenario.kill(STANDBY);
+        (1..=STANDBY).for_each(|node| scenario.kill(node));
         (1..=3).for_each(|node| scenario.start(node));
         scenario.advance(Duration::from_secs(5));
-        assert!((1..=3).all(|node| scenario.has_exited(node)), "a replaced node runs again");
+        assert!((1..=3).all(|node| is_left_behind(scenario, node)), "a replaced node serves again");
     });
 }
 

@@ -29,12 +29,21 @@ pub enum PeerPortError {
 /// # Errors
 /// [`PeerPortError`].
 pub fn connect_as_node(config: &Config) -> Result<InProcess, PeerPortError> {
-    let address =
-        config.advertise.peer.as_ref().or(config.peers.get(&config.node)).unwrap_or(&config.listen.peer);
     let net: Arc<dyn Connect> = match config.peer_tls() {
         Some(settings) => Arc::new(TlsNet::new(settings.load()?.1)),
         None => Arc::new(TcpNet),
     };
+
+    Ok(connect_as_node_over(net, config)?)
+}
+
+/// Like [`connect_as_node`], over a network that has the node's certificate if it needs one.
+///
+/// # Errors
+/// If the node's peer address is malformed.
+pub fn connect_as_node_over(net: Arc<dyn Connect>, config: &Config) -> Result<InProcess, AddressError> {
+    let address =
+        config.advertise.peer.as_ref().or(config.peers.get(&config.node)).unwrap_or(&config.listen.peer);
 
     // A stale DNS record could lead to another node.
     let node = config.node;

@@ -5,7 +5,8 @@ use crate::admin::access::AccessService;
 use crate::admin::cluster::ClusterService;
 use crate::admin::cluster::survey_status::status_of_survey;
 use crate::auth::{AccessControl, Caller, Login, LoginCredentials};
-use crate::cluster::survey::Surveyor;
+use crate::cluster::halt::{Halt, why_not_serving};
+use crate::cluster::recovery::Coordinator;
 use crate::config::Config;
 use crate::data::gateway::Gateway;
 use crate::environment::Environment;
@@ -31,7 +32,9 @@ pub(crate) struct Shared {
     pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) ports: OnceLock<Vec<BoundPort>>,
     /// Set once the node has opened its data directory.
-    pub(crate) surveyor: OnceLock<Surveyor>,
+    pub(crate) coordinator: OnceLock<Arc<Coordinator>>,
+    /// Set at the same time. Has the cause if the node is halted, which it then stays until it restarts.
+    pub(crate) halt: OnceLock<Option<Halt>>,
     pub(crate) services: OnceLock<Arc<Services>>,
     pub(crate) stop: CancellationToken,
 }
@@ -66,7 +69,8 @@ impl Broker {
             access,
             entropy: Arc::clone(entropy),
             ports: OnceLock::new(),
-            surveyor: OnceLock::new(),
+            coordinator: OnceLock::new(),
+            halt: OnceLock::new(),
             services: OnceLock::new(),
             stop: CancellationToken::new(),
         }))
@@ -135,13 +139,15 @@ impl Broker {
         Ok(Admin { services: Arc::clone(self.services()?), client })
     }
 
-    /// The status of the cluster. Unlike all other calls, it also works on a node that cannot serve.
+    /// The status of the cluster. Like a recovery and a rebuild, it also works on a node that cannot serve.
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, or `NOT_READY` if the node is about to serve.
     pub fn status(&self, client: Client) -> BoxFuture<'_, Result<v1::StatusResponse, Refusal>> {
         Box::pin(async move {
-            let Some(surveyor) = self.0.surveyor.get().filter(|_| self.services().is_err()) else {
+            let Some(Coordinator { surveyor, .. }) =
+                self.0.coordinator.get().map(Arc::as_ref).filter(|_| self.services().is_err())
+            else {
                 return self.admin(client)?.status(&v1::StatusRequest {}).await;
             };
             client.caller.with_cache().check_authenticated()?;
@@ -190,7 +196,7 @@ impl Broker {
     pub fn unready_reason(&self) -> Option<String> {
         match self.0.services.get() {
             Some(services) => services.cluster.local.unready_reason(),
-            None => Some("the node does not belong to a cluster yet".to_owned()),
+            None => Some(self.why_not_serving()),
         }
     }
 
@@ -219,7 +225,14 @@ impl Broker {
     }
 
     pub(crate) fn services(&self) -> Result<&Arc<Services>, Refusal> {
-        let text = "the node does not belong to a cluster yet: try again, or use another node";
-        self.0.services.get().ok_or_else(|| Refusal::new(Reason::NotReady, text))
+        self.0.services.get().ok_or_else(|| self.not_ready())
+    }
+
+    pub(super) fn not_ready(&self) -> Refusal {
+        Refusal::new(Reason::NotReady, format!("{}: try again, or use another node", self.why_not_serving()))
+    }
+
+    fn why_not_serving(&self) -> String {
+        why_not_serving(self.0.halt.get().copied().flatten())
     }
 }

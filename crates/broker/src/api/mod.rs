@@ -5,9 +5,10 @@ mod broker;
 mod calls;
 mod proxy;
 pub(crate) mod relay;
+mod remedies;
 mod replies;
 
-pub use as_node::{PeerPortError, connect_as_node};
+pub use as_node::{PeerPortError, connect_as_node, connect_as_node_over};
 pub use broker::Broker;
 pub(crate) use broker::Services;
 pub use calls::{Admin, HostReplicas, VirtualHost, definitions_requirements};

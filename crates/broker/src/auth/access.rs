@@ -115,7 +115,7 @@ impl AccessControl {
 
     fn view(&self) -> Result<MappedRwLockReadGuard<'_, AccessView>, Refusal> {
         RwLockReadGuard::try_map(self.0.view.read(), Option::as_ref).map_err(|_| {
-            let text = "this node has not loaded the users yet, or the first user does not exist yet: retry, or use another node";
+            let text = "this node has not loaded the users yet, or the first user does not exist yet: retry, or use another node. A halted node answers only with --as-node";
             Refusal::new(Reason::NotReady, text)
         })
     }

@@ -136,6 +136,7 @@ impl<E> Rules<'_, E> {
             | VhostOp::Close { .. }
             | VhostOp::CloseForRestore { .. }
             | VhostOp::Open { .. }
+            | VhostOp::PauseLinks
             | VhostOp::BeginTimeline { .. }
             | VhostOp::Restore(_)
             | VhostOp::ConfigureVhost(_) => self.need(Global(Administer)),

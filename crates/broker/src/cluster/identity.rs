@@ -18,16 +18,14 @@ use thiserror::Error;
 /// The file names of the two copies, in the order in which they are written and read. Each is replaced atomically, and
 /// the second only after the first is durable. So the first readable copy is never the older one.
 pub(crate) const COPY_PATHS: [&str; 2] = ["identity", "identity.copy"];
-/// This file exists once the node knows that its cluster continues without it. It holds the reason.
-pub(crate) const REPLACED_PATH: &str = "replaced";
 
 /// Also changes with the set of files in a data directory, so that an older directory is not mistaken for a damaged one.
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
 
 /// The content of the files: JSON inside a checksummed envelope, so that an operator can read it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
-    version: u32,
+    pub(crate) version: u32,
     /// The node that this directory belongs to.
     pub(crate) node: NodeId,
     /// A random number, chosen when the directory is created and again when its damaged data is moved aside.
@@ -35,8 +33,8 @@ pub(crate) struct Identity {
     /// The first boot ID of the latest start. Stored so that the next start gets a higher one, even if the wall clock
     /// goes back.
     pub(crate) boot: BootId,
-    /// The cluster, once it is known. After that it changes only through `quorate cluster recover`: on the recovered
-    /// node, and on nodes without data that switch to the recovered cluster.
+    /// The cluster, once it is known. After that it changes only through `quorate cluster recover`: on the survivors,
+    /// and on nodes that later join the recovered cluster without their data.
     pub(crate) cluster: Option<ClusterId>,
     /// The IDs that the cluster had before `quorate cluster recover` replaced them.
     pub(crate) former_clusters: Vec<ClusterId>,
@@ -46,13 +44,18 @@ pub(crate) struct Identity {
     pub(crate) nodes: Vec<NodeRecord>,
     /// The last known nodes that were removed from the cluster. The configuration may still list them as peers.
     pub(crate) removed_nodes: Vec<NodeId>,
-    /// Whether `quorate cluster recover` has begun and not finished.
-    pub(crate) is_recovering: bool,
     /// The directory into which damaged data of the former incarnation is being moved. `None` when no move is in
     /// progress.
     pub(crate) moving_aside: Option<String>,
     /// Whether this incarnation has created its log. If so, a missing log is lost data and not a new data directory.
     pub(crate) has_log: bool,
+}
+
+/// A cluster's ID, with the IDs that it had before its recoveries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Lineage {
+    pub(crate) cluster: ClusterId,
+    pub(crate) former: Vec<ClusterId>,
 }
 
 /// Why this node cannot use a data directory.
@@ -78,18 +81,17 @@ pub enum IdentityError {
     },
     /// The directory holds data, and no copy of the identity can be read.
     #[error(
-        "the data directory holds data, but both copies of its identity are missing or damaged ({reason}), so this node does not know its cluster. Nothing was changed. If the other nodes are serving, move the data directory away and start this node with an empty one: it copies all data from them. Otherwise see `quorate cluster recover`"
+        "the data directory holds data, but both copies of its identity are missing or damaged ({reason}), so this node does not know its cluster. Nothing was changed. Move the data directory away, and start this node with an empty one. `quorate cluster status` then shows the next step"
     )]
     Lost {
         /// The error from reading the first unreadable copy.
         reason: String,
     },
-    /// The node would stop the other nodes with its new cluster ID, and could not serve in their place.
-    #[error("the recovery of this data directory was interrupted: run `quorate cluster recover` again")]
-    UnfinishedRecovery,
-    /// The cluster continues without this node, which must not confirm messages on its own.
-    #[error("this node stays stopped, because {0}")]
-    Replaced(String),
+    /// An operator has removed the node, which must not confirm messages on its own.
+    #[error(
+        "this node was removed from the cluster: leave it stopped, or move its data directory away and start it with --join to add it again"
+    )]
+    Removed,
     /// The identity file is not valid JSON of the expected shape.
     #[error("cannot parse the identity file: {0}")]
     Format(#[from] serde_json::Error),
@@ -103,8 +105,8 @@ impl Identity {
     /// return.
     ///
     /// # Errors
-    /// [`IdentityError`] when the directory belongs to another node, when it holds data and no identity, when its
-    /// recovery was interrupted, or when the disk fails.
+    /// [`IdentityError`] when the directory belongs to another node, when it holds data and no identity, or when
+    /// the disk fails.
     pub(crate) async fn open(
         disk: &dyn Disk,
         node: NodeId,
@@ -115,13 +117,9 @@ impl Identity {
             Some(found) if found.node != node => {
                 return Err(IdentityError::WrongNode { found: found.node, expected: node });
             }
-            Some(found) if found.is_recovering => return Err(IdentityError::UnfinishedRecovery),
             Some(found) => found,
             None => Self::new(node, entropy),
         };
-        if let Some(reason) = file::read_checked(disk, REPLACED_PATH).await? {
-            return Err(IdentityError::Replaced(String::from_utf8_lossy(&reason).into_owned()));
-        }
 
         identity.boot = BootId::new(now.get().max(identity.boot.get() + 1));
         identity.save(disk).await?;
@@ -144,7 +142,6 @@ impl Identity {
             first: Vec::new(),
             nodes: Vec::new(),
             removed_nodes: Vec::new(),
-            is_recovering: false,
             moving_aside: None,
             has_log: false,
         }
@@ -209,6 +206,13 @@ impl Identity {
             file::replace_checked(disk, &format!("{dir}{path}"), &bytes).await?;
         }
         Ok(())
+    }
+
+    /// Moves the node to a cluster that has come from its own through recoveries. Changes only this value.
+    pub(crate) fn switch_to(&mut self, successor: &Lineage) {
+        self.cluster = Some(successor.cluster);
+        self.former_clusters.clone_from(&successor.former);
+        self.first.clear();
     }
 
     /// This node as a voter.

@@ -79,13 +79,3 @@ async fn older_or_newer_format_is_not_reported_as_damage() {
         assert!(matches!(error, IdentityError::Version { found } if found == version), "{error}");
     }
 }
-
-#[tokio::test]
-async fn interrupted_recovery_keeps_the_node_from_starting_but_can_be_repeated() {
-    let disk = SimDisk::new(1);
-    let identity = Identity { is_recovering: true, ..formed(&disk).await };
-    identity.save(&*disk.mount()).await.unwrap();
-
-    assert!(matches!(open(&disk).await, Err(IdentityError::UnfinishedRecovery)));
-    assert_eq!(Identity::read(&*disk.mount()).await.unwrap(), Some(identity));
-}

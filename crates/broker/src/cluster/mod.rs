@@ -5,6 +5,7 @@ pub(crate) mod dialler;
 pub(crate) mod drain_wait;
 pub(crate) mod exit_watch;
 pub(crate) mod formation;
+pub(crate) mod halt;
 pub(crate) mod health;
 pub(crate) mod identity;
 pub(crate) mod leader_clock;

@@ -26,11 +26,6 @@ impl Handover {
         self.to_matching(group, |_| true).await;
     }
 
-    /// Whether another node has sent no heartbeat for a session timeout.
-    pub(super) fn is_lost(&self, node: NodeId) -> bool {
-        node != self.me && self.liveness.silence_of(node) >= self.liveness.session_timeout()
-    }
-
     /// Whether another node has sent no recent heartbeat.
     pub(super) fn is_silent(&self, node: NodeId) -> bool {
         node != self.me && !self.liveness.heard_within(node, self.liveness.silence_max())

@@ -61,7 +61,6 @@ pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Hando
 fn pending_change(group: &Group, handover: &Handover) -> Option<Change> {
     let members = group.members();
     let mut desired = desired_members(handover, group.id(), &members.voting_nodes())?;
-    desired.postpone_lost_nodes(&members.voting_nodes(), |node| handover.is_lost(node));
     desired.silent_voters = desired.voters.iter().filter(|record| handover.is_silent(record.node)).count();
 
     next_change(&members.voters, &members.learners, members.is_changing, &desired, |v| {
@@ -112,23 +111,6 @@ struct DesiredMembers {
     learners: Vec<NodeRecord>,
     /// How many of the `voters` have sent no recent heartbeat.
     silent_voters: usize,
-}
-
-impl DesiredMembers {
-    /// Keeps lost nodes that do not vote as learners, unless the group would then shrink. After a recovery, a group is still
-    /// placed on its lost nodes, and the replacement of one must not wait for the other.
-    fn postpone_lost_nodes(&mut self, voting: &[NodeId], is_lost: impl Fn(NodeId) -> bool) {
-        let (lost, others): (Vec<_>, Vec<_>) = self
-            .voters
-            .iter()
-            .cloned()
-            .partition(|record| !voting.contains(&record.node) && is_lost(record.node));
-
-        if others.len() >= voting.len() {
-            self.voters = others;
-            self.learners.extend(lost);
-        }
-    }
 }
 
 /// Returns the next change towards one up-to-date replica on each desired node.

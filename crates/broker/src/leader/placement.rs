@@ -54,17 +54,10 @@ impl LeaderTasks {
     /// later call.
     pub(super) fn report_arrival(&self, group: &Group) {
         let id = group.id();
-        let planned = self
-            .handover
-            .state
-            .read(|system| Some((system.placement(id)?.nodes.clone(), system.moves().get(&id)?.clone())));
-        let Some((from, to)) = planned.flatten() else { return };
-
-        // A lost node that was in the placement before, and has no vote, is not part of this move.
-        let voting = group.voting_nodes();
-        let mut voters = to.clone();
-        voters.retain(|node| voting.contains(node) || !from.contains(node) || !self.handover.is_lost(*node));
-        if !has_exact_voters(group, &voters) {
+        let Some(to) = self.handover.state.read(|system| system.moves().get(&id).cloned()).flatten() else {
+            return;
+        };
+        if !has_exact_voters(group, &to) {
             return;
         }
 
@@ -72,7 +65,7 @@ impl LeaderTasks {
         spawn_supervised("report of a move", async move {
             // Confirm the leadership first: a deposed leader could mistake a later move to the same nodes for the one
             // that it finished.
-            if group.read_index().await.is_err() || !has_exact_voters(&group, &voters) {
+            if group.read_index().await.is_err() || !has_exact_voters(&group, &to) {
                 return;
             }
             let deadline = Instant::now() + REPORT_TIMEOUT;

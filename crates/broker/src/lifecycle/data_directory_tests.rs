@@ -1,10 +1,8 @@
 //! Tests that nodes with damaged data keep that data and their cluster ID.
 
 use super::*;
-use crate::cluster::formation::{Candidates, find_cluster};
-use crate::config::ports::Protocol;
 use quorate_storage::{SimDisk, SimStore};
-use quorate_types::{GroupId, NodeId};
+use quorate_types::{ClusterId, NodeId};
 
 /// A node of cluster 9 with a few writes in its log. The other nodes are unreachable.
 struct TestNode {
@@ -13,15 +11,6 @@ struct TestNode {
     disk: SimDisk,
     store: SimStore,
     _directory: tempfile::TempDir,
-}
-
-fn addresses() -> [BoundPort; 1] {
-    [BoundPort {
-        name: "listen.peer",
-        protocol: Protocol::PEER,
-        is_tls: false,
-        address: ([127, 0, 0, 1], 1).into(),
-    }]
 }
 
 impl TestNode {
@@ -33,7 +22,7 @@ impl TestNode {
         let (disk, store) = (SimDisk::new(node), SimStore::new(node));
         let environment = Environment { disk: disk.mount(), store: store.mount(), ..production };
         let test_node = Self { config, environment, disk, store, _directory: directory };
-        let (mut identity, storage) = test_node.open().await.unwrap();
+        let (mut identity, storage) = test_node.open().await;
         identity.cluster = Some(ClusterId::new(9));
         identity.save(&*test_node.environment.disk).await.unwrap();
         for vote in 0..4 {
@@ -43,8 +32,11 @@ impl TestNode {
         test_node
     }
 
-    async fn open(&self) -> Result<(Identity, Storage), StartError> {
-        open(&self.config, &self.environment, &addresses()).await
+    async fn open(&self) -> (Identity, Storage) {
+        let (identity, opened) = open(&self.config, &self.environment).await.unwrap();
+        let Opened::Usable(storage) = opened else { panic!("the node is halted: {:?}", opened.halt()) };
+
+        (identity, storage)
     }
 
     /// Destroys the first record of the log, and the index that has a copy of it.
@@ -72,22 +64,9 @@ async fn nodes_that_are_all_damaged_form_no_new_cluster_and_keep_their_data() {
             test_node.damage();
             let files = test_node.environment.disk.list("").await.unwrap();
 
-            let refused = test_node.open().await.map(drop).unwrap_err();
-            assert!(matches!(refused, StartError::Damaged { .. }), "{refused}");
-            assert!(refused.to_string().contains("quorate cluster recover"), "{refused}");
+            let (identity, opened) = open(&test_node.config, &test_node.environment).await.unwrap();
+            assert_eq!((identity.cluster, opened.halt()), (Some(ClusterId::new(9)), Some(Halt::Damaged)));
             assert_eq!(test_node.environment.disk.list("").await.unwrap(), files);
-
-            let disk = &*test_node.environment.disk;
-            let mut identity = Identity::read(disk).await.unwrap().unwrap();
-            let me = own_record(&test_node.config, &identity, &addresses());
-            let peer_list = &test_node.config.peers;
-            let pool = PeerPool::new(
-                Dialler::load(&test_node.environment, &identity, &me.peer_address, peer_list).await,
-            );
-            let peers = Candidates { peer_list, may_form: true };
-            let found =
-                find_cluster(&mut identity, &me, peers, disk, &pool, &*test_node.environment.entropy).await;
-            assert_eq!(found.unwrap(), ClusterId::new(9));
         }
     }
 }
@@ -102,7 +81,7 @@ async fn interrupted_move_is_finished_before_the_storage_is_opened() {
     identity.has_log = false;
     identity.save(&*test_node.environment.disk).await.unwrap();
 
-    let (found, storage) = test_node.open().await.unwrap();
+    let (found, storage) = test_node.open().await;
     assert!(storage.groups().is_empty(), "a new incarnation begins with an empty log");
     assert_eq!((found.incarnation, found.cluster), (Incarnation::new(77), Some(ClusterId::new(9))));
     assert_eq!(found.moving_aside, None);

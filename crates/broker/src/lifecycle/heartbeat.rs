@@ -5,7 +5,8 @@
 //! until half a session timeout after the heartbeat was sent (see `cluster::liveness`). Every response also reports the
 //! peer's clock.
 
-use super::failure::{Failure, FailureSignal};
+use super::failure::FailureSignal;
+use crate::cluster::halt::Halt;
 use crate::cluster::health::EXIT_GRACE;
 use crate::cluster::liveness::quorum_age;
 use crate::cluster::state::ClusterState;
@@ -138,7 +139,7 @@ impl Heartbeats {
         let answer = match timeout(liveness.session_timeout() / 4, client.heartbeat(request)).await {
             Ok(Ok(answer)) => answer.into_inner(),
             Ok(Err(status)) if is_removed(&status) => {
-                return self.failure.fail_for_good(Failure::Removed).await;
+                return self.failure.halt(Halt::Removed).await;
             }
             Ok(Err(_)) | Err(_) => return,
         };

@@ -1,8 +1,10 @@
 //! Starts and stops a node's broker. The submodules assemble its parts and contain the tasks that every node runs.
 
+mod cluster_watch;
 mod data_directory;
 mod failure;
 mod first_user;
+mod halted;
 mod health_check;
 mod heartbeat;
 mod peer_checks;
@@ -14,7 +16,6 @@ mod startup;
 mod state_check;
 mod store_cleanup;
 
-pub use data_directory::{RebuildError, cancel_rebuild, request_rebuild};
 pub use failure::Failure;
 
 use crate::admin::cluster::ClusterService;
@@ -66,22 +67,13 @@ pub enum StartError {
     /// The data directory cannot be opened.
     #[error("the data directory cannot be opened: {0}")]
     Open(#[from] OpenError),
-    /// The data is damaged, and no majority of the cluster could rebuild this node. The data directory is unchanged.
-    #[error(
-        "the data of this node is damaged ({damage}), and it cannot be rebuilt from other nodes: {reason}. Nothing was changed in the data directory. Start the other nodes, then restart this one. If they are lost or damaged as well, `quorate cluster recover` salvages this node's data"
-    )]
-    Damaged {
-        /// The damage that was found.
-        damage: OpenError,
-        /// Why the other nodes could not help.
-        reason: String,
-    },
 }
 
 /// The tasks and the storage of a started broker. Dropping it stops nothing: call [`Self::shutdown`].
 pub struct RunningBroker {
     broker: Broker,
-    storage: Storage,
+    /// `None` while only a salvage can open the log.
+    storage: Option<Storage>,
     failure: FailureSignal,
 
     tasks: Vec<JoinHandle<()>>,
@@ -89,8 +81,7 @@ pub struct RunningBroker {
 
 impl Broker {
     /// Binds the ports and opens the data directory, then returns. The node finds or forms its cluster in the
-    /// background. If the data is damaged, this call first asks the cluster to rebuild this node, and moves the data
-    /// aside once the cluster has agreed.
+    /// background. A node that cannot use its data stays unready, and answers the status and the commands that lead out.
     ///
     /// # Errors
     /// [`StartError`] if the configuration is invalid or leaves a port unprotected, a port cannot be bound, or the data
@@ -144,7 +135,9 @@ impl RunningBroker {
             if let Some(serving) = self.serving() {
                 serving.local.registry.shutdown().await;
             }
-            self.storage.close().await;
+            if let Some(storage) = &self.storage {
+                storage.close().await;
+            }
             if let Some(serving) = self.serving() {
                 serving.local.gateway.journal().close().await;
             }

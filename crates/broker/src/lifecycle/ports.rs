@@ -1,14 +1,22 @@
-//! Binds the ports of a node, and gives each its TLS settings and connection limits.
+//! Binds the ports of a node, gives each its TLS settings and connection limits, and serves them.
 
 use super::StartError;
+use crate::api::Broker;
 use crate::config::Config;
 use crate::config::ports::{Protocol, TlsMode};
 use crate::environment::Environment;
+use crate::leader::RunLinks;
 use crate::net::{BoundPort, ConnectionTable, Port, PortLimits, Server};
 use crate::observe::metrics::{Connections, DataMetrics};
+use crate::peers::PeersService;
+use crate::peers::port::{self as peer_port, DeferredRaft, Protocols};
+use crate::vhost::links::LinkSyntax;
+use crate::web::monitoring::{self, Endpoints};
+use quorate_consensus::Supervisor;
 use quorate_wire::{Listen, ServerTls};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use tokio::task::JoinHandle;
 
 /// The ports that a node has bound.
 pub(super) struct Listeners {
@@ -18,6 +26,55 @@ pub(super) struct Listeners {
     pub(super) peer: Port,
     pub(super) monitoring: Option<Port>,
     pub(super) bound: Vec<BoundPort>,
+}
+
+/// The handles behind the ports. They refuse most requests until the node serves.
+pub(super) struct PortServices {
+    pub(super) pages: Endpoints,
+    pub(super) peers: PeersService,
+    pub(super) raft: DeferredRaft,
+    pub(super) link_syntax: LinkSyntax,
+    pub(super) run_links: RunLinks,
+    pub(super) client_connections: Arc<ConnectionTable>,
+}
+
+impl PortServices {
+    /// Serves all ports, until the broker stops.
+    pub(super) fn listen(
+        &self,
+        listeners: Listeners,
+        protocols: Protocols,
+        broker: &Broker,
+        environment: &Environment,
+        supervisor: &Supervisor,
+    ) -> Vec<JoinHandle<()>> {
+        let Listeners { clients, client_table, peer, monitoring, .. } = listeners;
+
+        let peers = peer_port::serve(
+            broker.clone(),
+            peer,
+            client_table,
+            self.peers.clone(),
+            self.raft.clone(),
+            protocols,
+        );
+        let dialler = self.peers.coordinator.dialler.clone();
+        let addresses = dialler.store_addresses(Arc::clone(&environment.disk), broker.stopping());
+        let mut tasks =
+            vec![supervisor.spawn("peer port", peers), supervisor.spawn("address book", addresses)];
+
+        for (port, server) in clients {
+            let serving = port
+                .serve(broker.stopping(), move |connection, admission| server.serve(connection, admission));
+            tasks.push(supervisor.spawn("client port", serving));
+        }
+        if let Some(port) = monitoring {
+            tasks.push(
+                supervisor.spawn("HTTP port", monitoring::serve(port, self.pages.clone(), broker.stopping())),
+            );
+        }
+        tasks
+    }
 }
 
 /// Binds the ports of the configuration, except those whose protocol has no server.

@@ -1,10 +1,11 @@
 //! Keeps this node's record in the system group (group 0) up to date: its addresses, its zone and its
 //! incarnation.
 
-use super::failure::{Failure, FailureSignal};
+use super::failure::FailureSignal;
 use super::heartbeat::is_removed;
 use crate::admin::read_system;
 use crate::cluster::formation::record_to_proto;
+use crate::cluster::halt::Halt;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use quorate_machine::{NodeRecord, System};
@@ -74,7 +75,7 @@ impl Registration {
                 Ok(Ok(_)) => return,
                 Ok(Err(status)) if is_removed(&status) => {
                     tracing::error!(reason = status.message(), "not registered");
-                    return self.failure.fail_for_good(Failure::Removed).await;
+                    return self.failure.halt(Halt::Removed).await;
                 }
                 Ok(Err(status)) => tracing::info!(%node, reason = status.message(), "not registered yet"),
                 Err(_) => tracing::info!(%node, "not registered yet: no answer"),

@@ -2,11 +2,11 @@
 
 use super::failure::{Failure, FailureSignal};
 use crate::admin::cluster::drain::end_drain;
+use crate::cluster::halt::Halt;
 use crate::cluster::identity::Identity;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use crate::leader::LeaderTasks;
-use quorate_consensus::recovery::copy_to_new_group;
 use quorate_consensus::{Registry, StartError, spawn_supervised};
 use quorate_machine::Placement;
 use quorate_storage::Storage;
@@ -61,10 +61,6 @@ impl Replicas {
         for group in diverged.map_err(|source| StartError::Storage { group: GroupId::SYSTEM, source })? {
             self.registry.report_divergence(group);
         }
-        if self.has_diverged(GroupId::SYSTEM) {
-            self.failure.fail(Failure::Diverged);
-            return Err(StartError::Stopping);
-        }
 
         let mut is_logged = false;
         loop {
@@ -103,7 +99,7 @@ impl Replicas {
             });
             if let Some((placements, is_removed)) = view.flatten() {
                 if is_removed {
-                    self.failure.fail_for_good(Failure::Removed).await;
+                    self.failure.halt(Halt::Removed).await;
                     return Ok(());
                 }
                 is_applied = self.apply_placement(&placements, is_current).await?;
@@ -141,7 +137,7 @@ impl Replicas {
                 .map_err(|source| StartError::Storage { group: id, source })?;
 
             if id == GroupId::SYSTEM {
-                self.failure.fail(Failure::Diverged);
+                self.failure.fail(Failure::Restart(Halt::Diverged.reason()));
             }
             // The detaches of its consumers cannot be applied here, so do not wait for them.
             self.stop(id, Instant::now()).await;
@@ -153,30 +149,6 @@ impl Replicas {
     async fn stop(&self, id: GroupId, deadline: Instant) {
         self.gateway.remove_moved_group(id, deadline).await;
         self.registry.stop_group(id).await;
-    }
-
-    /// Creates the replica of a recovered group from the former group, if this node is the survivor and has not done so yet.
-    async fn copy_if_recovered(&self, placement: &Placement) -> Result<(), StartError> {
-        let me = self.gateway.me();
-        let Some(source) = placement.recovered_from.filter(|source| source.survivor == me) else {
-            return Ok(());
-        };
-        if self.storage.group(placement.group).last().is_some()
-            || !self.storage.groups().contains(&source.group)
-        {
-            return Ok(());
-        }
-
-        tracing::warn!(from = %source.group, to = %placement.group, "recovering a virtual host from this node's replica");
-        self.stop(source.group, Instant::now()).await;
-        copy_to_new_group(
-            &self.storage,
-            source.group,
-            placement.group,
-            me,
-            self.gateway.leader_clock().wall(),
-        )
-        .await
     }
 
     /// Serves clients again if the drain has expired, or was undone through another node.
@@ -220,8 +192,6 @@ impl Replicas {
                 && self.registry.group(placement.group).is_none()
                 && !self.has_diverged(placement.group)
             {
-                self.copy_if_recovered(placement).await?;
-
                 match self.start(placement.group, Some(placement.initial_voters.clone())).await {
                     Ok(()) => tracing::info!(group = %placement.group, "started the group's replica"),
                     Err(StartError::Stopping) => return Ok(true),

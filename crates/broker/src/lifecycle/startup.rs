@@ -1,13 +1,15 @@
 //! Starts a node: binds the ports and opens the data directory, finds or forms the cluster, then creates all services
 //! and tasks.
 
-use super::data_directory::{self, join_recovered, persist_node_list};
+use super::cluster_watch::ClusterWatch;
+use super::data_directory::{self, Opened, persist_node_list};
 use super::failure::{Failure, FailureSignal};
 use super::first_user::follow_users;
+use super::halted::HaltedNode;
 use super::health_check::HealthCheck;
 use super::heartbeat::Heartbeats;
 use super::peer_checks::PeerChecks;
-use super::ports::{Listeners, address_of, bind};
+use super::ports::{PortServices, address_of, bind};
 use super::provisioning::Provisioning;
 use super::registration::Registration;
 use super::replicas::Replicas;
@@ -22,39 +24,38 @@ use crate::api::{Broker, Proxy, Services};
 use crate::auth::{AccessControl, Passwords};
 use crate::cluster::dialler::{Dialler, PeerList};
 use crate::cluster::drain_wait::DrainWait;
-use crate::cluster::formation::{
-    Candidates, ForeignPeer, find_cluster, wait_for_foreign_peer, wait_for_promotion,
-};
+use crate::cluster::formation::{Candidates, find_cluster};
+use crate::cluster::halt::Halt;
 use crate::cluster::identity::{BootCounter, Identity};
 use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::liveness::Liveness;
 use crate::cluster::peer_pool::PeerPool;
+use crate::cluster::recovery::{Coordinator, Order, Orders};
 use crate::cluster::state::ClusterState;
-use crate::cluster::survey::{OwnReplicas, Surveyor};
+use crate::cluster::survey::{OwnReplicas, ReportSource, Surveyor};
 use crate::config::Config;
 use crate::data::delivery::{BlockCache, EffectRouter};
 use crate::data::gateway::{Gateway, GatewayParts, RequestLimits};
 use crate::environment::Environment;
-use crate::leader::{Cooldown, Handover, LeaderTasks, RunLinks};
+use crate::leader::{Cooldown, Handover, LeaderTasks};
 use crate::limits::pressure::{Pressure, Watermarks};
-use crate::net::{BoundPort, ConnectionTable};
+use crate::net::BoundPort;
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Traces;
 use crate::peers::PeersService;
-use crate::peers::port::{self as peer_port, DeferredRaft, Protocols};
-use crate::vhost::links::{LinkServices, LinkSyntax};
-use crate::web::monitoring::{self, Endpoints};
+use crate::peers::port::{DeferredRaft, Protocols};
+use crate::vhost::links::LinkServices;
+use crate::web::monitoring::Endpoints;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use quorate_consensus::{Registry, StartError as GroupStartError, spawn_supervised};
 use quorate_journal::Journal;
-use quorate_machine::{NodeRecord, NodeStart, System};
+use quorate_machine::{NodeRecord, NodeStart};
 use quorate_storage::Storage;
-use quorate_types::{ClusterId, GroupId, NodeId};
-use std::collections::BTreeSet;
+use quorate_types::{ClusterId, GroupId};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinHandle;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -74,53 +75,96 @@ pub(super) async fn start(
     let metrics = DataMetrics::default();
     let listeners = bind(&config, &environment, &protocols.servers, &metrics).await?;
     let ports = broker.0.ports.get_or_init(|| listeners.bound.clone());
-    let (identity, storage) = data_directory::open(&config, &environment, ports).await?;
-
+    let (identity, opened) = data_directory::open(&config, &environment).await?;
     let me = own_record(&config, &identity, ports);
+
     let mut peer_list = config.peers.clone();
     peer_list.entry(config.node).or_insert_with(|| me.peer_address.clone());
     let dialler = Dialler::load(&environment, &identity, &me.peer_address, &peer_list).await;
     let pool = Arc::new(PeerPool::new(dialler.clone()));
-    let replicas = OwnReplicas { identity: identity.clone(), storage: storage.clone(), registry: None };
-    let surveyor = Surveyor::new(Arc::new(replicas), Arc::clone(&pool));
-    let surveyor = broker.0.surveyor.get_or_init(|| surveyor).clone();
-    let peers = PeersService::new(me.clone(), peer_list.clone(), config.join, dialler, surveyor);
+
+    let surveyor = Surveyor::new(first_report(&identity, &opened), Arc::clone(&pool));
+    let (orders, inbox) = Orders::new(identity.voter(), Arc::clone(&environment.disk), Arc::clone(&pool));
+    let entropy = Arc::clone(&environment.entropy);
+    let coordinator = Coordinator { surveyor: surveyor.clone(), orders: orders.clone(), dialler, entropy };
+    let coordinator = Arc::clone(broker.0.coordinator.get_or_init(|| Arc::new(coordinator)));
+    let peers = PeersService::new(me.clone(), peer_list.clone(), config.join, coordinator);
     peers.set_identity(&identity);
 
-    let tls = [("client", &environment.client_tls), ("peer", &environment.peer_tls)];
-    let tls = tls.into_iter().filter_map(|(port, tls)| Some((port, tls.clone()?))).collect();
+    let halt = opened.halt();
+    broker.0.halt.get_or_init(|| halt);
     let failure = FailureSignal::new(Arc::clone(&environment.disk));
-    let startup = Startup {
-        pages: Endpoints {
-            metrics,
-            tls,
-            status: Arc::default(),
-            rabbitmq: Arc::new(RabbitMqReporter::new(&config)),
-            is_restart: identity.cluster.is_some(),
-        },
+    let services = PortServices {
+        pages: endpoints(&config, &environment, metrics, &identity, halt),
         peers,
         raft: DeferredRaft::default(),
         link_syntax: protocols.link_syntax,
         run_links: Arc::clone(&protocols.run_links),
         client_connections: Arc::clone(&listeners.client_table),
-        config,
-        environment,
-        identity,
-        storage: storage.clone(),
-        me,
-        peer_list,
-        broker: broker.clone(),
-        failure: failure.clone(),
-        stop: broker.0.stop.clone(),
     };
+    let mut tasks = services.listen(listeners, protocols, &broker, &environment, &failure.supervisor());
 
-    let mut tasks = startup.listen(listeners, protocols);
-    tasks.push(failure.supervisor().spawn("startup and placement", startup.run(pool)));
+    let storage = opened.storage().cloned();
+    let stop = broker.0.stop.clone();
+    let life = match opened {
+        Opened::Usable(storage) => {
+            let (broker, failure) = (broker.clone(), failure.clone());
+            let startup = Startup {
+                config,
+                environment,
+                identity,
+                storage,
+                me,
+                peer_list,
+                services,
+                broker,
+                failure,
+                stop,
+            };
+            startup.run(pool, inbox).boxed()
+        }
+        Opened::Halted(cause, storage) => {
+            let failure = failure.clone();
+            let node =
+                HaltedNode { cause, config, environment, identity, me, pool, surveyor, orders, failure };
+            stop.run_until_cancelled_owned(node.run(storage, inbox)).map(drop).boxed()
+        }
+    };
+    tasks.push(failure.supervisor().spawn("startup and placement", life));
     Ok(RunningBroker { broker, storage, failure, tasks })
 }
 
+/// The source of the node's report until it has read its replicas.
+fn first_report(identity: &Identity, opened: &Opened) -> Arc<dyn ReportSource> {
+    match opened {
+        Opened::Usable(storage) => {
+            Arc::new(OwnReplicas { identity: identity.clone(), storage: storage.clone(), registry: None })
+        }
+        Opened::Halted(cause, _) => Arc::new(HaltedNode::unfinished_report(identity, *cause)),
+    }
+}
+
+fn endpoints(
+    config: &Config,
+    environment: &Environment,
+    metrics: DataMetrics,
+    identity: &Identity,
+    halt: Option<Halt>,
+) -> Endpoints {
+    let tls = [("client", &environment.client_tls), ("peer", &environment.peer_tls)];
+
+    Endpoints {
+        metrics,
+        tls: tls.into_iter().filter_map(|(port, tls)| Some((port, tls.clone()?))).collect(),
+        status: Arc::default(),
+        rabbitmq: Arc::new(RabbitMqReporter::new(config)),
+        is_restart: identity.cluster.is_some(),
+        halt,
+    }
+}
+
 /// Builds the record that this node advertises to the others.
-pub(super) fn own_record(config: &Config, identity: &Identity, ports: &[BoundPort]) -> NodeRecord {
+fn own_record(config: &Config, identity: &Identity, ports: &[BoundPort]) -> NodeRecord {
     let bound = |name| address_of(ports, name).map(|address| address.to_string()).unwrap_or_default();
     let peer = config.advertise.peer.clone().or_else(|| config.peers.get(&config.node).cloned());
     NodeRecord {
@@ -140,13 +184,7 @@ pub(super) struct Startup {
     me: NodeRecord,
     /// The peer addresses of the configuration, with this node's own.
     peer_list: PeerList,
-    pages: Endpoints,
-    peers: PeersService,
-    raft: DeferredRaft,
-    link_syntax: LinkSyntax,
-    run_links: RunLinks,
-
-    client_connections: Arc<ConnectionTable>,
+    services: PortServices,
     broker: Broker,
     failure: FailureSignal,
     stop: CancellationToken,
@@ -160,39 +198,8 @@ struct DataPlane {
 }
 
 impl Startup {
-    /// Serves all ports.
-    fn listen(&self, listeners: Listeners, protocols: Protocols) -> Vec<JoinHandle<()>> {
-        let Listeners { clients, client_table, peer, monitoring, .. } = listeners;
-        let supervisor = self.failure.supervisor();
-
-        let peers = peer_port::serve(
-            self.broker.clone(),
-            peer,
-            client_table,
-            self.peers.clone(),
-            self.raft.clone(),
-            protocols,
-        );
-        let addresses =
-            self.peers.dialler.clone().store_addresses(Arc::clone(&self.environment.disk), self.stop.clone());
-        let mut tasks =
-            vec![supervisor.spawn("peer port", peers), supervisor.spawn("address book", addresses)];
-
-        for (port, server) in clients {
-            let serving = port
-                .serve(self.stop.clone(), move |connection, admission| server.serve(connection, admission));
-            tasks.push(supervisor.spawn("client port", serving));
-        }
-        if let Some(port) = monitoring {
-            tasks.push(
-                supervisor.spawn("HTTP port", monitoring::serve(port, self.pages.clone(), self.stop.clone())),
-            );
-        }
-        tasks
-    }
-
     /// Finds or forms the cluster, then serves until the node stops.
-    async fn run(mut self, pool: Arc<PeerPool>) {
+    async fn run(mut self, pool: Arc<PeerPool>, inbox: mpsc::Receiver<Order>) {
         let stop = self.stop.clone();
         let (disk, entropy) = (&*self.environment.disk, &*self.environment.entropy);
 
@@ -206,62 +213,21 @@ impl Startup {
             Ok(cluster) => cluster,
             Err(error) => return self.failure.fail(Failure::Start(error.to_string())),
         };
-        self.peers.set_identity(&self.identity);
-        let startup = Arc::new(self);
-        spawn_supervised(
-            "check for foreign peers",
-            Arc::clone(&startup).watch_for_foreign_peers(cluster, Arc::clone(&pool)),
-        );
-        if let Err(error) = startup.serve(cluster, pool).await {
-            startup.failure.fail(Failure::Start(error.to_string()));
-        }
-    }
+        self.services.peers.set_identity(&self.identity);
 
-    /// Stops the node if a listed peer belongs to a different cluster. Then either this is the wrong data directory, or
-    /// the cluster was recovered without this node.
-    async fn watch_for_foreign_peers(self: Arc<Self>, ours: ClusterId, pool: Arc<PeerPool>) {
-        let own_ids = (ours, &self.identity.former_clusters[..]);
-        let ForeignPeer { node, cluster: theirs, is_recovered } = tokio::select! {
-            biased;
-            () = self.stop.cancelled() => return,
-            peer = wait_for_foreign_peer(&self.me, || self.remaining_peers(), &pool, own_ids) => peer,
-            peer = wait_for_promotion(&self.me, || self.standbys(), &pool, ours) => peer,
+        let watch = ClusterWatch {
+            broker: self.broker.clone(),
+            identity: self.identity.clone(),
+            disk: Arc::clone(&self.environment.disk),
+            storage: self.storage.clone(),
+            pool: Arc::clone(&pool),
+            failure: self.failure.clone(),
         };
-        self.failure.fail(if !is_recovered {
-            Failure::WrongCluster { ours, node, theirs }
-        } else if join_recovered(self.identity.clone(), theirs, &*self.environment.disk, &self.storage).await
-        {
-            Failure::Recovered { ours, node, theirs }
-        } else {
-            return self.failure.fail_for_good(Failure::LeftBehind { ours, node, theirs }).await;
-        });
-    }
+        spawn_supervised("cluster watch", watch.run(inbox));
 
-    /// The known peers that the cluster has not removed. Removed nodes may have formed a cluster of their own, as the nodes
-    /// of a lost region do when they return with empty disks.
-    fn remaining_peers(&self) -> Vec<NodeId> {
-        let removed = self.read_system(System::removed_nodes).unwrap_or_default();
-
-        // Nodes that have joined later are not in the settings.
-        let known = self
-            .read_system(System::serving_nodes)
-            .filter(|nodes| !nodes.is_empty())
-            .unwrap_or_else(|| self.identity.nodes.clone());
-        let mut peers = BTreeSet::from_iter(known.into_iter().map(|record| record.node));
-        peers.extend(self.peer_list.keys());
-
-        peers.retain(|node| !removed.contains(node) && !self.identity.removed_nodes.contains(node));
-        peers.into_iter().collect()
-    }
-
-    /// Empty until the node serves.
-    fn standbys(&self) -> Vec<NodeId> {
-        let standbys = self.read_system(System::standbys).unwrap_or_default();
-        standbys.into_iter().map(|record| record.node).collect()
-    }
-
-    fn read_system<T>(&self, query: fn(&System) -> T) -> Option<T> {
-        self.broker.services().ok()?.cluster.local.state.read(query)
+        if let Err(error) = self.serve(cluster, pool).await {
+            self.failure.fail(Failure::Start(error.to_string()));
+        }
     }
 
     /// Builds the data plane, starts all services and tasks, and follows the placement until the node stops.
@@ -270,7 +236,7 @@ impl Startup {
     /// When a group cannot start.
     async fn serve(&self, cluster: ClusterId, pool: Arc<PeerPool>) -> Result<(), GroupStartError> {
         let plane = self.data_plane(cluster, pool);
-        self.peers.surveyor.set_source(Arc::new(OwnReplicas {
+        self.services.peers.coordinator.surveyor.set_source(Arc::new(OwnReplicas {
             identity: self.identity.clone(),
             storage: self.storage.clone(),
             registry: Some(plane.registry.clone()),
@@ -284,7 +250,7 @@ impl Startup {
             Arc::clone(plane.gateway.journal()).run(self.stop.clone().cancelled_owned()),
         );
         // Serve Raft RPCs early: other nodes may need entries from this node's log before they can start.
-        self.raft.set(plane.registry.service());
+        self.services.raft.set(plane.registry.service());
         let liveness = plane.gateway.liveness().clone();
         let handover = Handover { me: self.me.node, state: plane.state.clone(), liveness };
         let replicas = self.replicas(&plane, &handover);
@@ -301,7 +267,7 @@ impl Startup {
     }
 
     fn data_plane(&self, cluster: ClusterId, pool: Arc<PeerPool>) -> DataPlane {
-        let (environment, metrics) = (&self.environment, self.pages.metrics.clone());
+        let (environment, metrics) = (&self.environment, self.services.pages.metrics.clone());
         let journal = Journal::new(Arc::clone(&environment.disk), cluster, self.config.journal_bytes);
         let effects = Arc::new(EffectRouter::new(journal));
         let watermarks = Watermarks::of(&self.config);
@@ -326,7 +292,7 @@ impl Startup {
             links: LinkServices::new(
                 self.me.node,
                 self.config.links.clone(),
-                self.link_syntax,
+                self.services.link_syntax,
                 self.broker.access_control().cloned(),
                 environment,
             ),
@@ -352,7 +318,7 @@ impl Startup {
             tick_schedule: plane.registry.tick_schedule(),
             config: self.config.clone(),
             founders: self.identity.first.clone(),
-            run_links: Arc::clone(&self.run_links),
+            run_links: Arc::clone(&self.services.run_links),
             handover_cooldown: Cooldown::default(),
             move_cooldown: Cooldown::default(),
         };
@@ -380,7 +346,7 @@ impl Startup {
             connections: LocalConnections {
                 node: self.me.node,
                 boot: self.identity.boot.get(),
-                table: Arc::clone(&self.client_connections),
+                table: Arc::clone(&self.services.client_connections),
             },
             tls: self.environment.client_tls.iter().chain(&self.environment.peer_tls).cloned().collect(),
             dashboard_url: self.broker.dashboard_url().unwrap_or_default(),
@@ -389,18 +355,21 @@ impl Startup {
             has_definitions_file: self.config.definitions_file.is_some(),
             provisioning: Mutex::new(Provisioning::initial_status(&self.config)),
         });
-        self.peers.serve(Arc::clone(&status));
+        self.services.peers.serve(Arc::clone(&status));
         let proxy = Arc::new(Proxy::new(gateway.clone(), state.clone()));
         spawn_supervised("proxy placement", Arc::clone(&proxy).follow_placement());
         let stores = Arc::clone(&self.environment.store);
         spawn_supervised("store cleanup", clean_up_stores(Arc::clone(&status), stores, self.stop.clone()));
-        let cluster =
-            ClusterService { local: Arc::clone(&status), handover, surveyor: self.peers.surveyor.clone() };
+        let cluster = ClusterService {
+            local: Arc::clone(&status),
+            handover,
+            surveyor: self.services.peers.coordinator.surveyor.clone(),
+        };
         let access = AccessService { gateway: gateway.clone(), passwords: self.passwords() };
         let services = Services { gateway: gateway.clone(), access, cluster, proxy };
 
         // Both are set only here, once.
-        drop(self.pages.status.set(Arc::clone(&status)));
+        drop(self.services.pages.status.set(Arc::clone(&status)));
         drop(self.broker.0.services.set(Arc::new(services)));
 
         self.provision(status);
@@ -414,7 +383,7 @@ impl Startup {
 
         let gateway = status.gateway.clone();
         let state = status.state.clone();
-        let is_restart = self.pages.is_restart;
+        let is_restart = self.services.pages.is_restart;
         let start = match (is_restart, self.identity.is_founder()) {
             (true, _) => NodeStart::Restart,
             (false, true) => NodeStart::Founding,

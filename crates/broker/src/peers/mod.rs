@@ -10,15 +10,17 @@ pub(crate) mod port;
 
 use crate::admin::RpcResult;
 use crate::admin::cluster::connections::list_local;
-use crate::admin::cluster::reports::{collect_reports, report};
+use crate::admin::cluster::reports::report;
 use crate::admin::cluster::stats::stats_to_proto;
 use crate::admin::node_status::{NodeStatus, placed_groups};
 use crate::admin::reader::trace::continue_search;
 use crate::admin::topology::listing;
-use crate::cluster::dialler::{Dialler, PeerList};
+use crate::cluster::dialler::PeerList;
 use crate::cluster::formation::{format_peer_list, record_from_proto, record_to_proto};
+use crate::cluster::halt::Halt;
 use crate::cluster::identity::Identity;
 use crate::cluster::liveness::has_fresh_quorum;
+use crate::cluster::recovery::Coordinator;
 use crate::cluster::survey::Surveyor;
 use crate::limits::pressure::Shortage;
 use forward::forward;
@@ -32,7 +34,7 @@ use quorate_wire::{peer, status_of, voter};
 use std::sync::{Arc, OnceLock};
 use tonic::{Request, Response, Status, Streaming};
 
-/// Implements `quorate.peer.v1.Peers`. Until [`Self::serve`] is called, it answers only `Identify` and `Inspect`.
+/// Implements `quorate.peer.v1.Peers`. Until [`Self::serve`] is called, it answers only the calls that need no running group.
 #[derive(Clone)]
 pub(crate) struct PeersService {
     me: NodeRecord,
@@ -43,8 +45,7 @@ pub(crate) struct PeersService {
     /// asks in between does not mistake this node for an empty one.
     identity: Arc<OnceLock<Identity>>,
     serving: Arc<OnceLock<Arc<NodeStatus>>>,
-    pub(crate) dialler: Dialler,
-    pub(crate) surveyor: Surveyor,
+    pub(crate) coordinator: Arc<Coordinator>,
 }
 
 impl PeersService {
@@ -52,8 +53,7 @@ impl PeersService {
         me: NodeRecord,
         peer_list: PeerList,
         join: bool,
-        dialler: Dialler,
-        surveyor: Surveyor,
+        coordinator: Arc<Coordinator>,
     ) -> Self {
         Self {
             me,
@@ -61,14 +61,13 @@ impl PeersService {
             join,
             identity: Arc::default(),
             serving: Arc::default(),
-            dialler,
-            surveyor,
+            coordinator,
         }
     }
 
     /// Makes the hello and `Identify` report this node's cluster, if the identity names one.
     pub(crate) fn set_identity(&self, identity: &Identity) {
-        self.dialler.set_cluster(identity);
+        self.coordinator.dialler.set_cluster(identity);
         if identity.cluster.is_some() {
             // The cluster never changes while the node runs, so a second call has the same value.
             drop(self.identity.set(identity.clone()));
@@ -141,14 +140,18 @@ fn check_link(local: &NodeStatus, link: Option<&peer::Link>) -> Result<NodeId, R
     Ok(source.node)
 }
 
-/// Checks that each virtual host on `node` has a leader on another node. Otherwise it may still need that node's copy.
-async fn check_can_rebuild(local: &NodeStatus, node: NodeId) -> Result<(), Refusal> {
-    let reports = collect_reports(local).await;
-    let groups = local.state.read(|system| placed_groups(system, node)).unwrap_or_default();
+/// Checks that each virtual host on `node` has a leader and a majority on other nodes. Otherwise it may still need that node's copy.
+async fn check_can_rebuild(local: &NodeStatus, surveyor: &Surveyor, node: NodeId) -> Result<(), Refusal> {
+    let survey = surveyor.collect().await;
+    if survey.survivor(node).is_some_and(|report| report.halt.is_none()) {
+        return Err(Refusal::invalid(format!("another process serves as node {node}")));
+    }
 
-    let Some(group) = groups.into_iter().find(|group| reports.leader(*group).is_none()) else {
-        return Ok(());
-    };
+    let absent = &survey.halted(Halt::Rebuild) | &[node].into();
+    let is_safe = |group: &GroupId| survey.has_leader(*group) && survey.has_majority_without(*group, &absent);
+    let groups = local.state.read(|system| placed_groups(system, node)).unwrap_or_default();
+    let Some(group) = groups.into_iter().find(|group| !is_safe(group)) else { return Ok(()) };
+
     let text =
         format!("group {group} has no leader without node {node}, so it may still need that node's data");
     Err(Refusal::new(Reason::QuorumAtRisk, text))
@@ -163,11 +166,7 @@ impl Peers for PeersService {
     type ForwardStream = BoxStream<'static, Result<peer::ForwardResponse, Status>>;
 
     async fn identify(&self, _: Request<peer::IdentifyRequest>) -> RpcResult<peer::IdentifyResponse> {
-        let state = self.serving.get().map(|local| &local.state);
-        let has_nodes = state.and_then(|state| state.read(|system| !system.nodes().is_empty()));
-
         let mut response = peer::IdentifyResponse {
-            has_data: has_nodes.unwrap_or(false),
             self_: Some(record_to_proto(&self.me)),
             configured_peers: format_peer_list(&self.peer_list),
             ..peer::IdentifyResponse::default()
@@ -181,7 +180,16 @@ impl Peers for PeersService {
     }
 
     async fn inspect(&self, _: Request<peer::InspectRequest>) -> RpcResult<peer::InspectResponse> {
-        self.surveyor.answer().await.map(Response::new).map_err(|r| status_of(&r))
+        self.coordinator.surveyor.answer().await.map(Response::new).map_err(|r| status_of(&r))
+    }
+
+    async fn order(&self, request: Request<peer::OrderRequest>) -> RpcResult<peer::OrderResponse> {
+        self.coordinator.orders.receive(request.into_inner()).map_err(|r| status_of(&r))?;
+        Ok(Response::new(peer::OrderResponse {}))
+    }
+
+    async fn last_plan(&self, _: Request<peer::LastPlanRequest>) -> RpcResult<peer::LastPlanResponse> {
+        Ok(Response::new(self.coordinator.orders.last_plan().await))
     }
 
     async fn register(&self, request: Request<peer::RegisterRequest>) -> RpcResult<peer::RegisterResponse> {
@@ -199,12 +207,14 @@ impl Peers for PeersService {
             self.check_may_join(local, node.node, &request).map_err(|r| status_of(&r))?;
         }
         if request.rebuild {
-            check_can_rebuild(local, node.node).await.map_err(|r| status_of(&r))?;
+            check_can_rebuild(local, &self.coordinator.surveyor, node.node)
+                .await
+                .map_err(|r| status_of(&r))?;
         }
 
         let deadline = local.gateway.deadline();
         let zone_changed = local.state.read(|s| s.zone(node.node) != request.zone).unwrap_or_default();
-        let op = if request.join || zone_changed {
+        let op = if request.join || request.standby || zone_changed {
             Op::System(SystemOp::JoinNode {
                 node,
                 zone: request.zone,

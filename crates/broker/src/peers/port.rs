@@ -77,7 +77,7 @@ pub(crate) async fn serve(
     let Protocols { servers, proxied_calls, node_calls, .. } = protocols;
     let stop = broker.stopping();
 
-    let dialler = peers.dialler.clone();
+    let dialler = peers.coordinator.dialler.clone();
     let peers = PeersServer::new(peers)
         .max_decoding_message_size(PEER_BYTES_MAX)
         .max_encoding_message_size(PEER_BYTES_MAX);

@@ -2,6 +2,7 @@
 
 use crate::admin::node_status::NodeStatus;
 use crate::admin::rabbitmq_reporter::RabbitMqReporter;
+use crate::cluster::halt::{Halt, why_not_serving};
 use crate::net::Port;
 use crate::observe::metrics::rabbitmq::Endpoint;
 use crate::observe::metrics::{DataMetrics, Scrape};
@@ -46,6 +47,8 @@ pub(crate) struct Endpoints {
     /// Whether the data directory already belonged to a cluster when this process started, so that there is state to
     /// recover.
     pub(crate) is_restart: bool,
+    /// Why the node runs no group, if it is halted.
+    pub(crate) halt: Option<Halt>,
 }
 
 /// Serves until stopped. Each connection serves one request. These endpoints do not identify clients, so [`Port`]
@@ -153,7 +156,10 @@ async fn queue_metrics(endpoints: Endpoints, endpoint: Endpoint, room: Arc<Semap
 async fn started(State(endpoints): State<Endpoints>) -> Response {
     let problem = match endpoints.status.get() {
         Some(status) => status.recovering(),
-        None if endpoints.is_restart => Some("group 0 is being recovered".to_owned()),
+        // A halted node must stay up for the operator.
+        None if endpoints.is_restart && endpoints.halt.is_none() => {
+            Some("group 0 is being recovered".to_owned())
+        }
         None => None,
     };
     probe_response("started", problem)
@@ -164,7 +170,7 @@ async fn started(State(endpoints): State<Endpoints>) -> Response {
 async fn ready(State(endpoints): State<Endpoints>) -> Response {
     let unready = match endpoints.status.get() {
         Some(status) => status.unready_reason(),
-        None => Some("the node does not belong to a cluster yet".to_owned()),
+        None => Some(why_not_serving(endpoints.halt)),
     };
     probe_response("ready", unready)
 }
@@ -189,6 +195,7 @@ mod tests {
             status: Arc::new(OnceLock::new()),
             rabbitmq: Arc::new(RabbitMqReporter::new(&Config::default())),
             is_restart,
+            halt: None,
         };
         (started(State(endpoints.clone())).await.status(), ready(State(endpoints)).await.status())
     }

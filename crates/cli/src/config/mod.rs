@@ -14,5 +14,5 @@ mod units;
 mod volumes;
 
 pub(crate) use file::read;
-pub(crate) use raw::{RawSettings, Tls};
+pub(crate) use raw::RawSettings;
 pub(crate) use settings::{LogFormat, LogSettings, Settings};

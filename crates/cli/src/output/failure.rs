@@ -6,9 +6,7 @@ use quorate_client::{
     BackupError, CallError, ConnectError, ConsumeError, FormatError, PublishError, Reason, Refusal,
     RequestError, RestoreError, syntax,
 };
-use quorate_node::{
-    DiskOpenError, EnvironmentError, ExposureError, IdentityError, RecoveryError, StartError, TlsError,
-};
+use quorate_node::{DiskOpenError, EnvironmentError, ExposureError, IdentityError, StartError, TlsError};
 use quorate_processes::{PortsError, ProcessError};
 use quorate_prove::ProveError;
 use std::path::{Path, PathBuf};
@@ -231,21 +229,11 @@ impl From<StartError> for Failure {
             }
             StartError::Bind { .. } => "ADDRESS_UNUSABLE",
             StartError::Identity(IdentityError::WrongNode { .. }) => "WRONG_NODE",
-            StartError::Identity(IdentityError::Replaced(_)) => NODE_REPLACED,
-            StartError::Damaged { .. } | StartError::Identity(IdentityError::Lost { .. }) => "DATA_DAMAGED",
+            StartError::Identity(IdentityError::Removed) => NODE_REPLACED,
+            StartError::Identity(IdentityError::Lost { .. }) => "DATA_DAMAGED",
             StartError::Identity(_) | StartError::Open(_) => "DATA_DIR_UNUSABLE",
         };
         Self::CannotStart { code, message: error.to_string() }
-    }
-}
-
-impl From<RecoveryError> for Failure {
-    fn from(error: RecoveryError) -> Self {
-        match error {
-            RecoveryError::Identity(error) => StartError::Identity(error).into(),
-            RecoveryError::Open(error) => StartError::Open(error).into(),
-            other => Self::CannotStart { code: "CANNOT_RECOVER", message: other.to_string() },
-        }
     }
 }
 
@@ -253,15 +241,10 @@ impl From<quorate_node::Failure> for Failure {
     fn from(failure: quorate_node::Failure) -> Self {
         let message = failure.to_string();
         let code = match failure {
-            quorate_node::Failure::Consensus(cause) if cause.is_damage() => "DATA_DAMAGED",
             quorate_node::Failure::Consensus(_) => return Self::StorageFailed { message },
-            quorate_node::Failure::WrongCluster { .. }
-            | quorate_node::Failure::Recovered { .. }
-            | quorate_node::Failure::LeftBehind { .. } => Reason::WrongCluster.code(),
             quorate_node::Failure::Removed => Reason::NodeRemoved.code(),
-            quorate_node::Failure::Diverged => "STATE_DIFFERS",
             quorate_node::Failure::Panic(_) => "PANIC",
-            quorate_node::Failure::Start(_) => "CANNOT_START",
+            quorate_node::Failure::Start(_) | quorate_node::Failure::Restart(_) => "CANNOT_START",
         };
         Self::CannotStart { code, message }
     }

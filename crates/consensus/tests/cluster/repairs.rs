@@ -3,6 +3,7 @@
 use crate::support::batch::{self, stored_count};
 use crate::support::{CLUSTER, Cluster, GROUP, Publisher, TestNode, until, voter};
 use futures::{StreamExt, stream};
+use quorate_storage::Storage;
 use quorate_wire::member;
 use quorate_wire::peer::raft_client::RaftClient;
 use quorate_wire::peer::{Link, SnapshotEnd, SnapshotFrame, SnapshotHeader, snapshot_frame::Frame};
@@ -193,7 +194,7 @@ async fn damage_every_copy(cluster: &mut Cluster, message: &[u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_stops_when_every_copy_of_an_entry_is_destroyed() {
+async fn entry_is_marked_as_lost_when_every_copy_is_destroyed() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;
     cluster.converge().await;
@@ -207,11 +208,13 @@ async fn node_stops_when_every_copy_of_an_entry_is_destroyed() {
 
     publish(&cluster, &mut publisher, 10).await;
     damage_every_copy(&mut cluster, &content(5)).await;
-    let failure = until("a node fails", || async {
-        cluster.nodes.values().find_map(|node| node.registry().failed().borrow().clone())
+    let has_lost_entry =
+        |storage: Storage| storage.log().damaged().iter().any(|entry| storage.log().is_lost(entry));
+    until("an entry is lost", || async {
+        cluster.nodes.values().any(|node| has_lost_entry(node.storage())).then_some(())
     })
     .await;
-    assert!(failure.is_damage() && failure.to_string().contains("cluster recover"), "{failure}");
+    assert!(cluster.nodes.values().all(|node| node.registry().failed().borrow().is_none()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -62,7 +62,7 @@ macro_rules! with_row_type {
             RowKey::Quota(_) => $function::<(crate::QuotaTarget, crate::Quota)>($($argument),*),
             RowKey::NodeStatus(_) => $function::<crate::NodeStatus>($($argument),*),
             RowKey::GroupMove(_) => $function::<Vec<quorate_types::NodeId>>($($argument),*),
-            RowKey::RemovedNode(_) => $function::<quorate_types::Incarnation>($($argument),*),
+            RowKey::RemovedNode(_) => $function::<Option<quorate_types::Incarnation>>($($argument),*),
             RowKey::DefinitionFiles => $function::<crate::DefinitionFiles>($($argument),*),
             RowKey::SigningKey => $function::<crate::SigningKeys>($($argument),*),
             RowKey::SignOuts(_) => $function::<Vec<crate::SignIn>>($($argument),*),

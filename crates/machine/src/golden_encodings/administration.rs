@@ -159,8 +159,10 @@ fn ops() -> Vec<SystemOp> {
             to: vec![NodeId::new(1), NodeId::new(4)],
         },
         SystemOp::GroupMoved { group, to: vec![NodeId::new(1), NodeId::new(4)] },
-        SystemOp::RecoverGroup(crate::RecoverySource { group, survivor }),
-        SystemOp::KeepOnlyNode { survivor },
+        SystemOp::Recover(crate::RecoveredCluster {
+            survivors: [survivor].into(),
+            hosts: [(group, [node].into())].into(),
+        }),
         SystemOp::SetReplicas { vhost: Some(vhost()), count: Some(ReplicaCount::Three) },
         SystemOp::BeginDrain { node, duration: Duration::from_millis(300_500) },
         SystemOp::EndDrain { node },
@@ -201,7 +203,7 @@ fn rows() -> Vec<Example> {
     let to = vec![NodeId::new(1), node];
     all.extend(Example::plain_row((RowKey::GroupMove(GroupId::new(301)), ""), to));
     let incarnation = Incarnation::new(u64::MAX);
-    all.extend(Example::plain_row((RowKey::RemovedNode(node), ""), incarnation));
+    all.extend(Example::plain_row((RowKey::RemovedNode(node), ""), Some(incarnation)));
     let drain = Drain { node, until: Millis::new(1 << 41) };
     all.extend(Example::plain_row((RowKey::Drain, ""), drain));
     all.extend(Example::plain_row((RowKey::Replicas, ""), ReplicaCount::Five));

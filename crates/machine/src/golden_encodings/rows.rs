@@ -314,10 +314,6 @@ fn system_rows() -> Vec<Example> {
         vhost: VhostId::new(2),
         initial_voters: vec![Voter { node: NodeId::new(1), incarnation: Incarnation::new(1 << 60) }],
         nodes: vec![NodeId::new(1), NodeId::new(300)],
-        recovered_from: Some(crate::RecoverySource {
-            group: GroupId::new(299),
-            survivor: node_record().voter(),
-        }),
     };
     let key = RowKey::Placement(placement.group);
     all.extend(Example::plain_row((key, ""), placement));

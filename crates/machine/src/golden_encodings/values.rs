@@ -258,7 +258,8 @@ fn metadata_ops() -> Vec<VhostOp> {
         VhostOp::SetPaused { queue: queue(), paused: true, user: UserName::parse("ann").ok() },
         VhostOp::Close { revision: 300 },
         VhostOp::CloseForRestore { revision: 300, dry_run: true },
-        VhostOp::BeginTimeline { at: Millis::new(1 << 41), is_copy: true },
+        VhostOp::BeginTimeline { at: Millis::new(1 << 41) },
+        VhostOp::PauseLinks,
         VhostOp::Open { revision: 301 },
     ]
 }

@@ -57,11 +57,11 @@ variants! {
         Declare Configure DeleteTopic DeleteQueue RenewQueue Bind Unbind
         BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit ReportSent MakePassive Pull Settle SetPaused Purge Seek PreviewSeek
         ResolveDeadLetters Backfill Rewrite MoveDeadLetters Close CloseForRestore Open Restore
-        ConfigureVhost Measure ChangeLink Mqtt BeginTimeline
+        ConfigureVhost Measure ChangeLink Mqtt BeginTimeline PauseLinks
     }
     "system_op" SystemOp {
-        FormCluster RegisterNode JoinNode RemoveNode ForgetNode KeepOnlyNode BeginDrain EndDrain SetReplicas
-        MoveGroup GroupMoved RecoverGroup CreateVhost
+        FormCluster RegisterNode JoinNode RemoveNode ForgetNode Recover BeginDrain EndDrain SetReplicas
+        MoveGroup GroupMoved CreateVhost
         DeleteVhost RestoreVhost Access PutQuota DeleteQuota RecordDefinitions OfferSigningKey SignOut
     }
     "answer" Answer {

@@ -147,9 +147,8 @@ impl Machine {
             VhostOp::CloseForRestore { revision, dry_run } => {
                 self.require_vhost()?.close_for_restore(*revision, *dry_run, ctx)
             }
-            VhostOp::BeginTimeline { at, is_copy } => {
-                self.require_vhost()?.begin_timeline(*at, *is_copy, ctx)
-            }
+            VhostOp::BeginTimeline { at } => self.require_vhost()?.begin_timeline(*at, ctx),
+            VhostOp::PauseLinks => self.require_vhost()?.pause_links_of_copy(ctx),
             VhostOp::Open { revision } => self.require_vhost()?.open(*revision, ctx),
             VhostOp::ConfigureVhost(settings) => self.require_vhost()?.configure_vhost(settings, ctx),
             VhostOp::ChangeLink(change) => self.require_vhost()?.change_link(change, ctx),
@@ -247,9 +246,9 @@ impl Machine {
                 require_leader(origin)?;
                 system.forget_node(*node, ctx)
             }
-            SystemOp::KeepOnlyNode { survivor } => {
+            SystemOp::Recover(recovered) => {
                 require_leader(origin)?;
-                system.keep_only_node(*survivor, ctx)
+                system.recover(recovered, ctx)
             }
             SystemOp::BeginDrain { node, duration } => system.begin_drain(*node, *duration, ctx),
             SystemOp::EndDrain { node } => system.end_drain(*node, ctx),
@@ -261,7 +260,6 @@ impl Machine {
             }
             SystemOp::GroupMoved { group, to } => system.group_moved(*group, to, ctx),
 
-            SystemOp::RecoverGroup(source) => system.recover_group(*source, ctx),
             SystemOp::CreateVhost { vhost, silent_nodes } => {
                 system.create_vhost(vhost, None, silent_nodes, ctx)
             }
@@ -320,6 +318,7 @@ fn check_vhost_origin(op: &VhostOp, origin: Option<SessionId>, sessions: &Sessio
         | VhostOp::Close { .. }
         | VhostOp::CloseForRestore { .. }
         | VhostOp::Open { .. }
+        | VhostOp::PauseLinks
         | VhostOp::BeginTimeline { .. }
         | VhostOp::ConfigureVhost(_)
         | VhostOp::ChangeLink(_)

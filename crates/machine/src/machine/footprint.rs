@@ -38,13 +38,12 @@ impl Machine {
                 | SystemOp::JoinNode { .. }
                 | SystemOp::RemoveNode { .. }
                 | SystemOp::ForgetNode { .. }
-                | SystemOp::KeepOnlyNode { .. }
+                | SystemOp::Recover(_)
                 | SystemOp::SetReplicas { .. }
                 | SystemOp::BeginDrain { .. }
                 | SystemOp::EndDrain { .. }
                 | SystemOp::MoveGroup { .. }
                 | SystemOp::GroupMoved { .. }
-                | SystemOp::RecoverGroup(_)
                 | SystemOp::DeleteVhost { .. }
                 | SystemOp::RestoreVhost(_),
             )

@@ -6,8 +6,8 @@ use crate::system::definitions::{DefinitionsEvent, Fingerprint};
 use crate::system::quota::{Quota, QuotaTarget};
 use crate::system::sign_ins::{SignIn, SigningKey};
 use crate::system::users::AccessChange;
-use crate::system::{RecoverySource, ReplicaCount};
-use quorate_types::{GroupId, NodeId, VhostId, VhostName, Voter};
+use crate::system::{RecoveredCluster, ReplicaCount};
+use quorate_types::{GroupId, NodeId, VhostId, VhostName};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -49,12 +49,9 @@ pub enum SystemOp {
         /// The node to forget.
         node: NodeId,
     },
-    /// Removes all other nodes at once, and places every group on this one, which is no longer a standby. Only a recovery
-    /// writes it to the log, after it has made the node the only voter of all groups.
-    KeepOnlyNode {
-        /// The node that has survived.
-        survivor: Voter,
-    },
+    /// Removes the lost nodes at once, and places each group on the nodes that have it. Only a recovery writes it to the log, while
+    /// all nodes are halted.
+    Recover(RecoveredCluster),
     /// Acquires or extends the cluster's single drain slot for a node that is about to stop. Refused (`DRAIN_BUSY`)
     /// while another node holds the slot.
     BeginDrain {
@@ -95,9 +92,6 @@ pub enum SystemOp {
         /// The nodes that the group's voters are on now.
         to: Vec<NodeId>,
     },
-
-    /// Gives a virtual host whose group has permanently lost its majority a new group, which starts from one surviving replica.
-    RecoverGroup(RecoverySource),
 
     // Virtual hosts.
     /// Creates a virtual host and places its replicas on nodes. If the virtual host already exists, its revision is raised,

@@ -317,13 +317,13 @@ pub enum VhostOp {
     /// An operation on MQTT sessions, wills or retained messages.
     Mqtt(Box<MqttOp>),
     /// Says that the virtual host has gone back in time. Afterwards, no number that a client remembers names a new message. A
-    /// restore, a promotion and every recovery apply this before they serve clients.
+    /// restore, and a recovery that takes the group back, apply this before they serve clients.
     BeginTimeline {
         /// The wall clock, from which the next offsets are derived.
         at: Millis,
-        /// Whether the original virtual host may still run. All links are then paused.
-        is_copy: bool,
     },
+    /// Pauses all links, because another copy of the virtual host may still run. A recovery applies this before it serves clients.
+    PauseLinks,
 }
 
 impl VhostOp {

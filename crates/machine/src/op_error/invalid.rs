@@ -125,10 +125,6 @@ pub enum Invalid {
     #[error("group {0} cannot be moved: name at least one node, and each node only once")]
     MoveTargets(GroupId),
     #[error(
-        "node {node} has no replica of group {group}: see `quorate cluster status` for the groups and their nodes"
-    )]
-    NoReplica { group: GroupId, node: NodeId },
-    #[error(
         "{replicas} replicas need as many nodes, but the cluster has {nodes} that can vote: add nodes first (`quorate serve --join`)"
     )]
     TooManyReplicas { replicas: u8, nodes: usize },

@@ -12,6 +12,7 @@ pub(crate) mod sign_ins;
 mod system_voters;
 pub(crate) mod users;
 
+pub use commands::recover::RecoveredCluster;
 pub use moves::Move;
 pub use replica_count::ReplicaCount;
 
@@ -58,17 +59,6 @@ pub struct Placement {
     pub initial_voters: Vec<Voter>,
     /// The nodes that host the group. The target nodes of a move are in [`System::moves`] until the move ends.
     pub nodes: Vec<NodeId>,
-    /// The replica from which the group's first state is copied, if the group replaces one that lost its majority.
-    pub recovered_from: Option<RecoverySource>,
-}
-
-/// The surviving replica of a group that has permanently lost its majority.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecoverySource {
-    /// The group that lost its majority.
-    pub group: GroupId,
-    /// The node and the data directory that hold the replica.
-    pub survivor: Voter,
 }
 
 /// A node's zone and role, and whether the node is being removed.
@@ -104,8 +94,9 @@ pub struct System {
     pub(crate) node_statuses: BTreeMap<NodeId, NodeStatus>,
     /// Target nodes of each group that is moving.
     pub(crate) moves: BTreeMap<GroupId, Vec<NodeId>>,
-    /// The last incarnation of each node that has been removed.
-    pub(crate) removed: BTreeMap<NodeId, Incarnation>,
+    /// The last incarnation of each node that has been removed. `None` if a recovery has removed it as lost: the new cluster ID
+    /// already keeps its old disk out.
+    pub(crate) removed: BTreeMap<NodeId, Option<Incarnation>>,
     pub(crate) drain: Option<Drain>,
     /// See [`Self::required_replicas`].
     pub(crate) replicas: Option<ReplicaCount>,
@@ -225,9 +216,9 @@ impl System {
         self.node_statuses.get(&node).is_some_and(|status| status.leaving)
     }
 
-    /// The incarnation that a node had when it was removed. `None` if it was never removed.
+    /// The incarnation that a node had when an operator removed it. `None` if that has never happened.
     pub fn removed_incarnation(&self, node: NodeId) -> Option<Incarnation> {
-        self.removed.get(&node).copied()
+        *self.removed.get(&node)?
     }
 
     /// The node that holds the drain slot, if any.

@@ -1,7 +1,7 @@
 //! How many replicas the groups of a cluster should have.
 
 use super::System;
-use quorate_types::{GroupId, VhostId};
+use quorate_types::{GroupId, NodeId, VhostId};
 use serde::{Deserialize, Serialize};
 
 /// The number of a group's voters, if the cluster has enough nodes. An even number would tolerate no more failures than the odd
@@ -56,6 +56,13 @@ impl System {
             return self.vhosts.values().filter_map(|vhost| vhost.replicas).chain(self.replicas).max();
         }
         self.required_replicas_in(self.placements.get(&group)?.vhost)
+    }
+
+    /// The removed nodes, while the cluster has fewer nodes than its groups should have replicas.
+    pub fn vacant_nodes(&self) -> Vec<NodeId> {
+        let required = self.required_replicas(GroupId::SYSTEM).map_or(0, |count| count.get().into());
+
+        if self.serving_nodes().len() < required { self.removed_nodes() } else { Vec::new() }
     }
 
     /// The number of voters that a group should have if the cluster has enough nodes.

@@ -173,6 +173,7 @@ impl VhostState {
             | VhostOp::Close { .. }
             | VhostOp::CloseForRestore { .. }
             | VhostOp::Open { .. }
+            | VhostOp::PauseLinks
             | VhostOp::BeginTimeline { .. } => Growth::None,
         }
     }

@@ -3,7 +3,6 @@
 
 mod closer;
 mod commits;
-mod mirror;
 mod os;
 mod rng;
 mod sim;
@@ -11,7 +10,6 @@ mod sim_files;
 mod thread_pool;
 pub(crate) mod unreadable;
 
-pub use mirror::Mirror;
 pub use os::{DiskOpenError, OsDisk};
 pub(crate) use rng::{Rng, wait_for_latency};
 pub use sim::SimDisk;

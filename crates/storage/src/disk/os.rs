@@ -205,7 +205,7 @@ impl DiskFile for OsFile {
 }
 
 /// Locks the `LOCK` file of the directory `root`.
-pub(super) fn try_lock(file: File, root: &Path) -> Result<File, DiskOpenError> {
+fn try_lock(file: File, root: &Path) -> Result<File, DiskOpenError> {
     let path = root.to_owned();
     match file.try_lock() {
         Ok(()) => Ok(file),
@@ -215,10 +215,6 @@ pub(super) fn try_lock(file: File, root: &Path) -> Result<File, DiskOpenError> {
 }
 
 fn open_file(path: &Path, create: bool) -> io::Result<File> {
-    // A link is a file of the directory that a `Mirror` protects.
-    if path.is_symlink() {
-        return File::open(path);
-    }
     OpenOptions::new().read(true).write(true).create(create).truncate(false).open(path)
 }
 

@@ -90,9 +90,29 @@ impl SimDisk {
         self.state.lock().files = Files::default();
     }
 
+    /// Replaces the content with that of another disk, as the snapshot of a volume would, and invalidates all mounts. Unsynced
+    /// changes are lost, kept or torn.
+    pub fn copy_from(&self, original: &Self) {
+        let files = original.state.lock().files.clone();
+        self.state.lock().files = files;
+        self.crash();
+    }
+
     /// Returns the path, the length and the offset of the last non-zero write of each file, sorted by path.
     pub fn files(&self) -> Vec<(String, u64, u64)> {
         self.state.lock().files.extents()
+    }
+
+    /// Returns the path and the offset of the first occurrence of `bytes` in each file.
+    pub fn find(&self, bytes: &[u8]) -> Vec<(String, usize)> {
+        let paths = self.files().into_iter().map(|(path, ..)| path);
+        let mut state = self.state.lock();
+
+        let find_in = |path: String| {
+            let content = state.files.inode_at(&path).ok()?.bytes();
+            Some((path, content.windows(bytes.len()).position(|window| window == bytes)?))
+        };
+        paths.filter_map(find_in).collect()
     }
 
     /// Durably truncates a file to `len` bytes.

@@ -58,7 +58,8 @@ impl GroupStorage {
 
     /// Returns the last log ID of an earlier replica of this group on this disk, as long as the current log has not
     /// reached it. Until then, the replica must neither stand for election nor vote for a candidate whose log is older
-    /// than this ID. Entries may have been committed because this disk stored them (Raft §5.4.1).
+    /// than this ID. Entries may have been committed because this disk stored them (Raft §5.4.1). A recovery also
+    /// [sets this ID](crate::Storage::set_catch_up_targets).
     pub fn catch_up_target(&self) -> Option<LogId> {
         self.shared.catch_up_target(self.id)
     }

@@ -65,6 +65,13 @@ impl SimStore {
         state.epoch += 1;
     }
 
+    /// Replaces the rows with those of another store, and invalidates all mounts.
+    pub fn copy_from(&self, original: &Self) {
+        let rows = original.state.lock().rows.clone();
+        self.wipe();
+        self.state.lock().rows = rows;
+    }
+
     /// Damages the store: every open, read and write fails until [`OpenStore::set_aside`] or [`SimStore::wipe`]
     /// replaces it with an empty one.
     pub fn damage(&self) {

@@ -196,9 +196,6 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- if and .Values.standby (or (ne (int .Values.replicas) 1) (not $other.join)) -}}
 {{- fail "standby needs replicas: 1, and the IDs of the voters in otherRegion.join" -}}
 {{- end -}}
-{{- if and .Values.promotion (not .Values.standby) -}}
-{{- fail "promotion applies only to a standby: after the promotion, replace both values with promoted: true" -}}
-{{- end -}}
 {{- end -}}
 
 {{/* The names and numbers of the ports for applications, as a JSON list. The main port for AMQP is the first. */}}

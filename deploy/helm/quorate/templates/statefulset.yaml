@@ -4,7 +4,7 @@ metadata:
   name: {{ include "quorate.name" . }}
   {{- include "quorate.metadata" . | nindent 2 }}
 spec:
-  replicas: {{ if .Values.promotion }}0{{ else }}{{ .Values.replicas }}{{ end }}
+  replicas: {{ .Values.replicas }}
   {{- if gt (int .Values.firstNodeId) 1 }}
   ordinals: { start: {{ include "quorate.firstOrdinal" . }} }
   {{- end }}
@@ -33,7 +33,32 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      {{- include "quorate.podSettings" . | nindent 6 }}
+      serviceAccountName: {{ include "quorate.name" . }}
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ . }}
+      {{- end }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.nodeSelector }}
+      nodeSelector:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.tolerations }}
+      tolerations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        # Avoids changing the owner of every file in the volume at each start.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
       # Time for the drain plus the shutdown of the process.
       terminationGracePeriodSeconds: {{ add .Values.drain.timeoutSeconds .Values.drain.stopSeconds }}
       affinity:
@@ -62,7 +87,15 @@ spec:
               {{- include "quorate.selector" . | nindent 14 }}
       containers:
         - name: quorate
-          {{- include "quorate.containerSettings" . | nindent 10 }}
+          image: {{ include "quorate.image" . }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            runAsNonRoot: true
+            capabilities: { drop: [ALL] }
           args: [serve, --config, /etc/quorate/quorate.toml]
           env:
             - name: QUORATE_POD
@@ -100,7 +133,7 @@ spec:
             {{- end }}
             - { name: peer, containerPort: 7421, protocol: TCP }
             - { name: http, containerPort: 7431, protocol: TCP }
-          # The node has read its disk. Does not depend on other nodes.
+          # The node has read its disk, or is halted and waits for the operator. Does not depend on other nodes.
           startupProbe:
             httpGet: { path: /startupz, port: http }
             periodSeconds: 5

@@ -79,26 +79,17 @@ def test_only_the_release_that_forms_the_cluster_creates_an_authority():
     assert created == [True, False, False, False]
 
 
-def test_standby_is_stopped_before_any_job_runs():
-    o = west({"promotion": "stop"})
-    assert (o.set["spec"]["replicas"], list(o.of("Job"))) == (0, [])
+def test_promotion_runs_in_the_pod_of_the_standby():
+    o = west()
+    commands = re.findall(r"^west exec (\S+) -- /quorate (cluster recover .*)$", PAGE, re.MULTILINE)
+    assert len(commands) == 2, "the page must show the plan and the promotion"
 
-
-def test_promotion_runs_on_the_volume_of_the_stopped_standby():
-    for step, flags in {"plan": [], "apply": ["--yes"], "start-empty": ["--yes", "--start-empty"]}.items():
-        o = west({"promotion": step})
-        job = o.named("Job", f"quorate-promotion-{step}")
-        template = job["spec"]["template"]
-        [container] = template["spec"]["containers"]
-
-        assert o.set["spec"]["replicas"] == 0
-        assert [schema_problem(job, version) for version in VERSIONS] == [None] * len(VERSIONS)
-        assert template["spec"]["volumes"][0]["persistentVolumeClaim"] == {"claimName": "data-quorate-10"}
-        assert template["spec"]["securityContext"] == o.pod["securityContext"]
-        assert template["metadata"]["labels"] == o.template["metadata"]["labels"]
-        assert container["volumeMounts"][0] == o.container["volumeMounts"][0]
-        assert container["args"] == ["cluster", "recover", f"--data-dir={o.config()['data_dir']}", *flags]
-        assert_command(container["args"])
+    for pod, command in commands:
+        words = command.split()
+        assert pod == f"{o.name}-{o.ordinals[0]}"
+        assert words[words.index("--lost") + 1] == ",".join(map(str, settings(east())))
+        assert words[words.index("--as-node") + 1] == o.container["args"][-1]
+        assert_command(words)
 
 
 def test_pod_services_and_certificates_follow_the_numbers_of_the_pods():
@@ -118,7 +109,6 @@ REFUSED_VALUES = {
     "would block the other region": {"otherRegion": {"networks": []}},
     "otherRegion needs tls": {"insecure": True, "tls": {"enabled": False}, "auth": {"enabled": False}},
     "promoted needs standby: false": {"promoted": True},
-    "only to a standby": GROWN | {"promotion": "apply"},
 }
 
 

@@ -81,7 +81,7 @@ pub(crate) async fn end_restore(
 
     if is_restoring {
         // The backup has paused the links.
-        let op = VhostOp::BeginTimeline { at: gateway.leader_clock().wall(), is_copy: false };
+        let op = VhostOp::BeginTimeline { at: gateway.leader_clock().wall() };
         gateway.call(group, op, gateway.deadline()).await?;
     }
     vhost_step(gateway, VhostRestore::Open { id, token }).await?;

@@ -6,7 +6,6 @@ mod definitions_problems;
 pub(crate) mod drain;
 mod mqtt_problems;
 mod problems;
-mod recover;
 pub(crate) mod reports;
 mod standby_problems;
 pub(crate) mod stats;

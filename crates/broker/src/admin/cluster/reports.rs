@@ -8,7 +8,7 @@ use crate::vhost::links::LinkReport;
 use futures::future::join_all;
 use quorate_consensus::Role;
 use quorate_machine::{LimitUse, Machine, NodeRecord, System};
-use quorate_types::{GroupId, LogId, NodeId, Reason};
+use quorate_types::{GroupId, NodeId, Reason};
 use quorate_wire::peer::peers_client::PeersClient;
 use quorate_wire::{peer, v1};
 use std::collections::BTreeMap;
@@ -88,23 +88,10 @@ impl Reports {
         self.get(node)?.replicas.iter().find(|replica| replica.group == group.get())
     }
 
-    /// The last entry in a node's log of a group. The highest ID marks the newest log, which can have confirmed entries that its
-    /// replica has not applied yet.
-    pub(super) fn last_log_id(&self, node: NodeId, group: GroupId) -> Option<LogId> {
-        self.replica(node, group).map(|replica| LogId { term: replica.last_term, index: replica.last_index })
-    }
-
     /// Whether a node leads a group or follows its leader.
     pub(crate) fn is_leader_or_follower(&self, node: NodeId, group: GroupId) -> bool {
         let roles = [v1::Role::Leader, v1::Role::Follower];
         self.replica(node, group).is_some_and(|replica| roles.iter().any(|role| *role as u32 == replica.role))
-    }
-
-    /// Whether a node answers, and its data directory is a voter of the group.
-    pub(crate) fn is_voting(&self, node: NodeId, group: GroupId) -> bool {
-        let is_candidate =
-            self.replica(node, group).is_some_and(|replica| replica.role == v1::Role::Candidate as u32);
-        is_candidate || self.is_leader_or_follower(node, group)
     }
 
     /// The node that leads a group. If several nodes claim to, the one with the highest term.
@@ -149,7 +136,6 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
             term: replica.leadership.term,
             leader: replica.leadership.leader.map_or(0, |v| v.node.get()),
             last_index: last.index,
-            last_term: last.term,
             commit_index: replica.committed.map_or(0, |id| id.index),
             applied_index: replica.applied.map_or(0, |id| id.index),
             snapshot_index: replica.snapshot.map_or(0, |id| id.index),

@@ -2,7 +2,7 @@
 
 use super::problems::{absence, problem, step_advice};
 use crate::cluster::advice::advise;
-use crate::cluster::survey::{Halt, NodeReport, Survey};
+use crate::cluster::survey::{NodeReport, Survey};
 use quorate_types::{GroupId, NodeId};
 use quorate_wire::v1::{Node, Severity, StatusResponse};
 use std::collections::BTreeSet;
@@ -74,10 +74,7 @@ fn why_not_serving(survey: &Survey, report: &NodeReport) -> Option<&'static str>
 
     Some(match report.halt {
         _ if survey.is_foreign(report) => "it has the data of another cluster",
-        Some(Halt::Recovery) => "a recovery has halted it, and has not finished",
-        Some(Halt::Damaged) => "its data is damaged",
-        Some(Halt::Diverged) => "its replica of the system group differs from the others",
-        Some(Halt::LeftBehind) => "its cluster was recovered without it",
+        Some(cause) => cause.reason(),
         None if report.is_empty() => "it has no data",
         None if report.view.is_complete() => return None,
         None if is_system_damaged => "its replica of the system group waits for a repair",

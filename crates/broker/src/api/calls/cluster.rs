@@ -60,12 +60,6 @@ calls! {
         handler: admin.cluster().set_replicas(request),
     }
 
-    recover_group(v1::RecoverGroupRequest) -> v1::RecoverGroupResponse {
-        needs: [Global(Administer)],
-        audit: Some(format!("group {}", request.group)),
-        handler: admin.cluster().recover_group(request),
-    }
-
     list_connections(v1::ListConnectionsRequest) -> v1::ListConnectionsResponse {
         needs: [to_list_connections(request)],
         audit: None,

@@ -7,22 +7,28 @@ mod step;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use step::{Action, Pending, Recovery, Step, Vacancy};
+pub(crate) use step::{Action, Pending, Recovery, Step, Vacancy, named};
 
-use super::survey::{ClusterView, Halt, NodeReport, Survey};
-use quorate_types::{GroupId, NodeId};
+use super::halt::Halt;
+use super::survey::{ClusterView, NodeReport, Survey, nodes_of};
+use quorate_types::{GroupId, NodeId, simulation};
 use std::collections::BTreeSet;
 
 /// The next step towards a cluster in which every group has all its voters. `None` if the nodes and disks need nothing.
 pub(crate) fn advise(survey: &Survey) -> Option<Step> {
     let survey = &*survey.of_current_cluster();
+    let unsettled = survey.unsettled();
+    if !unsettled.is_empty() {
+        return Some(Step::wait(Pending::Start(unsettled)));
+    }
+
     let Some(view) = survey.view() else { return Some(without_data(survey)) };
     let cluster = Cluster { survey, view };
 
     // Each rule relies on the ones before it having found nothing.
     cluster
-        .wait_for_nodes()
-        .or_else(|| cluster.replace_foreign_data())
+        .replace_foreign_data()
+        .or_else(|| cluster.wait_for_joins())
         .or_else(|| cluster.recover())
         .or_else(|| cluster.wait_for_leaders())
         .or_else(|| cluster.rebuild_left_behind())
@@ -48,47 +54,48 @@ struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
-    /// Waits for the nodes whose reports are about to change.
-    fn wait_for_nodes(&self) -> Option<Step> {
-        let starting = nodes_of(self.survey.survivors().filter(|report| report.is_starting));
-        let switching = self.answers().filter(|report| {
-            self.survey.is_of_former_cluster(report) && matches!(report.halt, None | Some(Halt::Recovery))
-        });
-        let starting = &starting | &nodes_of(switching);
-        if !starting.is_empty() {
-            return Some(Step::wait(Pending::Start(starting)));
-        }
-
-        // A command that names such a node as lost would race with its join.
+    /// A command that names an empty node as lost would race with its join.
+    fn wait_for_joins(&self) -> Option<Step> {
         let empty = nodes_of(self.answers().filter(|report| report.is_empty()));
-        let can_join = self.survey.has_majority_without(GroupId::SYSTEM, &self.halted(Halt::Recovery));
+        let can_join = self.survey.has_majority_without(GroupId::SYSTEM, &self.survey.halted(Halt::Recovery));
         (!empty.is_empty() && can_join).then(|| Step::wait(Pending::Join(empty)))
     }
 
     fn replace_foreign_data(&self) -> Option<Step> {
-        let nodes =
-            &nodes_of(self.answers().filter(|report| self.survey.is_foreign(report))) & &self.view.nodes;
+        let survey = self.survey;
+        let mut nodes =
+            &nodes_of(survey.reports.values().filter(|report| survey.is_foreign(report))) | &survey.strangers;
+        if survey.halted(Halt::Foreign).is_empty() {
+            nodes.retain(|node| self.view.nodes.contains(node) || self.view.vacant.contains(node));
+        }
 
         (!nodes.is_empty())
             .then(|| Step { missing_disks: nodes.clone(), action: Action::Start(nodes, Vacancy::Foreign) })
     }
 
     fn recover(&self) -> Option<Step> {
+        if simulation::bug_enabled("a replacement is advised without a majority")
+            && !self.survey.silent.is_empty()
+        {
+            return self.replace_silent();
+        }
+
         let survey = self.survey;
         let stuck: Vec<GroupId> = self.view.groups().filter(|group| !survey.has_majority(*group)).collect();
-        let is_interrupted = !self.halted(Halt::Recovery).is_empty();
-        let is_left_behind = !self.halted(Halt::LeftBehind).is_empty();
-        if !is_interrupted && !is_left_behind && stuck.iter().all(|group| self.is_being_repaired(*group)) {
+        if !survey.has_stuck_nodes() && stuck.iter().all(|group| self.is_being_repaired(*group)) {
             return (!stuck.is_empty()).then(|| Step::wait(Pending::Repair));
         }
 
         let lost: BTreeSet<NodeId> =
-            self.view.nodes.iter().copied().filter(|node| survey.survivor(*node).is_none()).collect();
+            survey.members().into_iter().filter(|node| survey.survivor(*node).is_none()).collect();
         // A node that has rejoined with an empty disk is not lost, but its former disk would bring a majority back.
         let former = stuck.iter().flat_map(|group| survey.absent_voters(*group)).map(|voter| voter.node);
         let former = former.filter(|node| self.view.nodes.contains(node));
-        let unseen =
-            lost.iter().copied().filter(|node| survey.reports.get(node).is_none_or(NodeReport::is_empty));
+        let is_unseen = |node: &NodeId| match survey.reports.get(node) {
+            Some(report) => report.is_empty(),
+            None => !simulation::bug_enabled("a silent node counts as lost"),
+        };
+        let unseen = lost.iter().copied().filter(is_unseen);
 
         let without_replica = stuck.iter().filter(|group| survey.newest(**group).is_none());
         let sources = nodes_of(stuck.iter().filter_map(|group| Some(survey.newest(*group)?.0)));
@@ -100,7 +107,7 @@ impl Cluster<'_> {
                     .collect(),
                 promoted: &sources & &self.view.standbys,
                 lost,
-                is_interrupted,
+                is_interrupted: !survey.halted(Halt::Recovery).is_empty(),
             }),
         })
     }
@@ -116,9 +123,8 @@ impl Cluster<'_> {
     }
 
     fn wait_for_leaders(&self) -> Option<Step> {
-        let has_leader = |group| self.survey.replicas(group).any(|(_, replica)| replica.is_leader);
-
-        (!self.view.groups().all(has_leader)).then(|| Step::wait(Pending::Election))
+        (!self.view.groups().all(|group| self.survey.has_leader(group)))
+            .then(|| Step::wait(Pending::Election))
     }
 
     fn rebuild_left_behind(&self) -> Option<Step> {
@@ -141,11 +147,8 @@ impl Cluster<'_> {
     }
 
     fn rebuild_diverged(&self) -> Option<Step> {
-        let is_dispensable = |node: &NodeId| {
-            let absent = BTreeSet::from([*node]);
-            self.view.groups().all(|group| self.survey.has_majority_without(group, &absent))
-        };
-        let node = self.diverged().into_iter().find(is_dispensable)?;
+        let node =
+            self.survey.diverged().into_iter().find(|node| self.survey.group_needing(*node).is_none())?;
 
         Some(Step::now(Action::Rebuild { node, is_left_behind: false }))
     }
@@ -159,10 +162,12 @@ impl Cluster<'_> {
     /// Waits for the work that the cluster does by itself, once every group has a leader.
     fn wait_for_replicas(&self) -> Option<Step> {
         let stopped = &self.survey.silent & &self.view.stopping;
-        let damaged = nodes_of(self.answers().filter(|report| report.halt == Some(Halt::Damaged)));
+        let halted = nodes_of(
+            self.answers().filter(|report| report.halt.is_some_and(|cause| cause != Halt::Diverged)),
+        );
         let replaced = self.view.groups().flat_map(|group| self.survey.absent_voters(group));
-        let copying = &damaged | &replaced.map(|voter| voter.node).collect();
-        let diverged = self.diverged();
+        let copying = &halted | &replaced.map(|voter| voter.node).collect();
+        let diverged = self.survey.diverged();
         let mut replicas = self.survey.survivors().flat_map(|report| report.replicas.values());
 
         let pending = if !stopped.is_empty() {
@@ -183,19 +188,4 @@ impl Cluster<'_> {
     fn answers(&self) -> impl Iterator<Item = &NodeReport> {
         self.view.nodes.union(&self.view.vacant).filter_map(|node| self.survey.reports.get(node))
     }
-
-    fn halted(&self, cause: Halt) -> BTreeSet<NodeId> {
-        nodes_of(self.survey.survivors().filter(|report| report.halt == Some(cause)))
-    }
-
-    fn diverged(&self) -> BTreeSet<NodeId> {
-        let differs = |report: &&NodeReport| {
-            report.halt == Some(Halt::Diverged) || report.replicas.values().any(|replica| replica.is_diverged)
-        };
-        nodes_of(self.survey.survivors().filter(differs))
-    }
-}
-
-fn nodes_of<'a>(reports: impl Iterator<Item = &'a NodeReport>) -> BTreeSet<NodeId> {
-    reports.map(|report| report.voter.node).collect()
 }

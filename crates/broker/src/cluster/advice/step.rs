@@ -120,16 +120,20 @@ impl Display for Step {
         match &self.action {
             Action::Wait(pending) => write!(f, "wait: {pending}"),
             Action::Start(_, Vacancy::Foreign) => f.write_str(
-                "start the node with a new, empty data directory. Keep the present one, which has the data of another cluster",
+                "stop each such node, and then start it with a new, empty data directory. Keep the present one, which has the data of another cluster",
             ),
             Action::Start(_, Vacancy::Standby) => {
                 f.write_str("start the standby with an empty disk, or remove it with `quorate cluster remove`")
             }
-            Action::Start(nodes, Vacancy::Removed) => write!(
-                f,
-                "the cluster has too few nodes. Start {} again, where an empty disk is enough, or add other nodes with `quorate serve --join`",
-                named(nodes)
-            ),
+            Action::Start(nodes, Vacancy::Removed) => {
+                // Empty nodes that start together can form a new cluster before they hear of this one.
+                let order = if nodes.len() > 1 { ", one at a time" } else { "" };
+                write!(
+                    f,
+                    "the cluster has too few nodes. Start {} again{order}, where an empty disk is enough, or add other nodes with `quorate serve --join`",
+                    named(nodes)
+                )
+            }
             Action::Rebuild { node, is_left_behind } => {
                 let cause =
                     if *is_left_behind { "was left out of a recovery" } else { "differs from the other nodes" };
@@ -149,7 +153,7 @@ impl Display for Step {
                 recovery.fmt(f)
             }
             Action::Restore => f.write_str(
-                "or if the cluster is new, start all nodes with new, empty data directories. They form a new cluster, into which `quorate restore` can load a backup",
+                "and no other node has data, or if the cluster is new, start all nodes with new, empty data directories. They form a new cluster, into which `quorate restore` can load a backup",
             ),
         }
     }
@@ -166,7 +170,7 @@ impl Display for Pending {
             Self::Election => f.write_str(
                 "a group is electing its leader. If that takes more than a few seconds, check the network between the nodes, and their logs",
             ),
-            Self::Repair => f.write_str("damaged entries are being repaired from other nodes. Then check the disk"),
+            Self::Repair => f.write_str("the nodes are looking for intact copies of damaged entries. Then check the disk"),
             Self::Stop(nodes) => write!(f, "a drain or a removal has planned the stop of {}", named(nodes)),
             Self::Copy(nodes) => write!(f, "the groups are replacing their replicas on {}", named(nodes)),
             Self::Voters(nodes) => write!(
@@ -188,7 +192,7 @@ impl Display for Recovery {
             f.write_str(" --start-empty")?;
         }
         f.write_str(
-            "` on a node with data. It shows its plan first, because it can lose confirmed messages",
+            "` on a node with data, with `--as-node` if clients must log in. It shows its plan first, because it can lose confirmed messages",
         )?;
 
         if self.is_interrupted {
@@ -210,7 +214,7 @@ impl Display for Recovery {
 }
 
 /// Such as "node 1" or "nodes 1, 2".
-fn named(nodes: &Nodes) -> String {
+pub(crate) fn named(nodes: &Nodes) -> String {
     format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, join(nodes, ", "))
 }
 

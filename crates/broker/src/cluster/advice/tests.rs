@@ -1,63 +1,11 @@
 //! Tests of single rules of the advice, and of its words.
 
 use super::*;
-use crate::cluster::survey::ReplicaReport;
-use quorate_types::{ClusterId, Incarnation, LogId, Voter};
+use crate::cluster::survey::fixture::{SHOP, healthy};
+use quorate_types::{ClusterId, Voter};
 use quorate_wire::v1::step::Action as Kind;
 
-const SHOP: GroupId = GroupId::new(1);
-
-fn voters() -> BTreeSet<Voter> {
-    [1, 2, 3].map(Voter::from).into()
-}
-
-/// Three nodes with one virtual host, led by node 1.
-fn healthy() -> Survey {
-    let cluster = Some(ClusterId::new(1));
-    let view = ClusterView {
-        nodes: voters().iter().map(|voter| voter.node).collect(),
-        vhosts: [(SHOP, "shop".to_owned())].into(),
-        first_voters: [(SHOP, voters())].into(),
-        next_group: GroupId::new(2),
-        ..ClusterView::default()
-    };
-    let report = |voter: Voter| {
-        let replica = ReplicaReport {
-            last: LogId { term: 1, index: 9 },
-            voters: vec![voters()],
-            is_leader: voter.node.get() == 1,
-            ..ReplicaReport::default()
-        };
-        let replicas = view.groups().map(|group| (group, replica.clone())).collect();
-        (voter.node, NodeReport { voter, cluster, view: view.clone(), replicas, ..NodeReport::default() })
-    };
-
-    Survey { cluster, reports: voters().into_iter().map(report).collect(), ..Survey::default() }
-}
-
 impl Survey {
-    fn with(mut self, nodes: &[u64], change: impl Fn(&mut NodeReport)) -> Self {
-        self.reports.values_mut().filter(|report| nodes.contains(&report.voter.node.get())).for_each(change);
-        self
-    }
-
-    fn with_shop(self, nodes: &[u64], change: impl Fn(&mut ReplicaReport)) -> Self {
-        self.with(nodes, |report| change(report.replicas.get_mut(&SHOP).unwrap()))
-    }
-
-    fn with_silent(mut self, nodes: &[u64]) -> Self {
-        self.silent.extend(nodes.iter().copied().map(NodeId::new));
-        self.reports.retain(|node, _| !self.silent.contains(node));
-        self
-    }
-
-    fn with_empty(self, nodes: &[u64]) -> Self {
-        self.with(nodes, |report| {
-            let voter = Voter { incarnation: Incarnation::new(99), ..report.voter };
-            *report = NodeReport { voter, ..NodeReport::default() };
-        })
-    }
-
     #[track_caller]
     fn assert_step(&self, missing_disks: &[u64], action: Kind, nodes: &[u64]) -> String {
         let step = advise(self).unwrap().to_proto();
@@ -88,8 +36,8 @@ fn replacement_is_advised_only_with_a_majority() {
     assert_eq!(
         healthy().with_silent(&[3]).with_empty(&[2]).assert_step(&[2, 3], Kind::Recover, &[2, 3]),
         "if the data of any of nodes 2, 3 still exists, start that node with it or repair its network, and check the status \
-         again. Only if all of it is lost for good, run `quorate cluster recover --lost 2,3` on a node with data. It shows \
-         its plan first, because it can lose confirmed messages"
+         again. Only if all of it is lost for good, run `quorate cluster recover --lost 2,3` on a node with data, with \
+         `--as-node` if clients must log in. It shows its plan first, because it can lose confirmed messages"
     );
 }
 
@@ -148,6 +96,17 @@ fn node_of_another_cluster_is_neither_empty_nor_lost() {
     let text = survey.assert_step(&[2, 3], Kind::Start, &[2, 3]);
 
     assert!(text.contains("Keep the present one"), "{text}");
+}
+
+#[test]
+fn empty_nodes_are_not_expected_to_join_while_a_peer_has_formed_another_cluster() {
+    let mut survey = healthy().with_silent(&[2]).with_empty(&[3]);
+    survey.strangers = node(2);
+
+    let alone = survey.with(&[1], |report| {
+        report.replicas.values_mut().for_each(|replica| replica.voters = vec![[Voter::from(1)].into()])
+    });
+    alone.assert_step(&[2], Kind::Start, &[2]);
 }
 
 #[test]

@@ -16,7 +16,7 @@ mod tether;
 pub(crate) use address_book::PeerList;
 pub(crate) use hello::visit;
 
-use crate::cluster::identity::Identity;
+use crate::cluster::identity::{Identity, Lineage};
 use crate::environment::Environment;
 use address_book::{AddressBook, Entry, StoredAddresses};
 use futures::future::BoxFuture;
@@ -30,12 +30,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tether::Tether;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 /// A process that does not answer a new call within this time loses its place to another. A restart can be delayed by as much.
 const FIRST_PROCESS_TIMEOUT: Duration = Duration::from_secs(1);
+/// A node counts as gone if it accepts no connection within this time, which allows for one lost packet.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Connects this process with the other nodes. It needs neither a cluster nor a running group. Cheap to clone.
 #[derive(Clone)]
@@ -50,6 +52,8 @@ struct Shared {
     book_changed: Notify,
     /// Why another node has refused this process, until one accepts it.
     refusal: Mutex<Option<String>>,
+    /// The newest cluster that has come from this node's through recoveries, according to the hellos.
+    successor: watch::Sender<Option<Lineage>>,
     /// The callers retry without end.
     warnings: LogLimit,
 }
@@ -88,6 +92,7 @@ impl Dialler {
             book: Mutex::new(book),
             book_changed: Notify::new(),
             refusal: Mutex::default(),
+            successor: watch::Sender::default(),
             warnings: LogLimit::per_second(1),
         }))
     }
@@ -122,6 +127,33 @@ impl Dialler {
     /// Why the other nodes refuse this process, if they do.
     pub(crate) fn refusal(&self) -> Option<String> {
         self.0.refusal.lock().clone()
+    }
+
+    /// Watches for a node whose cluster has come from this node's through a recovery.
+    pub(crate) fn successor(&self) -> watch::Receiver<Option<Lineage>> {
+        self.0.successor.subscribe()
+    }
+
+    /// Whether a process that may be `node` accepts connections. A node that is frozen, or refuses this node's certificate, may
+    /// serve again.
+    pub(crate) async fn may_be_running(&self, node: NodeId) -> bool {
+        for address in self.addresses_of(node) {
+            if !matches!(timeout(PROBE_TIMEOUT, self.0.net.probe(&address)).await, Ok(Ok(()))) {
+                continue;
+            }
+
+            let is_another = match timeout(PROBE_TIMEOUT, visit(&*self.0.net, &address, node)).await {
+                Ok(Ok((_, answer))) => {
+                    matches!(Relation::between(&self.own(), &answer), Relation::Stranger(_))
+                }
+                Ok(Err(error)) => matches!(error, HelloError::WrongNode { .. }),
+                Err(_) => false,
+            };
+            if !is_another {
+                return true;
+            }
+        }
+        false
     }
 
     /// Answers the hello of a connection to the peer port. A connection without a hello is a visitor's.
@@ -207,11 +239,11 @@ impl Dialler {
                 return Err(error);
             }
             Relation::Member => self.admit(&answer, Some(address)).await?,
-            // The connection is good only until the node has a successor in the recovered cluster.
+            // The connection is good only until the node runs elsewhere in the recovered cluster.
             Relation::LeftBehind(cluster) => {
                 let mut book = self.0.book.lock();
                 let entry = book.entry(node);
-                if entry.process.is_some() {
+                if entry.process.is_some() && entry.home().as_ref() != Some(&answer.address) {
                     return Err(HelloError::WrongCluster(cluster));
                 }
                 entry.tether.clone()
@@ -247,6 +279,8 @@ impl Dialler {
 
     /// Lets the sender of `hello` count as its node, unless another process does. `dialled` is the address at which it has answered.
     async fn admit(&self, hello: &Hello, dialled: Option<&str>) -> Result<Tether, HelloError> {
+        self.note_successor(hello);
+
         let node = NodeId::new(hello.node);
         let entry_home = |entry: &Entry| entry.home().filter(|_| entry.process != Some(hello.process));
         let home = self.0.book.lock().get(node).and_then(entry_home);
@@ -260,6 +294,16 @@ impl Dialler {
         let tether = self.0.book.lock().record(hello);
         self.0.book_changed.notify_one();
         Ok(tether)
+    }
+
+    fn note_successor(&self, hello: &Hello) {
+        let is_successor = hello.former_cluster_ids.contains(&self.own().cluster_id);
+        let Some(cluster) = ClusterId::parse(&hello.cluster_id).filter(|_| is_successor) else { return };
+        let former: Vec<_> = hello.former_cluster_ids.iter().filter_map(|id| ClusterId::parse(id)).collect();
+
+        if self.0.successor.borrow().as_ref().is_none_or(|known| former.contains(&known.cluster)) {
+            self.0.successor.send_replace(Some(Lineage { cluster, former }));
+        }
     }
 
     /// Whether another process answers at `address` as the node of `hello`.

@@ -21,11 +21,6 @@ use tokio::time::{sleep, timeout};
 
 /// The pause between polls while the node has no cluster. Short, because an operator is waiting and polls are cheap.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The pause between checks for peers of another cluster, if a peer did not answer the last check.
-const FOREIGN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause between those checks if all peers answered the last one. The checks continue because the cluster may be
-/// recovered without this node.
-const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// A peer that does not answer within this time counts as unreachable.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -59,7 +54,7 @@ pub(crate) async fn find_cluster(
             return Ok(cluster);
         }
         // The cluster may have survived only on a node that is not listed, and has called this one.
-        let reports = identify_all(me, pool.dialler().known_nodes(), pool).await;
+        let reports = identify_all(me.node, pool.dialler().known_nodes(), pool).await;
         match decide(me, peer_list, may_form, &reports) {
             Decision::Wait(reason) => {
                 if reason != logged_reason {
@@ -70,10 +65,10 @@ pub(crate) async fn find_cluster(
                 continue;
             }
             Decision::Form(first) => {
-                let number = u128::from(entropy.next_u64()) << 64 | u128::from(entropy.next_u64());
-                identity.cluster = Some(ClusterId::new(number));
+                let cluster = ClusterId::random(entropy);
+                identity.cluster = Some(cluster);
                 identity.first = first;
-                tracing::info!(node = %me.node, cluster = %ClusterId::new(number), "forming a new cluster");
+                tracing::info!(node = %me.node, %cluster, "forming a new cluster");
             }
             Decision::Adopt { cluster, founders } => {
                 identity.cluster = Some(cluster);
@@ -104,83 +99,56 @@ pub(crate) fn parse_peer_list(texts: &[String]) -> PeerList {
     texts.iter().filter_map(entry).collect()
 }
 
-/// A peer that belongs to a different cluster than this node.
+/// The result of asking the peers for their clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ForeignPeer {
-    pub(crate) node: NodeId,
-    pub(crate) cluster: ClusterId,
-    /// True if the peer's cluster is this node's cluster, recovered without this node.
-    pub(crate) is_recovered: bool,
+pub(crate) enum PeerCheck {
+    /// All peers have answered, and none contradicts this node.
+    Complete,
+    /// Some peers have not answered.
+    Incomplete,
+    /// Either this node or that peer has the wrong data directory, and this node's cluster has no majority of the peers.
+    Foreign { node: NodeId, cluster: ClusterId },
 }
 
-/// Polls the listed peers until one belongs to a different cluster. Peers with an ID in `former_ids` do not count: a
-/// recovery of this cluster left them out.
-pub(crate) async fn wait_for_foreign_peer(
-    me: &NodeRecord,
-    peers: impl Fn() -> Vec<NodeId>,
-    pool: &PeerPool,
-    (own_cluster, own_former_ids): (ClusterId, &[ClusterId]),
-) -> ForeignPeer {
-    loop {
-        let reports = identify_all(me, peers(), pool).await;
-        if let Some(peer) = find_foreign_peer(&reports, own_cluster, own_former_ids) {
-            return peer;
-        }
+/// Asks `peers` whether they belong to the cluster of `identity`. Its predecessors and successors do not count as foreign.
+pub(crate) async fn check_peers(identity: &Identity, peers: Vec<NodeId>, pool: &PeerPool) -> PeerCheck {
+    let reports = identify_all(identity.node, peers, pool).await;
 
-        let have_all_answered = !reports.is_empty() && reports.values().all(|s| *s != PeerState::Unreachable);
-        sleep(if have_all_answered { RECOVERY_CHECK_INTERVAL } else { FOREIGN_CHECK_INTERVAL }).await;
-    }
+    judge_peers(&reports, identity.cluster, &identity.former_clusters)
 }
 
-/// Polls the standbys until one of them has been promoted. Without this, the nodes of a region that returns would go on confirming
-/// messages that the new cluster never gets.
-pub(crate) async fn wait_for_promotion(
-    me: &NodeRecord,
-    standbys: impl Fn() -> Vec<NodeId>,
-    pool: &PeerPool,
-    own_cluster: ClusterId,
-) -> ForeignPeer {
-    loop {
-        for (node, state) in identify_all(me, standbys(), pool).await {
-            if let PeerState::Formed { cluster, former_ids, .. } = state
-                && former_ids.contains(&own_cluster)
-            {
-                return ForeignPeer { node, cluster, is_recovered: true };
-            }
-        }
-        sleep(FOREIGN_CHECK_INTERVAL).await;
-    }
-}
-
-/// If a majority of the listed nodes is in this node's cluster, the stranger has the wrong directory, and only it must stop.
-fn find_foreign_peer(
+/// If a majority of the listed nodes is in this node's cluster, the stranger has the wrong directory, and only it must halt.
+fn judge_peers(
     reports: &BTreeMap<NodeId, PeerState>,
-    own_cluster: ClusterId,
+    own_cluster: Option<ClusterId>,
     own_former_ids: &[ClusterId],
-) -> Option<ForeignPeer> {
+) -> PeerCheck {
     let mut members = 1;
-    let mut strangers = Vec::new();
+    let mut foreign = None;
 
     for (node, state) in reports {
         let PeerState::Formed { cluster, former_ids, .. } = state else { continue };
+        let is_related =
+            own_former_ids.contains(cluster) || own_cluster.is_some_and(|own| former_ids.contains(&own));
 
-        if *cluster == own_cluster {
+        if Some(*cluster) == own_cluster {
             members += 1;
-        } else if !own_former_ids.contains(cluster) {
-            strangers.push(ForeignPeer {
-                node: *node,
-                cluster: *cluster,
-                is_recovered: former_ids.contains(&own_cluster),
-            });
+        } else if !is_related {
+            foreign = Some(PeerCheck::Foreign { node: *node, cluster: *cluster });
         }
     }
 
     let has_majority = 2 * members > reports.len() + 1;
-    strangers.into_iter().find(|peer| peer.is_recovered || !has_majority)
+    let is_complete = !reports.is_empty() && reports.values().all(|state| *state != PeerState::Unreachable);
+    foreign.filter(|_| !has_majority).unwrap_or(if is_complete {
+        PeerCheck::Complete
+    } else {
+        PeerCheck::Incomplete
+    })
 }
 
-async fn identify_all(me: &NodeRecord, nodes: Vec<NodeId>, pool: &PeerPool) -> BTreeMap<NodeId, PeerState> {
-    let others = nodes.into_iter().filter(|node| *node != me.node);
+async fn identify_all(me: NodeId, nodes: Vec<NodeId>, pool: &PeerPool) -> BTreeMap<NodeId, PeerState> {
+    let others = nodes.into_iter().filter(|node| *node != me);
     let requests = others.map(|node| async move { (node, identify(node, pool).await) });
 
     join_all(requests).await.into_iter().collect()
@@ -233,20 +201,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stranger_does_not_stop_a_majority_unless_it_was_recovered() {
+    fn stranger_halts_only_a_node_without_a_majority_of_its_peers() {
         let own = ClusterId::new(1);
         let formed = |id, former_ids| PeerState::Formed {
             cluster: ClusterId::new(id),
             founders: Vec::new(),
             former_ids,
         };
-        let must_stop = |second, third| {
+        let must_halt = |second, third| {
             let reports = BTreeMap::from([(NodeId::new(2), second), (NodeId::new(3), third)]);
-            find_foreign_peer(&reports, own, &[]).is_some()
+            matches!(judge_peers(&reports, Some(own), &[]), PeerCheck::Foreign { .. })
         };
 
-        assert!(!must_stop(formed(1, vec![]), formed(2, vec![])));
-        assert!(must_stop(PeerState::Unreachable, formed(2, vec![])));
-        assert!(must_stop(formed(1, vec![]), formed(2, vec![own])));
+        assert!(!must_halt(formed(1, vec![]), formed(2, vec![])));
+        assert!(must_halt(PeerState::Unreachable, formed(2, vec![])));
+        assert!(!must_halt(PeerState::Unreachable, formed(2, vec![own])));
     }
 }

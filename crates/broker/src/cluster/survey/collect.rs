@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// The format version of a [`NodeReport`].
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 /// A node that takes longer to answer counts as silent.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -21,6 +21,13 @@ const INSPECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) trait ReportSource: Send + Sync {
     /// The current report.
     fn report(&self) -> BoxFuture<'_, NodeReport>;
+}
+
+/// The disk of a halted node does not change.
+impl ReportSource for NodeReport {
+    fn report(&self) -> BoxFuture<'_, NodeReport> {
+        Box::pin(async { self.clone() })
+    }
 }
 
 /// Makes surveys. It works in every state of a node. Cheap to clone.
@@ -64,7 +71,7 @@ impl Surveyor {
         // The address book may still list nodes that were removed, so it counts only if the node knows no better.
         let knows_cluster = own.halt.is_none() && own.view.is_complete();
         let mut wanted = if knows_cluster { Vec::new() } else { self.pool.dialler().known_nodes() };
-        wanted.extend(own.view.nodes.union(&own.view.vacant));
+        wanted.extend(own.known_nodes());
 
         let mut asked = BTreeSet::from([own.voter.node]);
         let mut survey = Survey {
@@ -83,11 +90,12 @@ impl Surveyor {
             let Some((node, answer)) = calls.next().await else { return survey };
             let Some(report) = answer else {
                 survey.silent.insert(node);
+                survey.strangers.extend(self.pool.dialler().stranger_at(node).map(|_| node));
                 continue;
             };
             if survey.cluster.is_none() || report.cluster == survey.cluster || report.succeeds(survey.cluster)
             {
-                wanted.extend(report.view.nodes.union(&report.view.vacant));
+                wanted.extend(report.known_nodes());
             }
             survey.reports.insert(node, report);
         }

@@ -3,14 +3,17 @@
 mod collect;
 mod election;
 #[cfg(test)]
+pub(crate) mod fixture;
+#[cfg(test)]
 mod fuzz;
 mod own_report;
 mod report;
 
 pub(crate) use collect::{ReportSource, Surveyor};
 pub(crate) use own_report::OwnReplicas;
-pub(crate) use report::{ClusterView, Halt, NodeReport, ReplicaReport};
+pub(crate) use report::{ClusterView, NodeReport, ReplicaReport};
 
+use crate::cluster::halt::Halt;
 use quorate_types::{ClusterId, GroupId, NodeId};
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -25,6 +28,8 @@ pub(crate) struct Survey {
     pub(crate) reports: BTreeMap<NodeId, NodeReport>,
     /// The nodes that were asked, and have not answered.
     pub(crate) silent: BTreeSet<NodeId>,
+    /// The silent nodes whose addresses lead to an unrelated cluster.
+    pub(crate) strangers: BTreeSet<NodeId>,
     /// The peer addresses that the node that has asked knows.
     pub(crate) addresses: BTreeMap<NodeId, String>,
 }
@@ -47,7 +52,67 @@ impl Survey {
 
     /// The replica with the newest log. One that differs comes last. Among equal logs, an intact one and then a voter's comes first.
     pub(crate) fn newest(&self, group: GroupId) -> Option<(&NodeReport, &ReplicaReport)> {
-        self.replicas(group).max_by_key(|(report, replica)| rank(report, replica))
+        let complete = self.replicas(group).filter(|(_, replica)| !self.lacks_restore(group, replica));
+
+        complete.max_by_key(|(report, replica)| rank(report, replica))
+    }
+
+    /// Whether the end of a restore has reached the system group but not this replica, which could never be opened.
+    pub(crate) fn lacks_restore(&self, group: GroupId, replica: &ReplicaReport) -> bool {
+        replica.is_restoring && self.view().is_some_and(|view| view.open_revisions.contains_key(&group))
+    }
+
+    /// The nodes that belong to the cluster, or vote in one of its groups.
+    pub(crate) fn members(&self) -> BTreeSet<NodeId> {
+        let Some(view) = self.view() else { return BTreeSet::new() };
+        let newest = view.groups().filter_map(|group| self.newest(group));
+        let voters = newest.flat_map(|(_, replica)| replica.voters.iter().flatten());
+
+        view.nodes.iter().copied().chain(voters.map(|voter| voter.node)).collect()
+    }
+
+    /// The nodes whose reports are about to change, because they are starting or have yet to learn of a recovery.
+    pub(crate) fn unsettled(&self) -> BTreeSet<NodeId> {
+        let is_starting = |report: &NodeReport| report.is_starting && !self.is_foreign(report);
+        let is_switching = |report: &NodeReport| {
+            self.is_of_former_cluster(report) && matches!(report.halt, None | Some(Halt::Recovery))
+        };
+
+        nodes_of(self.reports.values().filter(|report| is_starting(report) || is_switching(report)))
+    }
+
+    /// The survivors that are halted for this cause.
+    pub(crate) fn halted(&self, cause: Halt) -> BTreeSet<NodeId> {
+        nodes_of(self.survivors().filter(|report| report.halt == Some(cause)))
+    }
+
+    /// The survivors that have a replica whose state differs from that of the others.
+    pub(crate) fn diverged(&self) -> BTreeSet<NodeId> {
+        nodes_of(
+            self.survivors().filter(|report| report.replicas.values().any(|replica| replica.is_diverged)),
+        )
+    }
+
+    /// Whether only a recovery can make the survivors a healthy cluster.
+    pub(crate) fn needs_recovery(&self) -> bool {
+        let mut groups = self.view().into_iter().flat_map(ClusterView::groups);
+
+        self.has_stuck_nodes() || groups.any(|group| !self.has_majority(group))
+    }
+
+    /// Whether a survivor needs a recovery, whichever groups have a majority.
+    pub(crate) fn has_stuck_nodes(&self) -> bool {
+        // The groups can move away from one such node, but two can each hold up the other's rebuild.
+        let diverged = self.diverged();
+        let is_deadlock =
+            diverged.len() > 1 && diverged.iter().all(|node| self.group_needing(*node).is_some());
+
+        is_deadlock || !self.halted(Halt::Recovery).is_empty() || !self.halted(Halt::LeftBehind).is_empty()
+    }
+
+    /// Whether a survivor leads the group.
+    pub(crate) fn has_leader(&self, group: GroupId) -> bool {
+        self.replicas(group).any(|(_, replica)| replica.is_leader)
     }
 
     /// The newest view of the cluster. `None` if no survivor has a replica of the system group.
@@ -78,7 +143,7 @@ impl Survey {
 
     /// Whether a node has answered with data from before a recovery of this cluster.
     pub(crate) fn is_of_former_cluster(&self, report: &NodeReport) -> bool {
-        !report.replicas.is_empty() && self.survivors().any(|survivor| survivor.succeeds(report.cluster))
+        !report.is_empty() && self.survivors().any(|survivor| survivor.succeeds(report.cluster))
     }
 
     /// Whether a node has answered with data that has nothing to do with this cluster.
@@ -91,8 +156,13 @@ impl Survey {
     }
 }
 
+/// The IDs of the nodes that have made these reports.
+pub(crate) fn nodes_of<'a>(reports: impl Iterator<Item = &'a NodeReport>) -> BTreeSet<NodeId> {
+    reports.map(|report| report.voter.node).collect()
+}
+
 fn rank(report: &NodeReport, replica: &ReplicaReport) -> impl Ord + use<> {
-    let is_intact = replica.damaged_entries == 0 && !replica.has_lost_writes;
+    let is_intact = replica.damaged_entries == 0 && report.is_sound();
     let is_standby = report.view.standbys.contains(&report.voter.node);
 
     (!replica.is_diverged, replica.last, is_intact, !is_standby, Reverse(report.voter.node))

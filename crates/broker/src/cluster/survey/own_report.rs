@@ -35,15 +35,9 @@ impl ReportSource for OwnReplicas {
                 }
             }
 
-            NodeReport {
-                voter: self.identity.voter(),
-                cluster: self.identity.cluster,
-                former_clusters: self.identity.former_clusters.clone(),
-                halt: None,
-                is_starting,
-                view: self.view(),
-                replicas,
-            }
+            let bare = NodeReport::of(&self.identity);
+            let view = self.read_system(ClusterView::of).filter(|view| !view.nodes.is_empty());
+            NodeReport { is_starting, replicas, view: view.unwrap_or(bare.view), ..bare }
         })
     }
 }
@@ -54,11 +48,14 @@ impl OwnReplicas {
         let diverged =
             self.registry.as_ref().map(|registry| registry.diverged().borrow().clone()).unwrap_or_default();
         let read = |id| {
-            let last = self.storage.group(id).last()?;
-            Some((
-                id,
-                ReplicaReport { last, is_diverged: diverged.contains(&id), ..ReplicaReport::default() },
-            ))
+            let log = self.storage.group(id);
+            let replica = ReplicaReport {
+                last: log.last()?,
+                catch_up_target: log.catch_up_target(),
+                is_diverged: diverged.contains(&id),
+                ..ReplicaReport::default()
+            };
+            Some((id, replica))
         };
         let mut replicas: BTreeMap<_, _> = self.storage.groups().into_iter().filter_map(read).collect();
 
@@ -82,13 +79,6 @@ impl OwnReplicas {
         replicas.iter().any(|(id, replica)| {
             !is_running(*id) && !replica.is_diverged && replica.damaged_entries == 0 && is_placed(*id)
         })
-    }
-
-    fn view(&self) -> ClusterView {
-        let Identity { first, nodes, .. } = &self.identity;
-        let view = self.read_system(ClusterView::of).filter(|view| !view.nodes.is_empty());
-
-        view.unwrap_or_else(|| ClusterView::of_nodes(if nodes.is_empty() { first } else { nodes }))
     }
 
     fn read_system<R>(&self, query: impl FnOnce(&System) -> R) -> Option<R> {

@@ -1,5 +1,7 @@
 //! The answer of one node to a survey. Nodes exchange it as JSON.
 
+use crate::cluster::halt::Halt;
+use crate::cluster::identity::Identity;
 use quorate_machine::{NodeRecord, System};
 use quorate_types::{ClusterId, GroupId, LogId, Millis, NodeId, Voter};
 use serde::{Deserialize, Serialize};
@@ -14,25 +16,12 @@ pub(crate) struct NodeReport {
     pub(crate) former_clusters: Vec<ClusterId>,
     /// Why the node runs no group. `None` if it serves, or is about to.
     pub(crate) halt: Option<Halt>,
-    /// Whether the node is still loading its replicas. It then reports only their last entries.
+    /// Whether the node is still loading its replicas. The rest of the report is then incomplete.
     pub(crate) is_starting: bool,
     /// The cluster according to this node's replica of the system group.
     pub(crate) view: ClusterView,
     /// The replicas that have an entry, whether they run or not.
     pub(crate) replicas: BTreeMap<GroupId, ReplicaReport>,
-}
-
-/// Why a node is *halted*: it runs no group, and answers only the status and the commands that lead out.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Halt {
-    /// `quorate cluster recover` has stopped it, and has not finished.
-    Recovery,
-    /// Its log has lost writes, and no majority has agreed to rebuild it yet.
-    Damaged,
-    /// Its replica of the system group differs from the others.
-    Diverged,
-    /// Its cluster was recovered without it.
-    LeftBehind,
 }
 
 /// The nodes and groups that a replica of the system group lists.
@@ -62,6 +51,8 @@ pub(crate) struct ReplicaReport {
     pub(crate) last: LogId,
     /// The voters according to this log: one set, or two while they change.
     pub(crate) voters: Vec<BTreeSet<Voter>>,
+    /// The replica neither campaigns nor votes for an older log, until its own has reached this entry.
+    pub(crate) catch_up_target: Option<LogId>,
     /// The log time of its state.
     pub(crate) written: Millis,
     /// Whether the replica runs, and leads its group.
@@ -70,28 +61,61 @@ pub(crate) struct ReplicaReport {
     pub(crate) damaged_entries: u64,
     /// Number of the damaged entries of which no voter has an intact copy.
     pub(crate) lost_entries: u64,
+    /// Number of entries after `last` that are useless, because an entry before them is destroyed.
+    pub(crate) cut_entries: u64,
     /// Whether the node may have lost entries or votes that it had synced.
     pub(crate) has_lost_writes: bool,
     /// Whether its state differs from that of the other replicas.
     pub(crate) is_diverged: bool,
+    /// Whether its log ends in the middle of a restore. Only a halted node knows that.
+    pub(crate) is_restoring: bool,
+}
+
+impl ReplicaReport {
+    /// Whether the replica remembers all that it has promised, as Raft requires of a voter.
+    pub(crate) fn can_vote(&self) -> bool {
+        !self.has_lost_writes && !self.is_diverged && self.cut_entries == 0
+    }
 }
 
 impl NodeReport {
+    /// The report of a node that knows only its identity so far.
+    pub(crate) fn of(identity: &Identity) -> Self {
+        let Identity { first, nodes, .. } = identity;
+
+        Self {
+            voter: identity.voter(),
+            cluster: identity.cluster,
+            former_clusters: identity.former_clusters.clone(),
+            view: ClusterView::of_nodes(if nodes.is_empty() { first } else { nodes }),
+            ..Self::default()
+        }
+    }
+
     /// Whether the node has no data. A halted node may have data that it cannot read.
     pub(crate) fn is_empty(&self) -> bool {
         self.replicas.is_empty() && self.halt.is_none()
     }
 
-    /// Whether one of this node's replicas votes once the node serves.
-    pub(crate) fn can_vote(&self, replica: &ReplicaReport) -> bool {
-        let is_system_diverged = self.replicas.get(&GroupId::SYSTEM).is_some_and(|system| system.is_diverged);
-        let can_serve = matches!(self.halt, None | Some(Halt::Recovery)) && !is_system_diverged;
+    /// Whether all replicas of the node can vote.
+    pub(crate) fn is_sound(&self) -> bool {
+        self.replicas.values().all(ReplicaReport::can_vote)
+    }
 
-        can_serve && !replica.has_lost_writes && !replica.is_diverged
+    /// Whether the node's replica of the system group, without which it runs no other group, lets it serve.
+    pub(super) fn can_serve(&self) -> bool {
+        self.replicas.get(&GroupId::SYSTEM).is_none_or(ReplicaReport::can_vote)
+    }
+
+    /// The nodes that this node knows of.
+    pub(super) fn known_nodes(&self) -> impl Iterator<Item = NodeId> {
+        let voters = self.replicas.values().flat_map(|replica| replica.voters.iter().flatten());
+
+        self.view.nodes.union(&self.view.vacant).copied().chain(voters.map(|voter| voter.node))
     }
 
     /// Whether this node's cluster has come from `cluster` through a recovery.
-    pub(super) fn succeeds(&self, cluster: Option<ClusterId>) -> bool {
+    pub(crate) fn succeeds(&self, cluster: Option<ClusterId>) -> bool {
         cluster.is_some_and(|cluster| self.former_clusters.contains(&cluster))
     }
 }
@@ -103,14 +127,11 @@ impl ClusterView {
         let nodes = || records.iter().map(|record| record.node);
         let drained = system.drain().map(|drain| drain.node);
 
-        let required = system.required_replicas(GroupId::SYSTEM).map_or(0, |count| count.get().into());
-        let is_short = system.serving_nodes().len() < required;
-
         let placements = system.groups().into_iter();
         Self {
             standbys: nodes().filter(|node| system.is_standby(*node)).collect(),
             stopping: nodes().filter(|node| system.is_leaving(*node)).chain(drained).collect(),
-            vacant: system.removed_nodes().into_iter().filter(|_| is_short).collect(),
+            vacant: system.vacant_nodes().into_iter().collect(),
             vhosts: system.vhosts().iter().map(|vhost| (vhost.group, vhost.name.to_string())).collect(),
             open_revisions: system
                 .usable_vhosts()
@@ -126,7 +147,7 @@ impl ClusterView {
     }
 
     /// The view of a node that cannot read the system group, and only remembers these nodes.
-    pub(crate) fn of_nodes(records: &[NodeRecord]) -> Self {
+    fn of_nodes(records: &[NodeRecord]) -> Self {
         Self { nodes: records.iter().map(|record| record.node).collect(), ..Self::default() }
     }
 

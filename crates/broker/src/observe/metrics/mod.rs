@@ -56,6 +56,14 @@ impl Collector for Scrape {
             rabbitmq.write(&mut page)?;
         }
 
+        // A halted node has no other stats, and must not escape the alert.
+        let help = "1 while this node is ready to serve clients, as /readyz reports";
+        page.gauge(
+            "quorate_ready",
+            help,
+            u64::from(self.stats.as_ref().is_some_and(|stats| stats.is_ready)),
+        )?;
+
         let Some(stats) = &self.stats else { return Ok(()) };
         node::write(&mut page, stats)?;
         groups::write(&mut page, &stats.groups)?;

@@ -14,8 +14,6 @@ pub(super) fn write(page: &mut Page<'_>, stats: &NodeStats) -> fmt::Result {
     let node: [Label<'_>; 2] =
         [("cluster", stats.cluster.as_str().into()), ("node", stats.node.to_string().into())];
     page.gauges("quorate_node_info", "The cluster and node IDs, as labels; always 1", [(node, 1_u64)])?;
-    let help = "1 while this node is ready to serve clients, as /readyz reports";
-    page.gauge("quorate_ready", help, u64::from(stats.is_ready))?;
     let help = "1 while the definitions file of this node is not applied";
     page.gauge("quorate_definitions_not_applied", help, u64::from(stats.definitions_not_applied))?;
     let faults = stats.faults.iter().map(|(cause, has_fault)| ([("cause", *cause)], u64::from(*has_fault)));

@@ -44,8 +44,8 @@ pub(crate) struct DrainArgs {
     expires_after: Duration,
     /// Stop waiting if the whole cluster is being stopped.
     ///
-    /// Succeeds without draining when every other node is down or is also waiting to be drained. Meant for hooks that run before a
-    /// node is stopped.
+    /// Succeeds without draining when every other node is down or is also waiting to be drained, or when the node is halted or has
+    /// no cluster. Meant for hooks that run before a node is stopped.
     #[arg(long)]
     unless_all_stop: bool,
     #[command(flatten)]
@@ -72,7 +72,7 @@ pub(super) async fn drain(args: DrainArgs, output: Output) -> Result<(), Failure
             output.result(text, &Outcome { response, drained: true })
         }
         () = wait_until_all_stop(&cluster, node), if args.unless_all_stop => {
-            let text = format!("all other nodes are down or stopping; you can stop node {node} without draining it");
+            let text = format!("node {node} does not serve, or all other nodes are down or stopping; you can stop it without draining it");
             output.result(text, &Outcome { response: v1::DrainResponse { node, handed_over: 0 }, drained: false })
         }
     }
@@ -124,13 +124,15 @@ async fn wait_until_reachable(mut client: ClientArgs) -> Result<(), Failure> {
 }
 
 /// Returns once all other nodes are down or waiting to be drained. A drain could then never finish, and there is no
-/// majority left to protect.
+/// majority left to protect. The same holds if the node itself runs no group, which a status without groups shows.
 async fn wait_until_all_stop(cluster: &Client, node: u64) {
     let mut agreeing_checks = 0;
     while agreeing_checks < CHECKS_TO_AGREE {
         sleep(CHECK_INTERVAL).await;
-        let all_stop =
-            cluster.status().await.is_ok_and(|status| all_others_are_stopping(&status.nodes, node));
+        let all_stop = cluster
+            .status()
+            .await
+            .is_ok_and(|status| status.groups.is_empty() || all_others_are_stopping(&status.nodes, node));
         agreeing_checks = if all_stop { agreeing_checks + 1 } else { 0 };
     }
 }

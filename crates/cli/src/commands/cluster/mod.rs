@@ -93,7 +93,7 @@ pub(crate) enum ClusterCommand {
     Replicas(replicas::ReplicasArgs),
     /// Recover from the loss of most disks, or promote a standby.
     Recover(recover::RecoverArgs),
-    /// Replace a stopped node's data with that of the other nodes.
+    /// Replace a node's data with that of the other nodes.
     Rebuild(rebuild::RebuildArgs),
     /// Move the leadership of a group to another node.
     TransferLeader {

@@ -10,8 +10,11 @@ use crate::process::signals::Signals;
 use clap::Args;
 use quorate_node::{Environment, Node, Protocol};
 use std::convert::Infallible;
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
+use std::{env, io};
 
 /// Time limit for a graceful shutdown. A node must exit within 10 s of a signal, and the remaining 500 ms are for the
 /// exit of the process itself.
@@ -144,9 +147,20 @@ async fn run_until_stopped(
             tracing::info!("stopped");
             Ok(())
         }
+        Err(Some(failure @ quorate_node::Failure::Restart(_))) => {
+            tracing::error!(error = %restart(), "cannot start this program again");
+            Err(failure.into())
+        }
         // Skip the graceful shutdown: after a storage failure, further writes could overwrite the affected data.
         Err(failure) => Err(failure.map_or(Failure::Interrupted, Failure::from)),
     }
+}
+
+/// Replaces this process with a new run of the same command, and returns only if that fails. The process keeps its ID. So it
+/// needs no supervisor, and its container does not end a command that `kubectl exec` runs.
+fn restart() -> io::Error {
+    env::current_exe()
+        .map_or_else(|error| error, |program| Command::new(program).args(env::args_os().skip(1)).exec())
 }
 
 /// Returns when standard input closes. Never returns if `exit_with_parent` is false.
@@ -163,6 +177,6 @@ fn print(settings: &RawSettings, output: Output) -> Result<(), Failure> {
     if output.is_json() {
         return output.document(settings);
     }
-    let text = toml::to_string(settings).map_err(|e| Failure::Output(std::io::Error::other(e)))?;
+    let text = toml::to_string(settings).map_err(|e| Failure::Output(io::Error::other(e)))?;
     output.text(text.trim_end())
 }

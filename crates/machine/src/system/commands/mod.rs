@@ -4,7 +4,7 @@ mod drain;
 mod move_group;
 mod nodes;
 mod quotas;
-mod recover_group;
+pub(super) mod recover;
 mod replicas;
 mod restore_vhost;
 mod users;

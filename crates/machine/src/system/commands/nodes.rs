@@ -6,7 +6,7 @@ use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::system::{Placement, System};
-use quorate_types::{NodeId, VhostName, Voter};
+use quorate_types::{Incarnation, NodeId, VhostName};
 use std::collections::BTreeMap;
 
 /// The maximum length of an address: a DNS name of up to 253 bytes, a colon and a port.
@@ -47,6 +47,10 @@ impl System {
     /// Leaves each `Placement::initial_voters` unchanged: it records the incarnations on which the group was created.
     pub(crate) fn register_node(&mut self, record: &NodeRecord, ctx: &mut Context) -> Reply {
         check_record(record)?;
+        if self.is_awaited(record.node) {
+            self.add_node(record, false, ctx)?;
+        }
+
         let removed = self.removed_incarnation(record.node);
         refuse_if!(removed == Some(record.incarnation), OpError::NodeRemoved(record.node));
         let Some(stored_record) = self.nodes.get_mut(&record.node) else {
@@ -97,19 +101,10 @@ impl System {
             Invalid::ZoneTooLong { bytes: zone.len(), max: ZONE_BYTES_MAX }
         );
         if !self.nodes.contains_key(&record.node)
-            && allow_new
+            && (allow_new || self.is_awaited(record.node))
             && self.removed_incarnation(record.node) != Some(record.incarnation)
         {
-            // With a node, the cluster would count as formed, and its founders would never be recorded.
-            refuse_if!(self.nodes.is_empty(), Invalid::NoNodes);
-            refuse_if!(self.nodes.len() >= NODES_MAX, Limit::Nodes { max: NODES_MAX });
-
-            self.nodes.insert(record.node, record.clone());
-            ctx.touch_and_notify(RowKey::Node(record.node));
-            if standby {
-                self.node_statuses.entry(record.node).or_default().standby = true;
-                ctx.touch(RowKey::NodeStatus(record.node));
-            }
+            self.add_node(record, standby, ctx)?;
         }
         self.register_node(record, ctx)?;
         if self.zone(record.node) != zone {
@@ -117,6 +112,25 @@ impl System {
             ctx.touch_and_notify(RowKey::NodeStatus(record.node));
         }
         Ok(Answer::Done)
+    }
+
+    /// Whether a recovery has removed the node as lost. No operator wanted it gone, so it may return without asking to join.
+    fn is_awaited(&self, node: NodeId) -> bool {
+        !self.nodes.contains_key(&node) && self.removed.get(&node) == Some(&None)
+    }
+
+    fn add_node(&mut self, record: &NodeRecord, standby: bool, ctx: &mut Context) -> Result<(), OpError> {
+        // With a node, the cluster would count as formed, and its founders would never be recorded.
+        refuse_if!(self.nodes.is_empty(), Invalid::NoNodes);
+        refuse_if!(self.nodes.len() >= NODES_MAX, Limit::Nodes { max: NODES_MAX });
+
+        self.nodes.insert(record.node, record.clone());
+        ctx.touch_and_notify(RowKey::Node(record.node));
+        if standby {
+            self.node_statuses.entry(record.node).or_default().standby = true;
+            ctx.touch(RowKey::NodeStatus(record.node));
+        }
+        Ok(())
     }
 
     /// Marks a node as leaving. [`Self::forget_node`] completes the removal once its replicas have moved to other
@@ -163,50 +177,15 @@ impl System {
             return Err(OpError::NodeHasReplica { node, group: *group });
         }
 
-        self.remove_record(node, ctx);
+        self.remove_record(node, self.nodes.get(&node).map(|record| record.incarnation), ctx);
         Ok(Answer::Done)
     }
 
-    /// Makes `survivor` the only node of the cluster, and the only node of every group.
-    pub(crate) fn keep_only_node(&mut self, survivor: Voter, ctx: &mut Context) -> Reply {
-        let Voter { node, incarnation } = survivor;
-        refuse_if!(node == NodeId::new(0), Invalid::ZeroNodeId);
-        refuse_if!(self.nodes.is_empty(), Invalid::NoNodes);
-
-        let others: Vec<NodeId> = self.nodes.keys().copied().filter(|other| *other != node).collect();
-        if !others.is_empty() {
-            // From now on, the status asks for the replicas that were lost.
-            self.replicas.get_or_insert_default();
-            ctx.touch(RowKey::Replicas);
-        }
-        others.into_iter().for_each(|other| self.remove_record(other, ctx));
-        self.release_drain_slot(ctx);
-
-        // The log may end before the node has joined. The node then records its addresses when it starts.
-        let unknown =
-            NodeRecord { node, incarnation, peer_address: String::new(), client_address: String::new() };
-        self.nodes.entry(node).or_insert(unknown).incarnation = incarnation;
+    /// Removes a node, and keeps the incarnation `banned` from joining again.
+    pub(super) fn remove_record(&mut self, node: NodeId, banned: Option<Incarnation>, ctx: &mut Context) {
+        self.nodes.remove(&node);
         ctx.touch(RowKey::Node(node));
-        if let Some(status) = self.node_statuses.get_mut(&node) {
-            status.standby = false;
-            status.leaving = false;
-            ctx.touch(RowKey::NodeStatus(node));
-        }
-
-        std::mem::take(&mut self.moves).into_keys().for_each(|group| ctx.touch(RowKey::GroupMove(group)));
-        for placement in self.placements.values_mut() {
-            placement.nodes = vec![node];
-            placement.initial_voters.clear();
-            ctx.touch(RowKey::Placement(placement.group));
-        }
-        Ok(Answer::Done)
-    }
-
-    /// Removes a node, and keeps its current incarnation from joining again.
-    fn remove_record(&mut self, node: NodeId, ctx: &mut Context) {
-        let Some(record) = self.nodes.remove(&node) else { return };
-        ctx.touch(RowKey::Node(node));
-        self.removed.insert(node, record.incarnation);
+        self.removed.insert(node, banned);
         self.definitions.forget_node(node, ctx);
         ctx.touch_and_notify(RowKey::RemovedNode(node));
         self.node_statuses.remove(&node);

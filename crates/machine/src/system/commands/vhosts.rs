@@ -36,36 +36,36 @@ impl System {
         refuse_if!(self.nodes.is_empty(), Invalid::NoNodes);
         refuse_if!(self.vhosts.len() >= VHOSTS_MAX, Limit::Vhosts { max: VHOSTS_MAX });
 
-        self.last_vhost += 1;
-        let id = VhostId::new(self.last_vhost);
         let wanted = replicas.unwrap_or(self.default_replicas());
-        let group = self.place_new_group(id, wanted, silent_nodes, ctx);
-        let view = VhostView { id, name: name.clone(), group, revision: FIRST_REVISION, replicas };
-        let answer = view.created();
-
-        self.names.insert(name.clone(), id);
-        self.vhosts.insert(id, view);
-        ctx.touch_and_notify(RowKey::Vhost(id));
-        Ok(answer)
-    }
-
-    /// Creates a group on nodes in as many zones as possible, preferring the nodes with the fewest replicas.
-    fn place_new_group(
-        &mut self,
-        vhost: VhostId,
-        wanted: ReplicaCount,
-        silent_nodes: &[NodeId],
-        ctx: &mut Context,
-    ) -> GroupId {
         let nodes = self.choose_nodes(self.new_group_replica_count(wanted), silent_nodes);
-        self.last_group += 1;
-        let group = GroupId::new(self.last_group);
         let initial_voters =
             nodes.iter().filter_map(|node| self.nodes.get(node)).map(NodeRecord::voter).collect();
-        self.placements
-            .insert(group, Placement { group, vhost, initial_voters, nodes, recovered_from: None });
+
+        self.last_group += 1;
+        let group = GroupId::new(self.last_group);
+        let view = self.add_vhost(name.clone(), group, replicas, ctx);
+
+        self.placements.insert(group, Placement { group, vhost: view.id, initial_voters, nodes });
         ctx.touch(RowKey::Placement(group));
-        group
+        Ok(view.created())
+    }
+
+    /// Records a new virtual host. The caller places its group.
+    pub(super) fn add_vhost(
+        &mut self,
+        name: VhostName,
+        group: GroupId,
+        replicas: Option<ReplicaCount>,
+        ctx: &mut Context,
+    ) -> VhostView {
+        self.last_vhost += 1;
+        let id = VhostId::new(self.last_vhost);
+        let view = VhostView { id, name: name.clone(), group, revision: FIRST_REVISION, replicas };
+
+        self.names.insert(name, id);
+        self.vhosts.insert(id, view.clone());
+        ctx.touch_and_notify(RowKey::Vhost(id));
+        view
     }
 
     /// Deletes a virtual host that is closed: it is empty and accepts no new topics or queues.

@@ -21,7 +21,7 @@ impl VhostState {
     }
 
     /// Applies [`crate::VhostOp::BeginTimeline`].
-    pub(crate) fn begin_timeline(&mut self, at: Millis, is_copy: bool, ctx: &mut Context) -> Reply {
+    pub(crate) fn begin_timeline(&mut self, at: Millis, ctx: &mut Context) -> Reply {
         if simulation::bug_enabled("a virtual host goes back in time unnoticed") {
             return Ok(Answer::Done);
         }
@@ -38,11 +38,13 @@ impl VhostState {
         for topic in self.topics.values_mut() {
             topic.begin_timeline(self.first_offset, ctx);
         }
+        Ok(Answer::Done)
+    }
 
-        if is_copy {
-            self.links.0.keys().for_each(|hash| ctx.touch(RowKey::Link(*hash)));
-            self.links.pause_all();
-        }
+    /// Applies [`crate::VhostOp::PauseLinks`].
+    pub(crate) fn pause_links_of_copy(&mut self, ctx: &mut Context) -> Reply {
+        self.links.0.keys().for_each(|hash| ctx.touch(RowKey::Link(*hash)));
+        self.pause_links();
         Ok(Answer::Done)
     }
 

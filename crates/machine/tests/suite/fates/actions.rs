@@ -306,7 +306,7 @@ impl Host {
     }
 
     fn begin_timeline(&mut self) {
-        assert!(self.run(VhostOp::BeginTimeline { at: self.driver.machine.now(), is_copy: true }));
+        assert!(self.run(VhostOp::BeginTimeline { at: self.driver.machine.now() }));
     }
 
     fn consume(&mut self) {

@@ -129,7 +129,7 @@ fn restore_drops_owned_queues_and_gives_the_others_their_full_lifetime() {
     restored.time = restored.machine.now().get();
     // The rest of the backup takes longer than the expiry.
     (0..300).for_each(|_| _ = restored.advance(250));
-    restored.run_leader(VhostOp::BeginTimeline { at: restored.machine.now(), is_copy: true }).0.unwrap();
+    restored.run_leader(VhostOp::BeginTimeline { at: restored.machine.now() }).0.unwrap();
     restored.advance(59_999);
     assert_eq!(names(&restored), ["expiring", "used"]);
     restored.advance(1);

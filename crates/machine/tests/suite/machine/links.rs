@@ -112,7 +112,7 @@ fn pausing_all_links_also_gives_up_the_queues_of_deleted_ones() {
     change(&mut driver, LinkChange::Put(link("b", 2, "deleted"))).unwrap();
     change(&mut driver, LinkChange::Delete(key("b"))).unwrap();
 
-    driver.run_leader(VhostOp::BeginTimeline { at: Default::default(), is_copy: true }).0.unwrap();
+    driver.run_leader(VhostOp::PauseLinks).0.unwrap();
 
     assert!(driver.state().links().get(&key("a")).unwrap().is_paused());
     assert_eq!(driver.state().links().deleted().count(), 0);

@@ -25,6 +25,7 @@ mod mqtt;
 mod queue_stats;
 mod quotas;
 mod random_topologies;
+mod recovery;
 mod replays;
 mod replicas;
 mod restore;

@@ -4,7 +4,7 @@ use super::membership::{create_vhost, id, ids, join, rebalance, system};
 use crate::common::{Driver, node_record, reason};
 use proptest::prelude::*;
 use quorate_fuzz::cases;
-use quorate_machine::{Move, ReplicaCount, Reply, SystemOp, VhostRestore};
+use quorate_machine::{Move, RecoveredCluster, ReplicaCount, Reply, SystemOp, VhostRestore};
 use quorate_types::{NodeId, Reason, VhostName};
 
 pub(super) const FIVE: Option<ReplicaCount> = Some(ReplicaCount::Five);
@@ -149,7 +149,14 @@ fn apply(driver: &mut Driver, change: &Change) -> bool {
             let Some((group, to)) = system(driver).moves().first_key_value() else { return false };
             SystemOp::GroupMoved { group: *group, to: to.clone() }
         }
-        Change::KeepOnly(node) => SystemOp::KeepOnlyNode { survivor: node_record(node, node).voter() },
+        Change::KeepOnly(node) => SystemOp::Recover(RecoveredCluster {
+            survivors: [node_record(node, node).voter()].into(),
+            hosts: system(driver)
+                .groups()
+                .iter()
+                .map(|placement| (placement.group, [id(node)].into()))
+                .collect(),
+        }),
     };
 
     drop(driver.run_leader(op));

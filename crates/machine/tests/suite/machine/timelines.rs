@@ -5,7 +5,7 @@ use quorate_machine::{ConsumerIdentity, ConsumerMode, LeaseRange, VhostOp};
 use quorate_types::{ConsumerId, Millis};
 
 fn begin_timeline(driver: &mut Driver, at_ms: u64) {
-    driver.run_leader(VhostOp::BeginTimeline { at: Millis::new(at_ms), is_copy: false }).0.unwrap();
+    driver.run_leader(VhostOp::BeginTimeline { at: Millis::new(at_ms) }).0.unwrap();
     driver.machine = driver.reloaded();
     driver.check();
 }

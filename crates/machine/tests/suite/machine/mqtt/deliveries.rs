@@ -203,7 +203,7 @@ fn a_restored_session_takes_no_new_message_for_a_repetition() {
 
     // The client has released the identifier after the backup, and now uses it again.
     vhost.restore();
-    vhost.run(VhostOp::BeginTimeline { at: Default::default(), is_copy: true }).unwrap();
+    vhost.run(VhostOp::BeginTimeline { at: Default::default() }).unwrap();
     let consumer = vhost.connect("a");
     vhost.publish(consumer, "t", 2, with_qos(Qos::ExactlyOnce, 7)).unwrap();
 

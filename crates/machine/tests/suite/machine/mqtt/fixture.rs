@@ -300,10 +300,7 @@ impl Fixture {
         target.time = self.driver.time;
 
         self.driver = target;
-        self.driver
-            .run_leader(VhostOp::BeginTimeline { at: self.driver.machine.now(), is_copy: false })
-            .0
-            .unwrap();
+        self.driver.run_leader(VhostOp::BeginTimeline { at: self.driver.machine.now() }).0.unwrap();
         self.node = self.driver.open_node_session(1, 2);
         self.rows.clear();
     }

@@ -1,0 +1,97 @@
+//! The forms of a [`Plan`] on the disk, between nodes and in the API.
+
+use super::plan::{GroupPlan, Outcome, Plan};
+use crate::cluster::identity::Identity;
+use quorate_storage::{Disk, StorageError, file};
+use quorate_types::{GroupId, NodeId};
+use quorate_wire::v1;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The file in the data directory that holds the last plan in which the node was a survivor.
+const PATH: &str = "recovery";
+/// The format version of an encoded plan.
+const VERSION: u32 = 1;
+
+#[derive(Serialize, Deserialize)]
+struct Versioned<P> {
+    version: u32,
+    plan: P,
+}
+
+impl Plan {
+    /// The stored plan. `None` if there is none, or if it is unreadable: other survivors have it too.
+    pub(crate) async fn read(disk: &dyn Disk) -> Option<Self> {
+        let bytes = file::read_checked(disk, PATH).await;
+
+        Self::decode(
+            &bytes.inspect_err(|error| tracing::warn!(%error, "cannot read the last recovery")).ok()??,
+        )
+    }
+
+    /// Commits the node to this plan. Durable on return.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub(crate) async fn store(&self, disk: &dyn Disk) -> Result<(), StorageError> {
+        file::replace_checked(disk, PATH, &self.encode()).await
+    }
+
+    /// Whether the node of this identity has yet to apply the plan.
+    pub(crate) fn is_pending_for(&self, identity: &Identity) -> bool {
+        identity.cluster == Some(self.from) && self.survivors.contains(&identity.voter())
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        // All keys are numbers, so a plan always has a JSON form.
+        serde_json::to_vec(&Versioned { version: VERSION, plan: self }).unwrap_or_default()
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let Versioned { version, plan } = serde_json::from_slice(bytes).ok()?;
+
+        (version == VERSION).then_some(plan)
+    }
+
+    pub(super) fn to_proto(&self, is_done: bool) -> v1::RecoverResponse {
+        v1::RecoverResponse {
+            cluster_id: self.from.to_string(),
+            new_cluster_id: if is_done { self.to.cluster.to_string() } else { String::new() },
+            lost: numbers(&self.lost),
+            survivors: self.survivors.iter().map(|voter| voter.node.get()).collect(),
+            promoted: numbers(&self.promoted),
+            rebuilt: numbers(&self.rebuilt),
+            groups: self.groups.iter().map(|(id, group)| self.group_to_proto(*id, group)).collect(),
+        }
+    }
+
+    fn group_to_proto(&self, id: GroupId, group: &GroupPlan) -> v1::RecoveredGroup {
+        use v1::RecoveryOutcome as Kind;
+
+        let replica = group.replica.clone().unwrap_or_default();
+        let outcome = match group.outcome {
+            Outcome::Kept => Kind::Kept,
+            Outcome::TakenBack => Kind::TakenBack,
+            Outcome::Empty => Kind::Empty,
+        };
+
+        v1::RecoveredGroup {
+            id: id.get(),
+            vhost: group.vhost.clone(),
+            outcome: outcome.into(),
+            source: group.source.node.get(),
+            last_index: replica.last.index,
+            written_ms: replica.written.get(),
+            damaged_entries: replica.damaged_entries,
+            cut_entries: replica.cut_entries,
+            has_lost_writes: replica.has_lost_writes,
+            is_diverged: replica.is_diverged,
+            is_unlisted: group.is_unlisted,
+            unusable: numbers(&(&group.unusable - &self.rebuilt)),
+        }
+    }
+}
+
+fn numbers(nodes: &BTreeSet<NodeId>) -> Vec<u64> {
+    nodes.iter().map(|node| node.get()).collect()
+}
