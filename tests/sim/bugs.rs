@@ -25,6 +25,7 @@ pub struct PlantedBug {
     /// The argument of `bug_enabled`.
     pub name: &'static str,
     is_worth_running: fn(&Plan) -> bool,
+    needs_operator: bool,
 }
 
 /// The run that has detected a planted bug.
@@ -101,6 +102,12 @@ pub const BUGS: &[PlantedBug] = &[
         .needs(|plan| plan.survivors && plan.promotion.is_none()),
     bug("a link ignores its checkpoint").needs(|plan| plan.workload.links),
     bug("a connection does not wait for an earlier will").needs(|plan| plan.workload.mqtt),
+    // Advice and recovery.
+    bug("a recovery chooses an older replica").needs_operator(),
+    bug("any replica may lead after a recovery").needs_operator(),
+    bug("a plan hides that it takes a group back").needs_operator(),
+    bug("a silent node counts as lost").needs_operator(),
+    bug("a replacement is advised without a majority").needs_operator(),
 ];
 
 /// Looks up a name in [`BUGS`].
@@ -110,7 +117,7 @@ pub fn find_bug(name: &str) -> Option<PlantedBug> {
 }
 
 const fn bug(name: &'static str) -> PlantedBug {
-    PlantedBug { name, is_worth_running: |_| true }
+    PlantedBug { name, is_worth_running: |_| true, needs_operator: false }
 }
 
 impl PlantedBug {
@@ -120,9 +127,8 @@ impl PlantedBug {
     /// If no run detects the bug, or a run fails without reaching it.
     pub fn search(self, pool: Pool, first_seed: u64) -> Result<Detection> {
         let name = self.name;
-        let pool = Pool { bug: Some(name), ..pool };
-        let seeds = (first_seed..)
-            .filter(|seed| (self.is_worth_running)(&Plan::from_seed(*seed, pool.fault_duration)));
+        let pool = Pool { bug: Some(name), has_operator: self.needs_operator, ..pool };
+        let seeds = (first_seed..).filter(|seed| (self.is_worth_running)(&pool.plan(*seed)));
 
         let mut runs = 0;
         let mut last = None;
@@ -139,6 +145,10 @@ impl PlantedBug {
         ensure!(is_cause, "{name}: seed {seed} fails for another reason: {violation}");
 
         Ok(Detection { runs, name, seed, violation })
+    }
+
+    const fn needs_operator(self) -> Self {
+        Self { needs_operator: true, ..self }
     }
 
     const fn needs(self, is_worth_running: fn(&Plan) -> bool) -> Self {

@@ -7,6 +7,7 @@
 //! - `faults`: fault injection, one file per area.
 //! - `workload`: publishers, consumers, readers and an administrator, which use the public client, and AMQP and MQTT clients.
 //! - `oracle`: the invariant checks, one file per invariant.
+//! - `operator`: another kind of run, in which faults strike any set of nodes, and an operator follows the status.
 //! - `promotion`: stops a standby at a random moment, and checks its promotion.
 //! - `scenario`: scripted tests, for situations that random seeds are unlikely to produce.
 
@@ -19,6 +20,7 @@ mod determinism;
 mod faults;
 mod memory;
 mod net;
+mod operator;
 mod oracle;
 mod own_process;
 mod plan;
@@ -36,6 +38,7 @@ mod world;
 pub use bugs::{BUGS, Detection, PlantedBug, find_bug};
 pub use faults::{FaultKind, Sickness};
 pub use net::PeerLoss;
+pub use operator::OPERATOR_PROBES;
 pub use oracle::Violation;
 pub use plan::Plan;
 pub use pool::Pool;

@@ -8,7 +8,7 @@ use quorate_wire::{
     AddressError, ChannelOptions, Connect, Connection, KnownAddresses, Listen, Listener, channel,
 };
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -39,7 +39,8 @@ impl Connect for SimNet {
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
             let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-            if EXITED_HOSTS.with_borrow(|exited| exited.contains(host)) {
+            let host = host_behind(host)?;
+            if EXITED_HOSTS.with_borrow(|exited| exited.contains(&host)) {
                 tokio::time::sleep(REFUSED_AFTER).await;
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
@@ -61,6 +62,29 @@ thread_local! {
 /// Turns name resolution on or off for all processes.
 pub(crate) fn set_names_resolve(resolve: bool) {
     NAMES_RESOLVE.set(resolve);
+}
+
+thread_local! {
+    /// The host behind each name that has a dot. Any other name is that of a host.
+    static ALIASES: RefCell<BTreeMap<String, String>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+/// Lets a name with a dot lead to a host, or deletes it.
+pub(crate) fn set_alias(name: &str, host: Option<&str>) {
+    ALIASES.with_borrow_mut(|aliases| match host {
+        Some(host) => aliases.insert(name.to_owned(), host.to_owned()),
+        None => aliases.remove(name),
+    });
+}
+
+fn host_behind(name: &str) -> io::Result<String> {
+    let host = if name.contains('.') {
+        ALIASES.with_borrow(|aliases| aliases.get(name).cloned())
+    } else {
+        Some(name.to_owned())
+    };
+
+    host.ok_or_else(|| io::Error::other(format!("{name} does not exist")))
 }
 
 thread_local! {
@@ -137,7 +161,7 @@ async fn resolve(address: String) -> io::Result<Vec<SocketAddr>> {
     }
     let invalid = || io::Error::new(io::ErrorKind::InvalidInput, format!("{address} is not a valid address"));
     let (host, port) = address.rsplit_once(':').ok_or_else(invalid)?;
-    Ok(vec![SocketAddr::new(turmoil::lookup(host), port.parse().map_err(|_| invalid())?)])
+    Ok(vec![SocketAddr::new(turmoil::lookup(host_behind(host)?), port.parse().map_err(|_| invalid())?)])
 }
 
 async fn connect(known: &KnownAddresses, address: &str) -> io::Result<TcpStream> {

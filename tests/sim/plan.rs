@@ -32,6 +32,8 @@ pub struct Plan {
     pub seed: u64,
     /// Length of the fault phase, in simulated time.
     pub fault_duration: Duration,
+    /// The run tests the advice of the status, instead of the workload and the faults below.
+    pub(crate) has_operator: bool,
     /// Number of nodes that form the cluster, which is also the replica count: 3 or 5.
     pub(crate) voters: u64,
     /// A further node is a standby.
@@ -144,6 +146,7 @@ impl Plan {
         Self {
             seed,
             fault_duration,
+            has_operator: false,
             voters,
             has_standby,
             promotion,
@@ -185,6 +188,12 @@ impl Plan {
     /// The standby that the run starts with.
     pub(crate) fn standby(&self) -> Option<NodeId> {
         self.has_standby.then_some(NodeId::new(self.voters + 1))
+    }
+
+    /// Chooses whether the run is one in which an operator follows the status out of faults that strike any set of nodes.
+    #[must_use]
+    pub fn with_operator(self, has_operator: bool) -> Self {
+        Self { has_operator, ..self }
     }
 
     /// Adds the chain of links, which only some seeds have.

@@ -3,6 +3,7 @@
 //! Tokio's task IDs are global to a process, and tokio drops the tasks of a crashed host in an order that depends on
 //! their IDs. A run is therefore reproducible only if it is the first simulation in its process.
 
+use crate::plan::Plan;
 use crate::run::Report;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -21,6 +22,8 @@ pub struct Pool {
     pub bug: Option<&'static str>,
     /// Length of the fault phase, in simulated time.
     pub fault_duration: Duration,
+    /// Whether the seeds run with [the operator](Plan::with_operator).
+    pub has_operator: bool,
 }
 
 impl Pool {
@@ -28,7 +31,13 @@ impl Pool {
     #[must_use]
     pub fn new(binary: &Path) -> Self {
         let jobs = thread::available_parallelism().map_or(1, usize::from);
-        Self { binary: binary.to_owned(), jobs, bug: None, fault_duration: Duration::from_secs(10) }
+        Self {
+            binary: binary.to_owned(),
+            jobs,
+            bug: None,
+            fault_duration: Duration::from_secs(10),
+            has_operator: false,
+        }
     }
 
     /// Runs the seeds and passes each report to `on_report`. Stops early if `on_report` returns `false`.
@@ -58,6 +67,12 @@ impl Pool {
         });
     }
 
+    /// The plan of a seed.
+    #[must_use]
+    pub fn plan(&self, seed: u64) -> Plan {
+        Plan::from_seed(seed, self.fault_duration).with_operator(self.has_operator)
+    }
+
     /// Runs one seed in a child process.
     #[must_use]
     pub fn run_one(&self, seed: u64) -> Report {
@@ -72,7 +87,11 @@ impl Pool {
         if let Some(bug) = self.bug {
             command.args(["--bug", bug]);
         }
-        let failed = |detail: String| Report::failed(seed, self.fault_duration, &detail);
+        if self.has_operator {
+            command.arg("--operator");
+        }
+
+        let failed = |detail: String| Report::failed(&self.plan(seed), &detail);
         match command.stdin(Stdio::null()).output() {
             Ok(output) => serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
                 let stderr = String::from_utf8_lossy(&output.stderr);

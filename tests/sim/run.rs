@@ -11,7 +11,7 @@ use crate::rng::Rng;
 use crate::workload::Phase;
 use crate::workload::mixture;
 use crate::world::World;
-use crate::{determinism, net, trace};
+use crate::{determinism, net, operator, trace};
 use quorate_types::simulation;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
@@ -50,6 +50,8 @@ pub struct Report {
     pub seed: u64,
     /// Length of the fault phase, in simulated time. A replay needs the same length.
     pub fault_duration: Duration,
+    /// Whether the run had [the operator](Plan::with_operator).
+    pub has_operator: bool,
     /// The first invariant violation, if any.
     pub violation: Option<Violation>,
     /// The trace hash, which covers every event of the run.
@@ -70,10 +72,11 @@ pub struct Report {
 
 impl Report {
     /// The report of a run that panicked or could not start.
-    pub(crate) fn failed(seed: u64, fault_duration: Duration, detail: &str) -> Self {
+    pub(crate) fn failed(plan: &Plan, detail: &str) -> Self {
         Self {
-            seed,
-            fault_duration,
+            seed: plan.seed,
+            fault_duration: plan.fault_duration,
+            has_operator: plan.has_operator,
             violation: Some(Violation::new("panic", detail)),
             trace_hash: 0,
             last_lines: Vec::new(),
@@ -91,14 +94,25 @@ impl Report {
     pub fn explain(&self, bug: Option<&str>) -> String {
         let Some(violation) = &self.violation else { return format!("seed {}: passed", self.seed) };
         let bug = bug.map(|bug| format!(" --bug {bug:?}")).unwrap_or_default();
+        let kind = if self.has_operator {
+            "--operator".to_owned()
+        } else {
+            format!("--chaos {}", self.fault_duration.as_secs())
+        };
         let last_lines: String = self.last_lines.iter().map(|line| format!("    {line}\n")).collect();
         format!(
-            "seed {} violated {violation}\n  last events:\n{last_lines}  to replay: target/debug/sim --seed {} --chaos {}{bug}",
-            self.seed,
-            self.seed,
-            self.fault_duration.as_secs()
+            "seed {} violated {violation}\n  last events:\n{last_lines}  to replay: target/debug/sim --seed {} {kind}{bug}",
+            self.seed, self.seed,
         )
     }
+}
+
+/// The counts and the result of a run.
+pub(crate) struct Summary {
+    pub(crate) simulated: Duration,
+    pub(crate) confirmed: usize,
+    pub(crate) faults: u64,
+    pub(crate) violation: Option<Violation>,
 }
 
 /// The options of a run.
@@ -115,21 +129,21 @@ pub struct RunOptions {
 /// Runs a simulation on a new thread and waits for its report.
 #[must_use]
 pub fn run(options: RunOptions) -> Report {
-    let Plan { seed, fault_duration, .. } = options.plan;
-    let thread = std::thread::Builder::new().name(format!("seed {seed}")).stack_size(8 << 20);
+    let plan = options.plan.clone();
+    let thread = std::thread::Builder::new().name(format!("seed {}", plan.seed)).stack_size(8 << 20);
     match thread.spawn(move || simulate(options)) {
         Ok(running) => running.join().unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or(panic.downcast_ref::<&str>().copied());
-            Report::failed(seed, fault_duration, text.unwrap_or("the simulation panicked"))
+            Report::failed(&plan, text.unwrap_or("the simulation panicked"))
         }),
-        Err(error) => Report::failed(seed, fault_duration, &format!("cannot start a thread: {error}")),
+        Err(error) => Report::failed(&plan, &format!("cannot start a thread: {error}")),
     }
 }
 
 fn simulate(options: RunOptions) -> Report {
     let RunOptions { plan, bug, print } = options;
-    let Plan { seed, fault_duration, .. } = plan;
+    let Plan { seed, fault_duration, has_operator, .. } = plan;
     determinism::enable(seed);
     trace::start(print);
     simulation::start(bug);
@@ -137,21 +151,16 @@ fn simulate(options: RunOptions) -> Report {
         simulation::use_small_pages();
     }
 
-    let mut world = World::new(plan);
-    run_phases(&mut world);
-    let mut oracle = world.shared.oracle.borrow_mut();
-    let confirmed = oracle.history.confirmed_count();
-    let violation = oracle.take_violation();
-    drop(oracle);
-    let (simulated, faults) = (world.now(), world.faults);
+    let Summary { simulated, confirmed, faults, violation } =
+        if has_operator { operator::run(plan) } else { run_workload(plan) };
     let probe_hits =
         simulation::probe_hits().into_iter().map(|(point, count)| (point.to_owned(), count)).collect();
     let bug_hits = simulation::bug_hits();
-    drop(world);
     let (trace_hash, last_lines) = trace::finish();
     Report {
         seed,
         fault_duration,
+        has_operator,
         violation,
         trace_hash,
         last_lines,
@@ -160,6 +169,19 @@ fn simulate(options: RunOptions) -> Report {
         faults,
         probe_hits,
         bug_hits,
+    }
+}
+
+fn run_workload(plan: Plan) -> Summary {
+    let mut world = World::new(plan);
+    run_phases(&mut world);
+
+    let mut oracle = world.shared.oracle.borrow_mut();
+    Summary {
+        simulated: world.now(),
+        confirmed: oracle.history.confirmed_count(),
+        faults: world.faults,
+        violation: oracle.take_violation(),
     }
 }
 

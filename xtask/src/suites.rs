@@ -234,7 +234,7 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "sim",
-        checks: "All simulated scenarios, 300 seeds and the planted bugs",
+        checks: "All simulated scenarios, 300 seeds, the operator and the planted bugs",
         due: Due::Release,
         minutes: 30,
         tools: &[],

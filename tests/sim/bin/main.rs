@@ -8,7 +8,7 @@ mod resume;
 use anyhow::{Context, Result};
 use clap::Parser;
 use progress::Progress;
-use quorate_sim::{BUGS, Plan, Pool, RunOptions, find_bug, run};
+use quorate_sim::{BUGS, Pool, RunOptions, find_bug, run};
 use resume::Resume;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -40,6 +40,10 @@ struct Arguments {
     /// Length of the fault phase, in simulated seconds.
     #[arg(long, default_value_t = 10)]
     chaos: u64,
+
+    /// Let faults strike any set of nodes, and let an operator follow the status.
+    #[arg(long, conflicts_with_all = ["bugs", "resume"])]
+    operator: bool,
 
     /// Enable this planted bug; --bugs prints the names.
     #[arg(long, value_parser = parse_bug)]
@@ -95,7 +99,7 @@ fn replay(arguments: &Arguments, seed: u64) -> Result<bool> {
     if let Some(filter) = &arguments.log {
         tracing_subscriber::fmt().with_env_filter(filter).without_time().with_ansi(false).init();
     }
-    let plan = Plan::from_seed(seed, Duration::from_secs(arguments.chaos));
+    let plan = pool(arguments)?.plan(seed);
     let report = run(RunOptions { plan, bug: arguments.bug, print: !arguments.one });
     if arguments.one {
         println!("{}", serde_json::to_string(&report)?);
@@ -111,6 +115,7 @@ fn pool(arguments: &Arguments) -> Result<Pool> {
     let mut pool = Pool::new(&binary);
     pool.fault_duration = Duration::from_secs(arguments.chaos);
     pool.bug = arguments.bug;
+    pool.has_operator = arguments.operator;
     pool.jobs = arguments.jobs.unwrap_or(pool.jobs).max(1);
     Ok(pool)
 }
@@ -138,7 +143,7 @@ fn run_seeds(arguments: &Arguments) -> Result<bool> {
     });
     saved.context("cannot update the --resume file")?;
     progress.print_totals();
-    progress.print_probes();
+    progress.print_probes(arguments.operator);
     if let Some(path) = &arguments.resume {
         println!("{}: {}", path.display(), resume.summary());
     }

@@ -1,7 +1,7 @@
 //! The progress bar and the final summary of a run of many seeds.
 
 use indicatif::{ProgressBar, ProgressStyle};
-use quorate_sim::{PROBES, Report, missing_probes};
+use quorate_sim::{OPERATOR_PROBES, PROBES, Report, missing_probes};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -84,14 +84,14 @@ impl Progress {
     }
 
     /// Prints how often each probe was reached.
-    pub(crate) fn print_probes(&self) {
+    pub(crate) fn print_probes(&self, has_operator: bool) {
         println!("probes (total hits, seeds with a hit):");
-        for probe in PROBES {
+        for probe in if has_operator { OPERATOR_PROBES } else { PROBES } {
             let count = |counts: &BTreeMap<String, u64>| counts.get(*probe).copied().unwrap_or_default();
             println!("{:>9} {:>6}  {probe}", count(&self.probe_hits), count(&self.seeds_with_hit));
         }
         let missing = missing_probes(&self.probe_hits);
-        if !missing.is_empty() {
+        if !has_operator && !missing.is_empty() {
             println!("never reached: {}", missing.join(", "));
         }
     }

@@ -10,6 +10,7 @@ mod determinism;
 mod frequent_faults;
 mod members;
 mod messaging;
+mod operator;
 mod placement;
 mod pressure;
 mod rare_faults;
@@ -67,8 +68,12 @@ fn pool() -> Pool {
 
 /// Runs the seeds and asserts that none violates an invariant.
 fn assert_seeds_pass(seeds: impl Iterator<Item = u64> + Send + 'static) -> Vec<Report> {
+    assert_seeds_pass_in(&pool(), seeds)
+}
+
+fn assert_seeds_pass_in(pool: &Pool, seeds: impl Iterator<Item = u64> + Send + 'static) -> Vec<Report> {
     let mut reports = Vec::new();
-    pool().run(seeds, |report| {
+    pool.run(seeds, |report| {
         assert!(report.violation.is_none(), "{}", report.explain(None));
         reports.push(report);
         true

@@ -1,0 +1,373 @@
+//! The obedient operator. It reads only the status, and knows nothing else but which volumes exist.
+
+use super::clients::{check_messages, client_of, create_topology};
+use super::site::Site;
+use super::stage::Stage;
+use crate::cluster::client_as_node;
+use crate::oracle::Violation;
+use crate::rng::Rng;
+use crate::trace;
+use futures::future::join_all;
+use quorate_client::v1::step::Action;
+use quorate_client::v1::{RecoverResponse, RecoveryOutcome, StatusResponse, Step};
+use quorate_client::{CallError, Client};
+use quorate_types::{GroupId, simulation};
+use std::fmt::Display;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The most steps from any failure to a healthy cluster, apart from one for each node.
+const STEPS_MAX: usize = 4;
+/// The longest time without a step in which the cluster must become healthy, and the time limit of a command.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// The time between two looks at the status.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// A node that takes longer gives no status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The status of each running node, by its ID. `None` if it gave none.
+type Statuses = Vec<(u64, Option<StatusResponse>)>;
+
+/// Waits until the first site has no problems.
+pub(super) fn wait_for_health(stage: &mut Stage) -> Result<(), Violation> {
+    while !is_healthy(&look(stage, 0)?) {
+        if stage.now() > PATIENCE {
+            return Err(progress("the cluster did not form"));
+        }
+        stage.advance(LOOK_INTERVAL / 4)?;
+    }
+    Ok(())
+}
+
+/// Follows the status until the site is healthy, and then checks its messages.
+pub(super) fn heal(stage: &mut Stage, site: usize, rng: &mut Rng) -> Result<(), Violation> {
+    let mut operator = Operator { stage, site, rng, steps: 0, interruptions: 0 };
+    operator.follow_status()?;
+
+    create_topology(stage, site)?;
+    check_messages(stage, site)?;
+    stage.sites[site].pods.values_mut().for_each(|pod| pod.has_lost_data = false);
+    Ok(())
+}
+
+struct Operator<'a> {
+    stage: &'a mut Stage,
+    site: usize,
+    rng: &'a mut Rng,
+    steps: usize,
+    interruptions: usize,
+}
+
+impl Operator<'_> {
+    fn follow_status(&mut self) -> Result<(), Violation> {
+        let mut acted_at = self.stage.now();
+        let mut earlier: Statuses = Vec::new();
+
+        loop {
+            if self.site().running().is_empty() {
+                self.start_without_status();
+            }
+
+            let statuses = look(self.stage, self.site)?;
+            if is_healthy(&statuses) && is_healthy(&earlier) {
+                return Ok(());
+            }
+
+            if let Some((node, step)) = self.choose_step(&earlier, &statuses) {
+                trace::line(format_args!("STEP from node {node}: {}", step.text));
+                self.take(node, &step)?;
+                self.steps += 1;
+                acted_at = self.stage.now();
+                earlier.clear();
+            } else {
+                earlier = statuses;
+            }
+
+            if self.steps > (STEPS_MAX + self.site().pods.len()) * (1 + self.interruptions) {
+                return Err(progress(format!("{} steps have not led to a healthy cluster", self.steps)));
+            }
+            if self.stage.now() > acted_at + PATIENCE {
+                return Err(progress(format!("the status leads nowhere: {}", describe(&earlier))));
+            }
+            self.stage.advance(LOOK_INTERVAL)?;
+        }
+    }
+
+    fn site(&self) -> &Site {
+        &self.stage.sites[self.site]
+    }
+
+    /// Starts a node that has data, or else the first one.
+    fn start_without_status(&mut self) {
+        let with_data = self.site().pods.iter().find(|(_, pod)| pod.has_data()).map(|(id, _)| *id);
+        if with_data.is_none() {
+            self.stage.wipe(self.site, 1);
+        }
+
+        self.stage.start(self.site, with_data.unwrap_or(1));
+    }
+
+    /// The step of any node that has given the same one twice, and whose condition allows an action now.
+    fn choose_step(&mut self, earlier: &Statuses, statuses: &Statuses) -> Option<(u64, Step)> {
+        let steps = |statuses: &Statuses| -> Vec<(u64, Step)> {
+            statuses
+                .iter()
+                .filter_map(|(node, status)| Some((*node, status.as_ref()?.next_step.clone()?)))
+                .collect()
+        };
+
+        let mut steady = steps(statuses);
+        let earlier = steps(earlier);
+        steady.retain(|step| earlier.contains(step));
+        if steady.iter().any(|(_, step)| step.action() == Action::Wait) {
+            simulation::reached("advice: wait");
+        }
+
+        steady.retain(|(_, step)| !self.disks_to_start(step).is_empty() || self.is_condition_true(step));
+        (!steady.is_empty()).then(|| steady.swap_remove(self.rng.index(steady.len())))
+    }
+
+    /// The missing disks that exist, in nodes that are stopped.
+    fn disks_to_start(&self, step: &Step) -> Vec<u64> {
+        let is_startable =
+            |node: &&u64| self.site().pods.get(node).is_some_and(|pod| !pod.is_running() && pod.has_data());
+
+        step.missing_disks.iter().filter(is_startable).copied().collect()
+    }
+
+    fn is_condition_true(&self, step: &Step) -> bool {
+        let pods = &self.site().pods;
+        let is_lost = |node| pods.get(node).is_none_or(|pod| pod.has_lost_data || !pod.has_data());
+
+        match step.action() {
+            Action::Wait | Action::Unspecified => false,
+            Action::Restore => pods.values().all(|pod| !pod.holdings.has_system_group() || pod.is_removed),
+            _ => step.missing_disks.iter().all(is_lost),
+        }
+    }
+
+    fn take(&mut self, node: u64, step: &Step) -> Result<(), Violation> {
+        let existing = self.disks_to_start(step);
+        if !existing.is_empty() {
+            simulation::reached("advice: start a node that has its data");
+            return self.start_one_by_one(&existing);
+        }
+
+        // A client needs the runtime of its host.
+        let config = self.site().pods[&node].config.borrow().clone();
+        let client = self.stage.call(async move { client_as_node(&config) })?;
+
+        match step.action() {
+            Action::Start => self.start_empty(step),
+            Action::Replace => self.replace(client, step.nodes[0]),
+            Action::Rebuild => self.rebuild(client, step),
+            Action::Recover => self.recover(client, step),
+            Action::Restore => self.restore(),
+            Action::Wait | Action::Unspecified => Ok(()),
+        }
+    }
+
+    /// Nodes never start at the very same moment.
+    fn start_one_by_one(&mut self, nodes: &[u64]) -> Result<(), Violation> {
+        for node in nodes {
+            self.stage.start(self.site, *node);
+            self.stage.advance(self.rng.ms(0, 2_000))?;
+        }
+        Ok(())
+    }
+
+    fn start_empty(&mut self, step: &Step) -> Result<(), Violation> {
+        let keeps_old_directory = step.text.contains("Keep the present one");
+        simulation::reached(match step.missing_disks.len() {
+            _ if keeps_old_directory => "advice: start without foreign data",
+            0 => "advice: start a removed node",
+            _ => "advice: start a standby",
+        });
+
+        for node in &step.nodes {
+            if keeps_old_directory || self.site().pods.get(node).is_some_and(|pod| pod.is_removed) {
+                self.stage.wipe(self.site, *node);
+            }
+        }
+        self.start_one_by_one(&step.nodes)
+    }
+
+    fn replace(&mut self, client: Client, lost: u64) -> Result<(), Violation> {
+        simulation::reached("advice: replace");
+        if self.site().pods[&lost].is_running() {
+            return Err(progress(format!("the status advises to replace node {lost}, which runs")));
+        }
+
+        if self.site().founders < 3 || self.rng.percent(70) {
+            self.stage.wipe(self.site, lost);
+            self.stage.start(self.site, lost);
+            return Ok(());
+        }
+
+        let new = self.site().pods.len() as u64 + 1;
+        self.stage.sites[self.site].add_pod(&self.stage.plan, new, false);
+        self.stage.start(self.site, new);
+        simulation::reached("node replaced by a new one");
+
+        self.run_command("replace", async move {
+            let has_joined = |status: StatusResponse| {
+                status
+                    .nodes
+                    .iter()
+                    .any(|node| node.id == new && node.reachable && node.not_ready_reason.is_empty())
+            };
+            while !has_joined(client.status().await?) {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+            }
+            client.remove_node(lost).await
+        })
+    }
+
+    fn rebuild(&mut self, client: Client, step: &Step) -> Result<(), Violation> {
+        let is_left_behind = step.text.contains("left out");
+        simulation::reached(if is_left_behind {
+            "advice: rebuild a node that was left behind"
+        } else {
+            "advice: rebuild a node that differs"
+        });
+
+        let node = step.nodes[0];
+        self.stage.sites[self.site].record_loss(node);
+        self.run_command("rebuild", async move { client.rebuild(node, PATIENCE).await })
+    }
+
+    fn recover(&mut self, client: Client, step: &Step) -> Result<(), Violation> {
+        note_kind_of_recovery(step);
+
+        let (planner, lost) = (client.clone(), step.nodes.clone());
+        let plan =
+            self.run_command("recover", async move { planner.plan_recovery(&lost, PATIENCE).await })?;
+        self.record_plan(&plan);
+
+        let start_empty = !step.lost_vhosts.is_empty();
+        let recovery = async move { client.recover(&plan, start_empty, PATIENCE).await };
+        if self.interruptions < 2 && self.rng.percent(35) {
+            let _cancelled_on_return = self.stage.spawn(recovery);
+            return self.interrupt();
+        }
+
+        let applied = self.run_command("recover --yes", recovery)?;
+        self.record_plan(&applied);
+        if self.site > 0 {
+            simulation::reached("copy recovered");
+        }
+        Ok(())
+    }
+
+    /// Ends the command at a random step, and may stop or destroy a node at that moment.
+    fn interrupt(&mut self) -> Result<(), Violation> {
+        self.interruptions += 1;
+        let time_max_ms = self.rng.pick(&[1_500, 4_000, 7_000]).unwrap_or_default();
+        self.stage.advance(self.rng.ms(0, time_max_ms))?;
+
+        let Some(node) = self.rng.pick(&self.site().running()) else { return Ok(()) };
+        let fate = self.rng.pick(&["unharmed", "stopped", "destroyed"]).unwrap_or_default();
+        trace::line(format_args!("FAULT the recovery is interrupted, and node {node} is {fate}"));
+
+        if fate == "stopped" {
+            self.stage.stop(self.site, node);
+        } else if fate == "destroyed" {
+            simulation::reached("survivor destroyed during a recovery");
+            self.stage.wipe(self.site, node);
+        }
+        Ok(())
+    }
+
+    fn record_plan(&self, plan: &RecoverResponse) {
+        let has_kept = plan.groups.iter().any(|group| group.outcome() == RecoveryOutcome::Kept);
+        if has_kept {
+            simulation::reached("group with a majority kept in a recovery");
+        }
+        if plan.groups.iter().any(|group| group.has_lost_writes || group.damaged_entries > 0) {
+            simulation::reached("damaged log recovered");
+        }
+
+        let taken_back = plan.groups.iter().filter(|group| group.outcome() != RecoveryOutcome::Kept);
+        let disks = self.site().pods.values().filter(|pod| !pod.is_removed).map(|pod| &pod.holdings);
+        self.site().ledger.borrow_mut().record_plan(taken_back.map(|group| GroupId::new(group.id)), disks);
+    }
+
+    fn restore(&mut self) -> Result<(), Violation> {
+        simulation::reached("advice: restore");
+
+        let nodes = Vec::from_iter(self.site().pods.keys().copied());
+        nodes.iter().for_each(|node| self.stage.wipe(self.site, *node));
+        self.start_one_by_one(&nodes)
+    }
+
+    /// A command that the status has advised must succeed.
+    fn run_command<T: 'static>(
+        &mut self,
+        name: &str,
+        command: impl Future<Output = Result<T, CallError>> + 'static,
+    ) -> Result<T, Violation> {
+        let result = self.stage.call(async { timeout(2 * PATIENCE, command).await })?;
+        let result = result.map_err(|_| progress(format!("the advised command `{name}` does not end")))?;
+
+        result.map_err(|error| progress(format!("the advised command `{name}` has failed: {error}")))
+    }
+}
+
+/// Asks all running nodes for the status, and checks that it calls no disk lost that has data.
+fn look(stage: &mut Stage, site: usize) -> Result<Statuses, Violation> {
+    let pods = &stage.sites[site].pods;
+    let with_data: Vec<u64> =
+        pods.iter().filter(|(_, pod)| pod.holdings.has_replica()).map(|(id, _)| *id).collect();
+    let hosts: Vec<_> =
+        stage.sites[site].running().into_iter().map(|id| (id, pods[&id].node.host.clone())).collect();
+
+    let statuses = stage.call(join_all(hosts.into_iter().map(async |(id, host)| {
+        (id, timeout(STATUS_TIMEOUT, client_of(&host, id).status()).await.ok().and_then(Result::ok))
+    })))?;
+
+    let pods = &stage.sites[site].pods;
+    let mut nodes =
+        statuses.iter().filter_map(|(_, status)| status.as_ref()).flat_map(|status| &status.nodes);
+    if let Some(node) = nodes
+        .find(|node| node.data_lost && with_data.contains(&node.id) && pods[&node.id].holdings.has_replica())
+    {
+        return Err(Violation::new(
+            "safety",
+            format!("the status calls the disk of node {} lost, which has data", node.id),
+        ));
+    }
+
+    Ok(statuses)
+}
+
+fn is_healthy(statuses: &Statuses) -> bool {
+    let is_fine = |status: &StatusResponse| status.problems.is_empty() && status.next_step.is_none();
+
+    !statuses.is_empty() && statuses.iter().all(|(_, status)| status.as_ref().is_some_and(is_fine))
+}
+
+fn note_kind_of_recovery(step: &Step) {
+    let kinds = [
+        (true, "advice: recover"),
+        (step.nodes.is_empty(), "advice: recover without lost nodes"),
+        (!step.lost_vhosts.is_empty(), "advice: recover with an empty virtual host"),
+        (step.text.contains("promotes"), "advice: promote"),
+        (step.text.contains("has not finished"), "advice: finish a recovery"),
+    ];
+
+    kinds.into_iter().filter(|(applies, _)| *applies).for_each(|(_, probe)| simulation::reached(probe));
+}
+
+fn describe(statuses: &Statuses) -> String {
+    let lines = statuses.iter().map(|(node, status)| {
+        let Some(status) = status else { return format!("\n  node {node} gives no status") };
+        let problems = Vec::from_iter(status.problems.iter().map(|problem| problem.text.as_str()));
+
+        format!("\n  node {node}: {:?}, {problems:?}", status.next_step.as_ref().map(|step| &step.text))
+    });
+    lines.collect()
+}
+
+fn progress(detail: impl Display) -> Violation {
+    Violation::new("progress", detail.to_string())
+}
