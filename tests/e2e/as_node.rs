@@ -66,6 +66,9 @@ impl Release {
         let for_commands = [
             ("pod", "quorate-0".to_owned()),
             ("peers", cluster.nodes.iter().map(Node::as_peer).collect::<Vec<_>>().join(",")),
+            // The advertised name does not resolve, as when DNS is stale.
+            ("advertise-peer", format!("{PEER_NAME}:1")),
+            ("listen-peer", format!("0.0.0.0:{}", cluster.nodes[0].ports.peer)),
             ("nodes", cluster.nodes[0].address()),
             ("ca", text(&authority.ca)),
             ("user", "admin".to_owned()),

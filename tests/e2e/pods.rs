@@ -120,7 +120,11 @@ async fn hook_needs_the_key_of_its_node_and_no_password() -> Result<()> {
     let file = cluster.directory()?.join("node.toml");
     let as_node = format!("--as-node={}", file.display());
 
-    let mut settings = format!("node = 1\npeers = [{:?}]\n[tls]\n", node.as_peer());
+    let mut settings = format!(
+        "node = 1\npeers = [{:?}]\n[listen]\npeer = \"0.0.0.0:{}\"\n[tls]\n",
+        node.as_peer(),
+        node.ports.peer
+    );
     std::fs::write(&file, &settings)?;
     let without_key = run(&["cluster", "drain", &as_node, "--timeout=1s"]).await?;
     ensure!(without_key.code != Some(0), "{}", without_key.stdout);

@@ -3,7 +3,10 @@
 use crate::auth::{AsNode, CALLER_HEADER};
 use crate::cluster::dialler::visit;
 use crate::config::Config;
+use crate::config::tls::host_of;
+use quorate_types::NodeId;
 use quorate_wire::{AddressError, ChannelOptions, Connect, InProcess, TcpNet, TlsError, TlsNet};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use thiserror::Error;
 use tonic::Status;
@@ -29,25 +32,33 @@ pub enum PeerPortError {
 /// # Errors
 /// [`PeerPortError`].
 pub fn connect_as_node(config: &Config) -> Result<InProcess, PeerPortError> {
+    let advertised =
+        config.advertise.peer.as_ref().or(config.peers.get(&config.node)).unwrap_or(&config.listen.peer);
     let net: Arc<dyn Connect> = match config.peer_tls() {
-        Some(settings) => Arc::new(TlsNet::new(settings.load()?.1)),
+        Some(settings) => Arc::new(TlsNet::new(settings.load()?.1).expecting(host_of(advertised))),
         None => Arc::new(TcpNet),
     };
 
-    Ok(connect_as_node_over(net, config)?)
+    // The advertised name is of no use while DNS is stale, which is when an operator needs the status.
+    let address = match config.listen.peer.parse::<SocketAddr>() {
+        Ok(any) if any.ip().is_unspecified() => {
+            SocketAddr::from((Ipv4Addr::LOCALHOST, any.port())).to_string()
+        }
+        _ => config.listen.peer.clone(),
+    };
+    Ok(connect_as_node_over(net, &address, config.node)?)
 }
 
-/// Like [`connect_as_node`], over a network that has the node's certificate if it needs one.
+/// Like [`connect_as_node`], over a network that has the node's certificate if it needs one. Refuses any other node at `address`.
 ///
 /// # Errors
-/// If the node's peer address is malformed.
-pub fn connect_as_node_over(net: Arc<dyn Connect>, config: &Config) -> Result<InProcess, AddressError> {
-    let address =
-        config.advertise.peer.as_ref().or(config.peers.get(&config.node)).unwrap_or(&config.listen.peer);
-
-    // A stale DNS record could lead to another node.
-    let node = config.node;
-    let target = address.clone();
+/// If the address is malformed.
+pub fn connect_as_node_over(
+    net: Arc<dyn Connect>,
+    address: &str,
+    node: NodeId,
+) -> Result<InProcess, AddressError> {
+    let target = address.to_owned();
     let channel = quorate_wire::channel(address, &ChannelOptions::client(), move |_| {
         let net = Arc::clone(&net);
         let target = target.clone();

@@ -30,7 +30,11 @@ pub struct ClientTls {
 
 /// TCP with TLS. The server must present a certificate for the dialled host name, issued by a trusted authority.
 #[derive(Clone)]
-pub struct TlsNet(ClientTls);
+pub struct TlsNet {
+    tls: ClientTls,
+    /// The name that each server's certificate must have. `None` for the host of its address.
+    server_name: Option<String>,
+}
 
 impl ClientTls {
     /// Loads the files, and reloads them whenever they change. Must be called within a Tokio runtime.
@@ -57,7 +61,13 @@ impl ClientTls {
 impl TlsNet {
     /// Creates a network that connects with these certificates.
     pub fn new(tls: ClientTls) -> Self {
-        Self(tls)
+        Self { tls, server_name: None }
+    }
+
+    /// Expects this name in the certificate of each server, whatever its address is.
+    #[must_use]
+    pub fn expecting(self, server_name: &str) -> Self {
+        Self { server_name: Some(server_name.to_owned()), ..self }
     }
 }
 
@@ -91,12 +101,12 @@ fn build_config(settings: &ClientFiles, contents: &Contents) -> Result<Loaded<Cl
 
 impl Connect for TlsNet {
     fn channel(&self, address: &str, options: &ChannelOptions) -> Result<Channel, AddressError> {
-        let tls = self.0.clone();
-        channel(address, options, move |uri| dial(tls.clone(), uri))
+        let net = self.clone();
+        channel(address, options, move |uri| dial(net.clone(), uri))
     }
 
     fn open(&self, address: &str) -> BoxFuture<'static, io::Result<Socket>> {
-        open(address, |uri| dial(self.0.clone(), uri))
+        open(address, |uri| dial(self.clone(), uri))
     }
 
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>> {
@@ -104,9 +114,10 @@ impl Connect for TlsNet {
     }
 }
 
-async fn dial(tls: ClientTls, uri: Uri) -> io::Result<TlsStream<TcpStream>> {
+async fn dial(TlsNet { tls, server_name }: TlsNet, uri: Uri) -> io::Result<TlsStream<TcpStream>> {
     let stream = tcp::dial(&uri).await?;
-    let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']').to_owned();
+    let host = server_name.as_deref().or(uri.host()).unwrap_or_default();
+    let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     let name = ServerName::try_from(host).map_err(|e| io::Error::new(io::ErrorKind::InvalidInput, e))?;
     let connector = TlsConnector::from(Arc::clone(&tls.loaded.borrow().value));
     connector.connect(name, stream).await.map_err(|error| {
