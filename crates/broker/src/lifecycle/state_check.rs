@@ -40,8 +40,10 @@ pub(super) async fn run(gateway: Gateway, registry: Registry) {
             groups.into_iter().map(|group| (group.clone(), group.newest_hashes())).collect();
         let answers = ask_voters(&gateway, &own).await;
 
+        let mut unconfirmed = Vec::new();
         for (group, states) in own {
             let voter_count = group.voting_nodes().len();
+            let compared_before = compared_up_to.get(&group.id()).copied();
             for StateHash { index, hash } in states {
                 let others = answers.get(&(group.id(), index)).map_or(&[][..], Vec::as_slice);
                 match verdict(hash, others, voter_count) {
@@ -50,8 +52,25 @@ pub(super) async fn run(gateway: Gateway, registry: Registry) {
                     Verdict::Unknown => {}
                 }
             }
+            if compared_up_to.get(&group.id()).copied() == compared_before {
+                unconfirmed.push(group);
+            }
         }
+
+        let checks = unconfirmed
+            .iter()
+            .map(async |group| is_ahead_of_leader(&gateway, group).await.then(|| group.id()));
+        join_all(checks).await.into_iter().flatten().for_each(|id| registry.report_divergence(id));
     }
+}
+
+/// Whether the replica has applied entries that its group has never committed. No other replica has a hash for them.
+async fn is_ahead_of_leader(gateway: &Gateway, group: &Group) -> bool {
+    let applied = *group.applied().borrow();
+    let leader = group.leadership().borrow().leader;
+    let Some(leader) = leader.filter(|leader| *leader != gateway.me()) else { return false };
+
+    gateway.remote_read_index(group.id(), leader).await.is_some_and(|committed| committed < applied)
 }
 
 /// Asks the other voters of each group for their hashes, with one request for each node.
