@@ -40,15 +40,14 @@ impl Registration {
     pub(super) async fn run(self) {
         let started = Instant::now();
         while !self.gateway.stopping().is_cancelled() {
-            // The local replica alone proves nothing. If the node has run with another disk since then, it receives no more entries.
-            let me = self.me.node;
-            let has_record =
-                |system: &System| system.node(me) == Some(&self.me) && system.zone(me) == self.zone;
-            if self.state.read(has_record) == Some(true)
-                && read_system(&self.gateway, has_record).await == Ok(true)
-            {
-                return;
+            if self.is_recorded().await {
+                // A request from this node's previous disk can still be on its way, and would replace the record.
+                let stopping = self.gateway.stopping().cancelled();
+                if timeout_at(self.gateway.deadline(), stopping).await.is_ok() || self.is_recorded().await {
+                    return;
+                }
             }
+
             // Group 0's first leader records the founders, so a founder waits for that. But if its replica of group 0
             // is still empty after a session timeout, the others may have continued without this node and removed it.
             let is_forming = self.knows_founders && self.state.read(|s| s.nodes().is_empty()) != Some(false);
@@ -58,6 +57,14 @@ impl Registration {
             }
             sleep(RETRY_AFTER).await;
         }
+    }
+
+    async fn is_recorded(&self) -> bool {
+        let me = self.me.node;
+        let has_record = |system: &System| system.node(me) == Some(&self.me) && system.zone(me) == self.zone;
+
+        // The local replica alone proves nothing. If the node has run with another disk since then, it receives no more entries.
+        self.state.read(has_record) == Some(true) && read_system(&self.gateway, has_record).await == Ok(true)
     }
 
     async fn register_through_peers(&self) {
