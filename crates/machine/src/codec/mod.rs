@@ -29,7 +29,7 @@ pub enum DecodeError {
 
 /// The format version of rows, and of forwarded operations and their replies. It is separate from the version of the
 /// state machine, [`crate::Machine::VERSION`].
-const ROW_VERSION: u8 = 27;
+const ROW_VERSION: u8 = 28;
 
 /// The size limit for decoding one value. A greater length means corruption, and is refused before any memory is
 /// allocated.
