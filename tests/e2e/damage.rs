@@ -125,6 +125,8 @@ async fn recovery_cuts_the_log_at_lost_headers_that_decided_a_route() -> Result<
     })?;
     cluster.nodes[0].start()?;
     cluster.wait_for_step(0, Action::Recover, &[]).await?;
+    let preview = run(&["cluster", "recover", "--nodes", &cluster.nodes[0].address()]).await?;
+    ensure!(preview.stdout.contains("all later entries can be lost too"), "{preview:?}");
     let recovered = cluster.nodes[0].run_command(&["cluster", "recover", "--yes"]).await?;
     ensure!(recovered.contains("log entries are discarded"), "{recovered}");
 

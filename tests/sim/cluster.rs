@@ -4,7 +4,7 @@
 use crate::clock::SimClock;
 use crate::memory::SimMemory;
 use crate::net::{self, SimNet};
-use crate::plan::{Plan, host};
+use crate::plan::{PEER_PORT, Plan, host};
 use crate::rng::{Rng, SeededEntropy};
 use crate::trace;
 use quorate_client::{Client, ClientOptions};
@@ -120,13 +120,13 @@ impl Cluster {
     }
 }
 
-/// A client that calls the node of these settings as `--as-node` does.
-pub(crate) fn client_as_node(config: &Config) -> Client {
-    let options = ClientOptions {
-        entropy: Arc::new(SeededEntropy::new(config.node.get())),
-        ..ClientOptions::default()
-    };
-    let Ok(services) = connect_as_node_over(Arc::new(SimNet::default()), config) else {
+/// A client that calls a node on its host, as `--as-node` does.
+pub(crate) fn client_as_node(host: &str, node: NodeId) -> Client {
+    let options =
+        ClientOptions { entropy: Arc::new(SeededEntropy::new(node.get())), ..ClientOptions::default() };
+    let Ok(services) =
+        connect_as_node_over(Arc::new(SimNet::default()), &format!("{host}:{PEER_PORT}"), node)
+    else {
         unreachable!("the node addresses are valid")
     };
 

@@ -6,6 +6,7 @@
 use crate::cluster::{ProcessState, SimNode, client_as_node};
 use crate::faults::Undo;
 use crate::oracle::{Violation, conservation};
+use crate::plan::host;
 use crate::rng::Rng;
 use crate::run::{advance, wait_for};
 use crate::trace;
@@ -16,9 +17,8 @@ use quorate_client::{CallError, Client, ConsumerOptions, Message, PublisherOptio
 use quorate_consensus::Group;
 use quorate_consensus::recovery::GroupRecovery;
 use quorate_machine::Machine;
-use quorate_node::Config;
 use quorate_storage::{SimDisk, SimStore, Storage};
-use quorate_types::{GroupId, LogId, Voter, simulation};
+use quorate_types::{GroupId, LogId, NodeId, Voter, simulation};
 use std::error::Error;
 use std::rc::Rc;
 use std::time::Duration;
@@ -135,7 +135,7 @@ pub(crate) fn replace_voters(world: &mut World<'_>, standby: &SimNode) -> Result
     standby.retired.set(false);
     standby.start(&mut world.sim);
 
-    let promotion = recover(world.plan.config(standby.id), (1..=world.plan.voters).collect());
+    let promotion = recover(standby.id, (1..=world.plan.voters).collect());
     let plan = finish(world, "promoter", promotion)?.map_err(|error| format!("it failed: {error}"))?;
     if plan.groups.iter().any(|group| group.outcome() == RecoveryOutcome::Empty) {
         simulation::reached("standby promoted with an empty group");
@@ -143,9 +143,9 @@ pub(crate) fn replace_voters(world: &mut World<'_>, standby: &SimNode) -> Result
     Ok(())
 }
 
-/// Runs `quorate cluster recover --start-empty --yes` on the node of these settings.
-pub(crate) async fn recover(config: Config, lost: Vec<u64>) -> Result<RecoverResponse, CallError> {
-    let client = client_as_node(&config);
+/// Runs `quorate cluster recover --start-empty --yes` on a node.
+pub(crate) async fn recover(node: NodeId, lost: Vec<u64>) -> Result<RecoverResponse, CallError> {
+    let client = client_as_node(&host(node), node);
     let plan = client.plan_recovery(&lost, STEP_TIMEOUT).await?;
 
     client.recover(&plan, true, STEP_TIMEOUT).await

@@ -339,7 +339,7 @@ impl Scenario {
         lost.iter().for_each(|node| self.kill(*node));
         self.world.shared.oracle.borrow_mut().record_recovery();
 
-        let recovery = self.spawn_host(recover(self.world.plan.config(NodeId::new(survivor)), lost));
+        let recovery = self.spawn_host(recover(NodeId::new(survivor), lost));
         let recovered = self.finish(&recovery);
         assert!(recovered.is_ok(), "the recovery failed: {recovered:?}");
     }

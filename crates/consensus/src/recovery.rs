@@ -41,8 +41,8 @@ pub struct GroupRecovery {
 pub struct NewTerm {
     /// Higher than the term of every entry on the remaining disks.
     pub term: u64,
-    /// The replica that writes the first entries of the term.
-    pub source: Voter,
+    /// This node.
+    pub me: Voter,
 }
 
 struct Replay {
@@ -68,18 +68,18 @@ impl GroupRecovery {
         cut_entries: u64,
     ) -> BoxFuture<'_, Result<Option<Self>, StorageError>> {
         Box::pin(async move {
-            let group = storage.group(id);
-            let Some(last) = group.last() else { return Ok(None) };
-            group.verify_after(None).await?;
-            let (applied, _) = group.checkpoint_metadata().await;
-            let first_unapplied = applied.map_or(0, |applied| applied.index + 1);
-            let mut last_index = last_consistent_index(&group, first_unapplied, last.index).await?;
-            let (mut lost_blocks, mut replacements) = (BTreeSet::new(), Vec::new());
+            let Some(mut plan) = Self::unverified(storage, id).await else { return Ok(None) };
+            plan.group.verify_after(None).await?;
+            plan.cut_entries = cut_entries;
+            plan.cut_before(
+                last_consistent_index(&plan.group, plan.first_unapplied, plan.last_index).await? + 1,
+            );
+
             let mut damaged_entries = storage.log().damaged();
-            damaged_entries.retain(|damaged| damaged.group == id && damaged.id.index <= last_index);
+            damaged_entries.retain(|damaged| damaged.group == id && damaged.id.index <= plan.last_index);
             for damaged in damaged_entries {
                 // The operations of an entry that the checkpoint covers are not needed.
-                let bytes = if damaged.id.index < first_unapplied {
+                let bytes = if damaged.id.index < plan.first_unapplied {
                     Some(entry::lost_placeholder())
                 } else {
                     storage
@@ -89,16 +89,15 @@ impl GroupRecovery {
                         .and_then(|remains| entry::with_lost_block(&remains))
                 };
                 let Some(bytes) = bytes else {
-                    let Some(previous_index) = damaged.id.index.checked_sub(1) else { return Ok(None) };
-                    last_index = previous_index;
+                    if damaged.id.index == 0 {
+                        return Ok(None);
+                    }
+                    plan.cut_before(damaged.id.index);
                     break;
                 };
-                lost_blocks.insert(damaged.id.index);
-                replacements.push((damaged, bytes));
+                plan.lost_blocks.insert(damaged.id.index);
+                plan.replacements.push((damaged, bytes));
             }
-            let (storage, cut_entries) = (storage.clone(), cut_entries + last.index - last_index);
-            let mut plan =
-                Self { last_index, lost_blocks, cut_entries, storage, group, first_unapplied, replacements };
 
             // A state that cannot be read is reported when it is needed.
             if !plan.lost_blocks.is_empty()
@@ -107,6 +106,23 @@ impl GroupRecovery {
                 plan.cut_before(index);
             }
             Ok(Some(plan))
+        })
+    }
+
+    /// Takes the log as it is, without reading it. [`Self::newest_state`] then ends before the first unreadable entry. The group may
+    /// be running. Returns `None` if it has no entry.
+    pub async fn unverified(storage: &Storage, id: GroupId) -> Option<Self> {
+        let group = storage.group(id);
+        let (applied, _) = group.checkpoint_metadata().await;
+
+        Some(Self {
+            last_index: group.last()?.index,
+            lost_blocks: BTreeSet::new(),
+            cut_entries: 0,
+            first_unapplied: applied.map_or(0, |applied| applied.index + 1),
+            storage: storage.clone(),
+            group,
+            replacements: Vec::new(),
         })
     }
 
@@ -139,7 +155,7 @@ impl GroupRecovery {
         let unreadable = |source| StartError::Storage { group: id, source };
         let recovered = self.group.recovered().await.map_err(unreadable)?;
         let mut machine = checkpointed_machine(id, recovered.applied, recovered.rows)?;
-        for index in self.first_unapplied..=self.last_index {
+        for index in recovered.applied.map_or(0, |applied| applied.index + 1)..=self.last_index {
             let record = self.group.readable_entry(index).await.map_err(unreadable)?;
             let replaced = self.replacements.iter().find(|(damaged, _)| damaged.id.index == index);
             let replaced = replaced.map(|(damaged, bytes)| (damaged.id, bytes.clone()));
@@ -181,7 +197,8 @@ impl NewTerm {
         LogId { term: self.term, index: 0 }
     }
 
-    /// Votes for the source, so that a former leader does not resume its term. Durable on return, and may be repeated.
+    /// Leaves the replica as a candidate that has lost, so that a former leader does not resume its term. A vote for the source
+    /// would make that a candidate in a term in which it has never campaigned. Durable on return, and may be repeated.
     ///
     /// # Errors
     /// If the disk fails.
@@ -189,11 +206,11 @@ impl NewTerm {
         let last_vote = group.vote().and_then(|vote| codec::decode_vote(vote.into()).ok());
         let term = last_vote.map_or(0, |vote| vote.leader_id.term + 1).max(self.term);
 
-        let leader_id = LeaderId { term, voted_for: self.source };
+        let leader_id = LeaderId { term, voted_for: self.me };
         group.save_vote(codec::encode_vote(&Vote { leader_id, committed: false })).await
     }
 
-    /// Appends the new `voters` and the encoded `first_batch` to the log of the source. They commit with all earlier entries when
+    /// Appends the new `voters` and the encoded `first_batch` to the log of this node, which is the source. They commit with all earlier entries when
     /// the group starts. Durable on return, and may be repeated.
     ///
     /// # Errors
@@ -215,7 +232,7 @@ impl NewTerm {
         let records = vec![Record { id, has_block, bytes }, batch];
         for Record { id, bytes, .. } in &records {
             simulation::record(|| Fact::Appended {
-                voter: self.source,
+                voter: self.me,
                 group: group.id(),
                 id: *id,
                 digest: simulation::digest(bytes),

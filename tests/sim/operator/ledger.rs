@@ -1,10 +1,11 @@
 //! [`Ledger`]: the confirmed messages of a site, and the events that may take them away.
 //!
 //! It relies on what the simulator has done to the disks and has seen in the replicas, and never on a survey. A confirmed message
-//! may be missing in two cases:
+//! may be missing in three cases:
 //!
 //! - Its group has lost a majority of its disks, no remaining disk had the message, and a plan has named the group or no disk was left.
 //! - A disk of its group has gone back in time.
+//! - An entry of its group was destroyed on a disk, and a plan has named the group.
 
 use crate::cluster::SimNode;
 use crate::rng::Rng;
@@ -35,8 +36,8 @@ pub(super) struct Ledger {
     without_majority: BTreeSet<GroupId>,
     /// The groups that may lose any message, because a disk has gone back in time or no disk is left.
     unreliable: BTreeSet<GroupId>,
-    /// The entries that are damaged on some disk. The damage can stay unnoticed for any time.
-    destroyed: BTreeSet<(GroupId, LogId)>,
+    /// The groups with a damaged entry on some disk. The damage can stay unnoticed for any time.
+    damaged: BTreeSet<GroupId>,
     /// The groups that a plan has named as taken back or empty.
     named: BTreeSet<GroupId>,
 }
@@ -95,9 +96,8 @@ impl Ledger {
         for message in &self.messages {
             let is_held = disks.clone().any(|disk| disk.synced.get(&message.group) >= Some(&message.entry));
             let is_gone = !is_held && self.without_majority.contains(&message.group);
-            let is_destroyed = self.destroyed.contains(&(message.group, message.entry));
 
-            if (is_gone || is_destroyed) && self.named.contains(&message.group) {
+            if (is_gone || self.damaged.contains(&message.group)) && self.named.contains(&message.group) {
                 self.excused.insert(message.payload.clone());
             }
         }
@@ -108,11 +108,12 @@ impl Ledger {
         Some(self.messages.get(rng.index(self.messages.len()))?.payload.clone())
     }
 
-    /// Records that a copy of a message is destroyed. It takes the other messages of its entry with it, if no disk can repair them.
+    /// Records that a copy of a message is destroyed. If no disk can repair its block, all messages of that block lose their
+    /// content. The leader merges blocks, so these can be any messages of the group.
     pub(super) fn record_destroyed(&mut self, payload: &str) {
-        let found = self.messages.iter().find(|message| message.payload == payload);
-
-        self.destroyed.extend(found.map(|message| (message.group, message.entry)));
+        self.damaged.extend(
+            self.messages.iter().find(|message| message.payload == payload).map(|message| message.group),
+        );
     }
 
     /// Records that no disk with data is left.
@@ -168,9 +169,9 @@ impl Ledger {
 }
 
 impl Holdings {
-    /// Whether the disk is sure to have a replica.
-    pub(super) fn has_replica(&self) -> bool {
-        !self.synced.is_empty()
+    /// Whether the disk is sure to have had a replica all the time since an earlier observation.
+    pub(super) fn has_replica_since(&self, earlier: &Self) -> bool {
+        !earlier.synced.is_empty() && !self.synced.is_empty() && self.files_aside == earlier.files_aside
     }
 
     /// Whether the disk is sure to have a replica of the system group.

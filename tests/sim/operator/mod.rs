@@ -26,6 +26,7 @@ use stage::Stage;
 pub const OPERATOR_PROBES: &[&str] = &[
     "advice: wait",
     "advice: start a node that has its data",
+    "advice: list a node as a peer",
     "advice: start a removed node",
     "advice: start a standby",
     "advice: start without foreign data",
@@ -83,7 +84,7 @@ fn run_rounds(stage: &mut Stage, rng: &mut Rng) -> Result<(), Violation> {
 fn set_up(stage: &mut Stage, rng: &mut Rng) -> Result<(), Violation> {
     let nodes = rng.pick(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 5]).unwrap_or(3);
     let mut site = Site::new("n", nodes.min(3), rng.percent(50));
-    (1..=site.founders).for_each(|node| site.add_pod(&stage.plan, node, false));
+    (1..=site.listed).for_each(|node| site.add_pod(&stage.plan, node, false));
     stage.add_site(site);
 
     stage.start_all(0);
@@ -92,7 +93,7 @@ fn set_up(stage: &mut Stage, rng: &mut Rng) -> Result<(), Violation> {
     clients::start_publishers(stage, 0, rng);
 
     let has_standby = rng.percent(25);
-    for node in stage.sites[0].founders + 1..=nodes + u64::from(has_standby) {
+    for node in stage.sites[0].listed + 1..=nodes + u64::from(has_standby) {
         stage.sites[0].add_pod(&stage.plan, node, node > nodes);
     }
     trace::line(format_args!("the cluster has {nodes} nodes, and a standby: {has_standby}"));

@@ -1,6 +1,7 @@
 //! The obedient operator. It reads only the status, and knows nothing else but which volumes exist.
 
 use super::clients::{check_messages, client_of, create_topology};
+use super::ledger::Holdings;
 use super::site::Site;
 use super::stage::Stage;
 use crate::cluster::client_as_node;
@@ -11,7 +12,9 @@ use futures::future::join_all;
 use quorate_client::v1::step::Action;
 use quorate_client::v1::{RecoverResponse, RecoveryOutcome, StatusResponse, Step};
 use quorate_client::{CallError, Client};
+use quorate_storage::SimDisk;
 use quorate_types::{GroupId, simulation};
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -24,6 +27,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// A node that takes longer gives no status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
+/// A node that takes longer for a step of a recovery has no part in it.
+const RECOVERY_STEP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The status of each running node, by its ID. `None` if it gave none.
 type Statuses = Vec<(u64, Option<StatusResponse>)>;
@@ -50,6 +55,18 @@ pub(super) fn heal(stage: &mut Stage, site: usize, rng: &mut Rng) -> Result<(), 
     Ok(())
 }
 
+/// The branch of a step that applies.
+enum Remedy {
+    /// The missing disks of these stopped nodes exist.
+    StartWithData(Vec<u64>),
+    /// A missing node runs, but the others do not know where.
+    ListAllPeers,
+    /// The node has the data of another cluster than its peers, and theirs is the right one.
+    SetAside(u64),
+    /// All missing disks are lost.
+    Action,
+}
+
 struct Operator<'a> {
     stage: &'a mut Stage,
     site: usize,
@@ -69,7 +86,7 @@ impl Operator<'_> {
             }
 
             let statuses = look(self.stage, self.site)?;
-            if is_healthy(&statuses) && is_healthy(&earlier) {
+            if is_healthy(&statuses) && is_healthy(&earlier) && self.has_right_cluster(&statuses) {
                 return Ok(());
             }
 
@@ -95,6 +112,23 @@ impl Operator<'_> {
 
     fn site(&self) -> &Site {
         &self.stage.sites[self.site]
+    }
+
+    /// Empty nodes that reach no node with data form a cluster of their own, and its status has no problems. The applications
+    /// notice that their virtual hosts are missing. The operator then starts the nodes that have data, or stops the new cluster.
+    fn has_right_cluster(&mut self, statuses: &Statuses) -> bool {
+        let is_new =
+            |status: &Option<StatusResponse>| status.as_ref().is_some_and(|status| status.vhosts == 1);
+        let (new, old): (Vec<_>, Vec<_>) = statuses.iter().partition(|(_, status)| is_new(status));
+        if !old.is_empty() {
+            new.iter().for_each(|(node, _)| self.stage.wipe(self.site, *node));
+            return true;
+        }
+
+        let stopped = self.site().pods.iter().filter(|(_, pod)| !pod.is_running() && pod.has_data());
+        let stopped: Vec<u64> = stopped.map(|(id, _)| *id).collect();
+        stopped.iter().for_each(|node| self.stage.start(self.site, *node));
+        stopped.is_empty()
     }
 
     /// Starts a node that has data, or else the first one.
@@ -123,39 +157,65 @@ impl Operator<'_> {
             simulation::reached("advice: wait");
         }
 
-        steady.retain(|(_, step)| !self.disks_to_start(step).is_empty() || self.is_condition_true(step));
+        steady.retain(|(node, step)| self.choose_remedy(*node, step).is_some());
         (!steady.is_empty()).then(|| steady.swap_remove(self.rng.index(steady.len())))
     }
 
-    /// The missing disks that exist, in nodes that are stopped.
-    fn disks_to_start(&self, step: &Step) -> Vec<u64> {
-        let is_startable =
-            |node: &&u64| self.site().pods.get(node).is_some_and(|pod| !pod.is_running() && pod.has_data());
-
-        step.missing_disks.iter().filter(is_startable).copied().collect()
-    }
-
-    fn is_condition_true(&self, step: &Step) -> bool {
+    /// Answers the conditions of a step truthfully. `None` if the operator must wait.
+    fn choose_remedy(&self, asked: u64, step: &Step) -> Option<Remedy> {
         let pods = &self.site().pods;
-        let is_lost = |node| pods.get(node).is_none_or(|pod| pod.has_lost_data || !pod.has_data());
+        let is_restore = step.action() == Action::Restore;
+        let missing = || pods.iter().filter(|(id, _)| is_restore || step.missing_disks.contains(id));
 
-        match step.action() {
-            Action::Wait | Action::Unspecified => false,
-            Action::Restore => pods.values().all(|pod| !pod.holdings.has_system_group() || pod.is_removed),
-            _ => step.missing_disks.iter().all(is_lost),
+        let stopped = missing().filter(|(_, pod)| !pod.is_running() && pod.has_data());
+        let stopped: Vec<u64> = stopped.map(|(id, _)| *id).collect();
+        let are_all_lost = missing().all(|(_, pod)| {
+            if is_restore {
+                !pod.holdings.has_system_group() || pod.is_removed
+            } else {
+                pod.has_lost_data || !pod.has_data()
+            }
+        });
+        let lacks_address = step.text.contains("the setting `peers`")
+            && missing().any(|(id, pod)| pod.is_running() && *id > self.site().listed);
+
+        if step.action() == Action::Wait {
+            None
+        } else if !stopped.is_empty() {
+            Some(Remedy::StartWithData(stopped))
+        } else if lacks_address {
+            Some(Remedy::ListAllPeers)
+        } else if are_all_lost {
+            Some(Remedy::Action)
+        } else {
+            step.text.contains("if the other cluster is the right one").then_some(Remedy::SetAside(asked))
         }
     }
 
     fn take(&mut self, node: u64, step: &Step) -> Result<(), Violation> {
-        let existing = self.disks_to_start(step);
-        if !existing.is_empty() {
-            simulation::reached("advice: start a node that has its data");
-            return self.start_one_by_one(&existing);
+        match self.choose_remedy(node, step) {
+            Some(Remedy::StartWithData(nodes)) => {
+                simulation::reached("advice: start a node that has its data");
+                nodes.iter().for_each(|node| self.stage.start(self.site, *node));
+            }
+            Some(Remedy::ListAllPeers) => {
+                simulation::reached("advice: list a node as a peer");
+                self.stage.sites[self.site].list_all_peers(&self.stage.plan, &mut self.stage.sim);
+            }
+            Some(Remedy::SetAside(node)) => {
+                self.stage.wipe(self.site, node);
+                self.stage.start(self.site, node);
+            }
+            Some(Remedy::Action) => return self.take_action(node, step),
+            None => {}
         }
+        Ok(())
+    }
 
+    fn take_action(&mut self, node: u64, step: &Step) -> Result<(), Violation> {
         // A client needs the runtime of its host.
-        let config = self.site().pods[&node].config.borrow().clone();
-        let client = self.stage.call(async move { client_as_node(&config) })?;
+        let asked = self.site().pods[&node].node.clone();
+        let client = self.stage.call(async move { client_as_node(&asked.host, asked.id) })?;
 
         match step.action() {
             Action::Start => self.start_empty(step),
@@ -167,17 +227,16 @@ impl Operator<'_> {
         }
     }
 
-    /// Nodes never start at the very same moment.
     fn start_one_by_one(&mut self, nodes: &[u64]) -> Result<(), Violation> {
         for node in nodes {
             self.stage.start(self.site, *node);
-            self.stage.advance(self.rng.ms(0, 2_000))?;
+            self.stage.advance(self.rng.ms(1_500, 3_000))?;
         }
         Ok(())
     }
 
     fn start_empty(&mut self, step: &Step) -> Result<(), Violation> {
-        let keeps_old_directory = step.text.contains("Keep the present one");
+        let keeps_old_directory = step.text.contains("Keep the present directory");
         simulation::reached(match step.missing_disks.len() {
             _ if keeps_old_directory => "advice: start without foreign data",
             0 => "advice: start a removed node",
@@ -189,6 +248,10 @@ impl Operator<'_> {
                 self.stage.wipe(self.site, *node);
             }
         }
+        if keeps_old_directory && self.site().running().iter().any(|node| *node > self.site().listed) {
+            self.stage.sites[self.site].list_all_peers(&self.stage.plan, &mut self.stage.sim);
+        }
+
         self.start_one_by_one(&step.nodes)
     }
 
@@ -198,7 +261,7 @@ impl Operator<'_> {
             return Err(progress(format!("the status advises to replace node {lost}, which runs")));
         }
 
-        if self.site().founders < 3 || self.rng.percent(70) {
+        if self.site().listed < 3 || self.rng.percent(70) {
             self.stage.wipe(self.site, lost);
             self.stage.start(self.site, lost);
             return Ok(());
@@ -262,20 +325,36 @@ impl Operator<'_> {
     /// Ends the command at a random step, and may stop or destroy a node at that moment.
     fn interrupt(&mut self) -> Result<(), Violation> {
         self.interruptions += 1;
-        let time_max_ms = self.rng.pick(&[1_500, 4_000, 7_000]).unwrap_or_default();
-        self.stage.advance(self.rng.ms(0, time_max_ms))?;
-
         let Some(node) = self.rng.pick(&self.site().running()) else { return Ok(()) };
+
+        // A slow disk widens the steps within a node.
+        let disk = self.site().pods[&node].node.disk.clone();
+        disk.set_latency(Duration::from_millis(20));
+        self.wait_for_step_of_recovery(&disk)?;
+        disk.set_latency(Duration::ZERO);
+
         let fate = self.rng.pick(&["unharmed", "stopped", "destroyed"]).unwrap_or_default();
         trace::line(format_args!("FAULT the recovery is interrupted, and node {node} is {fate}"));
 
         if fate == "stopped" {
             self.stage.stop(self.site, node);
+            disk.crash();
         } else if fate == "destroyed" {
             simulation::reached("survivor destroyed during a recovery");
             self.stage.wipe(self.site, node);
         }
         Ok(())
+    }
+
+    /// Waits until a node has halted or has stored its plan, and a little longer.
+    fn wait_for_step_of_recovery(&mut self, disk: &SimDisk) -> Result<(), Violation> {
+        let file = self.rng.pick(&["halted", "recovery"]).unwrap_or_default();
+        let deadline = self.stage.now() + RECOVERY_STEP_TIMEOUT;
+        while self.stage.now() < deadline && disk.files().iter().all(|(path, ..)| path != file) {
+            self.stage.advance(Duration::from_millis(10))?;
+        }
+
+        self.stage.advance(self.rng.ms(0, 1_000))
     }
 
     fn record_plan(&self, plan: &RecoverResponse) {
@@ -316,8 +395,7 @@ impl Operator<'_> {
 /// Asks all running nodes for the status, and checks that it calls no disk lost that has data.
 fn look(stage: &mut Stage, site: usize) -> Result<Statuses, Violation> {
     let pods = &stage.sites[site].pods;
-    let with_data: Vec<u64> =
-        pods.iter().filter(|(_, pod)| pod.holdings.has_replica()).map(|(id, _)| *id).collect();
+    let before: BTreeMap<u64, Holdings> = pods.iter().map(|(id, pod)| (*id, pod.holdings.clone())).collect();
     let hosts: Vec<_> =
         stage.sites[site].running().into_iter().map(|id| (id, pods[&id].node.host.clone())).collect();
 
@@ -328,8 +406,8 @@ fn look(stage: &mut Stage, site: usize) -> Result<Statuses, Violation> {
     let pods = &stage.sites[site].pods;
     let mut nodes =
         statuses.iter().filter_map(|(_, status)| status.as_ref()).flat_map(|status| &status.nodes);
-    if let Some(node) = nodes
-        .find(|node| node.data_lost && with_data.contains(&node.id) && pods[&node.id].holdings.has_replica())
+    if let Some(node) =
+        nodes.find(|node| node.data_lost && pods[&node.id].holdings.has_replica_since(&before[&node.id]))
     {
         return Err(Violation::new(
             "safety",

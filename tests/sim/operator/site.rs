@@ -20,8 +20,8 @@ pub(super) struct Site {
     /// Part of each DNS name. A move to another namespace changes it.
     namespace: u64,
     /// The nodes up to this ID are in the setting `peers`.
-    pub(super) founders: u64,
-    /// Whether the founders run with `--join` too, as in the chart.
+    pub(super) listed: u64,
+    /// Whether those nodes run with `--join` too, as in the chart.
     all_join: bool,
     pub(super) pods: BTreeMap<u64, Pod>,
     pub(super) ledger: Rc<RefCell<Ledger>>,
@@ -33,7 +33,7 @@ pub(super) struct Site {
 pub(super) struct Pod {
     pub(super) node: SimNode,
     /// The settings of its next process.
-    pub(super) config: Rc<RefCell<Config>>,
+    config: Rc<RefCell<Config>>,
     is_registered: bool,
     /// When the supervisor starts the node again after an exit.
     pub(super) restart_at: Option<Duration>,
@@ -53,11 +53,11 @@ pub(super) struct Snapshot {
 }
 
 impl Site {
-    pub(super) fn new(prefix: &str, founders: u64, all_join: bool) -> Self {
+    pub(super) fn new(prefix: &str, listed: u64, all_join: bool) -> Self {
         Self {
             prefix: prefix.to_owned(),
             namespace: 0,
-            founders,
+            listed,
             all_join,
             pods: BTreeMap::new(),
             ledger: Rc::default(),
@@ -67,7 +67,7 @@ impl Site {
 
     /// A site with the same layout and history, and with empty volumes.
     pub(super) fn blank_copy(&self, prefix: &str, plan: &Plan) -> Self {
-        let mut copy = Self::new(prefix, self.founders, self.all_join);
+        let mut copy = Self::new(prefix, self.listed, self.all_join);
         copy.ledger.replace(self.ledger.borrow().clone());
 
         self.pods.iter().for_each(|(id, pod)| copy.add_pod(plan, *id, pod.node.is_standby));
@@ -101,6 +101,18 @@ impl Site {
         for (id, pod) in &self.pods {
             net::set_alias(&self.name_of(*id), Some(&pod.node.host));
             pod.config.replace(self.config_of(plan, &pod.node));
+        }
+    }
+
+    /// Puts all nodes into the setting `peers`, and restarts those that run.
+    pub(super) fn list_all_peers(&mut self, plan: &Plan, sim: &mut Sim<'_>) {
+        self.listed = self.pods.len() as u64;
+        self.all_join = true;
+        self.pods.values().for_each(|pod| drop(pod.config.replace(self.config_of(plan, &pod.node))));
+
+        for pod in self.pods.values_mut().filter(|pod| pod.is_running()) {
+            pod.stop(sim);
+            pod.start(sim);
         }
     }
 
@@ -162,6 +174,7 @@ impl Site {
 
     fn config_of(&self, plan: &Plan, node: &SimNode) -> Config {
         let address = |id| format!("{}:{PEER_PORT}", self.name_of(id));
+        let is_voter = |id: &u64| self.pods.get(id).is_none_or(|pod| !pod.node.is_standby);
         let id = node.id.get();
 
         Config {
@@ -170,8 +183,8 @@ impl Site {
                 peer: Some(address(id)),
                 dashboard: None,
             },
-            peers: (1..=self.founders).map(|id| (NodeId::new(id), address(id))).collect(),
-            join: self.all_join || id > self.founders,
+            peers: (1..=self.listed).filter(is_voter).map(|id| (NodeId::new(id), address(id))).collect(),
+            join: self.all_join || id > self.listed,
             standby: node.is_standby,
             ..plan.config(node.id)
         }

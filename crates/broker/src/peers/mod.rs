@@ -195,6 +195,11 @@ impl Peers for PeersService {
     async fn register(&self, request: Request<peer::RegisterRequest>) -> RpcResult<peer::RegisterResponse> {
         let request = request.into_inner();
         let local = self.serving()?;
+        // Otherwise two empty nodes would wait for each other, before they ask a node with data.
+        if local.state.read(|system| system.nodes().is_empty()) != Some(false) {
+            return Err(refuse(Reason::NotReady, "this node has not received the system group yet"));
+        }
+
         let cluster = local.gateway.cluster();
         if !request.cluster_id.is_empty() && request.cluster_id != cluster.to_string() {
             let text =

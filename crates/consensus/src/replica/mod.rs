@@ -264,9 +264,17 @@ impl Replica {
     /// Returns whether this replica has applied a different entry than `id` at the same index.
     pub(crate) fn has_applied_other_than(&self, id: LogId) -> bool {
         let applied = *self.applied.borrow();
-        applied > 0
-            && id.index <= applied
-            && self.storage.term_at(id.index).is_some_and(|term| term != id.term)
+        if applied == 0 || id.index > applied {
+            return false;
+        }
+
+        // The term of a purged entry is unknown, but it cannot be later than that of the last purged one.
+        match self.storage.term_at(id.index) {
+            Some(term) => term != id.term,
+            None => {
+                self.storage.purged().is_some_and(|purged| id.index <= purged.index && id.term > purged.term)
+            }
+        }
     }
 
     /// The last applied entry and the membership as of it.

@@ -38,6 +38,9 @@ pub(crate) fn status_of_survey(survey: &Survey, me: NodeId) -> StatusResponse {
 
 /// Adds what the survey knows of a node that does not serve.
 pub(super) fn explain_absence(node: &mut Node, survey: &Survey) {
+    if survey.strangers.contains(&NodeId::new(node.id)) {
+        "its address leads to a node of another cluster".clone_into(&mut node.not_ready_reason);
+    }
     let Some(report) = survey.reports.get(&NodeId::new(node.id)) else { return };
 
     // A founder is empty too, until it has received its first entry.

@@ -16,7 +16,14 @@ use std::collections::BTreeSet;
 
 /// The next step towards a cluster in which every group has all its voters. `None` if the nodes and disks need nothing.
 pub(crate) fn advise(survey: &Survey) -> Option<Step> {
-    let survey = &*survey.of_current_cluster();
+    let mut step = choose_step(&survey.of_current_cluster())?;
+
+    let unreached = step.missing_disks.intersection(&survey.silent);
+    step.without_address = unreached.filter(|node| !survey.addresses.contains_key(node)).copied().collect();
+    Some(step)
+}
+
+fn choose_step(survey: &Survey) -> Option<Step> {
     let unsettled = survey.unsettled();
     if !unsettled.is_empty() {
         return Some(Step::wait(Pending::Start(unsettled)));
@@ -27,9 +34,9 @@ pub(crate) fn advise(survey: &Survey) -> Option<Step> {
 
     // Each rule relies on the ones before it having found nothing.
     cluster
-        .replace_foreign_data()
-        .or_else(|| cluster.wait_for_joins())
+        .wait_for_joins()
         .or_else(|| cluster.recover())
+        .or_else(|| cluster.replace_foreign_data())
         .or_else(|| cluster.wait_for_leaders())
         .or_else(|| cluster.rebuild_left_behind())
         .or_else(|| cluster.replace_silent())
@@ -39,12 +46,13 @@ pub(crate) fn advise(survey: &Survey) -> Option<Step> {
 }
 
 fn without_data(survey: &Survey) -> Step {
-    if survey.silent.is_empty() && survey.reports.values().all(NodeReport::is_empty) {
+    // An empty node that has joined a cluster waits for its data, and forms no other.
+    if survey.silent.is_empty() && survey.reports.values().all(|report| report.cluster.is_none()) {
         return Step::wait(Pending::Formation);
     }
 
     let empty = survey.reports.values().filter(|report| report.is_empty()).map(|report| report.voter.node);
-    Step { missing_disks: empty.chain(survey.silent.iter().copied()).collect(), action: Action::Restore }
+    Step::unless_found(empty.chain(survey.silent.iter().copied()).collect(), Action::Restore)
 }
 
 /// A cluster of which at least one node has answered with data.
@@ -54,23 +62,22 @@ struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
-    /// A command that names an empty node as lost would race with its join.
+    /// A command that names an empty node as lost would race with its join. It does not join while it sees two clusters.
     fn wait_for_joins(&self) -> Option<Step> {
-        let empty = nodes_of(self.answers().filter(|report| report.is_empty()));
+        let empty = nodes_of(self.survey.reports.values().filter(|report| report.is_empty()));
         let can_join = self.survey.has_majority_without(GroupId::SYSTEM, &self.survey.halted(Halt::Recovery));
-        (!empty.is_empty() && can_join).then(|| Step::wait(Pending::Join(empty)))
+        (!empty.is_empty() && can_join && self.foreign().is_empty()).then(|| Step::wait(Pending::Join(empty)))
     }
 
     fn replace_foreign_data(&self) -> Option<Step> {
-        let survey = self.survey;
-        let mut nodes =
-            &nodes_of(survey.reports.values().filter(|report| survey.is_foreign(report))) | &survey.strangers;
-        if survey.halted(Halt::Foreign).is_empty() {
-            nodes.retain(|node| self.view.nodes.contains(node) || self.view.vacant.contains(node));
+        let nodes = self.foreign();
+
+        // This cluster has never finished forming, so it has no data that matters.
+        if !nodes.is_empty() && !self.view.is_complete() {
+            return Some(Step::now(Action::Start(nodes_of(self.survey.survivors()), Vacancy::Foreign)));
         }
 
-        (!nodes.is_empty())
-            .then(|| Step { missing_disks: nodes.clone(), action: Action::Start(nodes, Vacancy::Foreign) })
+        (!nodes.is_empty()).then(|| Step::unless_found(nodes.clone(), Action::Start(nodes, Vacancy::Foreign)))
     }
 
     fn recover(&self) -> Option<Step> {
@@ -86,30 +93,33 @@ impl Cluster<'_> {
             return (!stuck.is_empty()).then(|| Step::wait(Pending::Repair));
         }
 
+        // No replica has the entry that forms the cluster.
+        if !self.view.is_complete() {
+            return Some(without_data(survey));
+        }
+
         let lost: BTreeSet<NodeId> =
             survey.members().into_iter().filter(|node| survey.survivor(*node).is_none()).collect();
         // A node that has rejoined with an empty disk is not lost, but its former disk would bring a majority back.
         let former = stuck.iter().flat_map(|group| survey.absent_voters(*group)).map(|voter| voter.node);
         let former = former.filter(|node| self.view.nodes.contains(node));
         let is_unseen = |node: &NodeId| match survey.reports.get(node) {
-            Some(report) => report.is_empty(),
+            Some(report) => report.is_empty() || survey.is_foreign(report),
             None => !simulation::bug_enabled("a silent node counts as lost"),
         };
         let unseen = lost.iter().copied().filter(is_unseen);
 
         let without_replica = stuck.iter().filter(|group| survey.newest(**group).is_none());
         let sources = nodes_of(stuck.iter().filter_map(|group| Some(survey.newest(*group)?.0)));
-        Some(Step {
-            missing_disks: unseen.chain(former).collect(),
-            action: Action::Recover(Recovery {
-                lost_vhosts: without_replica
-                    .filter_map(|group| self.view.vhosts.get(group).cloned())
-                    .collect(),
-                promoted: &sources & &self.view.standbys,
-                lost,
-                is_interrupted: !survey.halted(Halt::Recovery).is_empty(),
-            }),
-        })
+        let missing_disks = unseen.chain(former).collect();
+        let recovery = Recovery {
+            lost_vhosts: without_replica.filter_map(|group| self.view.vhosts.get(group).cloned()).collect(),
+            promoted: &sources & &self.view.standbys,
+            lost,
+            is_interrupted: !survey.halted(Halt::Recovery).is_empty(),
+            outnumbered: survey.halted(Halt::Foreign),
+        };
+        Some(Step::unless_found(missing_disks, Action::Recover(recovery)))
     }
 
     /// A repair ends only if all voters answer. It then either succeeds, or marks the entry as lost.
@@ -143,7 +153,7 @@ impl Cluster<'_> {
             None if silent.is_empty() => return None,
             None => Action::Start(silent.clone(), Vacancy::Standby),
         };
-        Some(Step { missing_disks: silent, action })
+        Some(Step::unless_found(silent, action))
     }
 
     fn rebuild_diverged(&self) -> Option<Step> {
@@ -182,6 +192,19 @@ impl Cluster<'_> {
             return None;
         };
         Some(Step::wait(pending))
+    }
+
+    /// The nodes that run with the data of another cluster, and should not.
+    fn foreign(&self) -> BTreeSet<NodeId> {
+        let survey = self.survey;
+        let mut nodes =
+            &nodes_of(survey.reports.values().filter(|report| survey.is_foreign(report))) | &survey.strangers;
+
+        // A removed node harms only those that it keeps from serving or from joining.
+        if survey.halted(Halt::Foreign).is_empty() && !survey.reports.values().any(NodeReport::is_empty) {
+            nodes.retain(|node| self.view.nodes.contains(node) || self.view.vacant.contains(node));
+        }
+        nodes
     }
 
     /// The reports of the nodes that belong to the cluster, or should join it.

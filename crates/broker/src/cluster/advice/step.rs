@@ -16,6 +16,8 @@ pub(crate) struct Step {
     /// The nodes that are silent or run without their data. If that data exists, the operator starts the node with it
     /// instead of taking the action.
     pub(crate) missing_disks: Nodes,
+    /// The missing disks whose nodes have no known address.
+    pub(crate) without_address: Nodes,
     pub(crate) action: Action,
 }
 
@@ -70,12 +72,19 @@ pub(crate) struct Recovery {
     pub(crate) promoted: Nodes,
     /// Whether an earlier command has halted nodes, and has not finished.
     pub(crate) is_interrupted: bool,
+    /// The survivors that are halted because their peers belong to another cluster. They may be the ones with the wrong data.
+    pub(crate) outnumbered: Nodes,
 }
 
 impl Step {
     /// A step that depends on no missing disk.
     pub(super) const fn now(action: Action) -> Self {
-        Self { missing_disks: Nodes::new(), action }
+        Self::unless_found(Nodes::new(), action)
+    }
+
+    /// A step whose action applies only if all these disks are lost.
+    pub(super) const fn unless_found(missing_disks: Nodes, action: Action) -> Self {
+        Self { missing_disks, without_address: Nodes::new(), action }
     }
 
     pub(super) const fn wait(pending: Pending) -> Self {
@@ -107,6 +116,14 @@ impl Step {
 
 impl Display for Step {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        if !self.without_address.is_empty() {
+            write!(
+                f,
+                "no address of {} is known, so add it to the setting `peers` if it runs. Otherwise, ",
+                named(&self.without_address)
+            )?;
+        }
+
         let missing = &self.missing_disks;
         if !missing.is_empty() {
             let (which, all) = if missing.len() == 1 { ("", "it") } else { ("any of ", "all of it") };
@@ -119,8 +136,10 @@ impl Display for Step {
 
         match &self.action {
             Action::Wait(pending) => write!(f, "wait: {pending}"),
-            Action::Start(_, Vacancy::Foreign) => f.write_str(
-                "stop each such node, and then start it with a new, empty data directory. Keep the present one, which has the data of another cluster",
+            Action::Start(nodes, Vacancy::Foreign) => write!(
+                f,
+                "stop {}, and start one node at a time with a new, empty data directory and all nodes in `peers`. Keep the present directory, which has the data of another cluster",
+                named(nodes)
             ),
             Action::Start(_, Vacancy::Standby) => {
                 f.write_str("start the standby with an empty disk, or remove it with `quorate cluster remove`")
@@ -207,6 +226,13 @@ impl Display for Recovery {
             write!(
                 f,
                 ". Then use `quorate restore` for the virtual hosts that have no replica left: {names}{more}"
+            )?;
+        }
+        if !self.outnumbered.is_empty() {
+            write!(
+                f,
+                ". But if the other cluster is the right one, start {} with a new, empty data directory instead, and keep the present one",
+                named(&self.outnumbered)
             )?;
         }
         Ok(())

@@ -92,10 +92,21 @@ fn entries_that_no_node_has_need_a_recovery() {
 
 #[test]
 fn node_of_another_cluster_is_neither_empty_nor_lost() {
-    let survey = healthy().with(&[2, 3], |report| report.cluster = Some(ClusterId::new(2)));
-    let text = survey.assert_step(&[2, 3], Kind::Start, &[2, 3]);
+    let with_foreign = |nodes| healthy().with(nodes, |report| report.cluster = Some(ClusterId::new(2)));
 
-    assert!(text.contains("Keep the present one"), "{text}");
+    let text = with_foreign(&[3]).assert_step(&[3], Kind::Start, &[3]);
+    assert!(text.contains("Keep the present directory"), "{text}");
+
+    // With empty disks, they could form their own cluster again.
+    with_foreign(&[2, 3]).assert_step(&[2, 3], Kind::Recover, &[2, 3]);
+}
+
+#[test]
+fn empty_nodes_that_have_joined_a_lost_cluster_do_not_wait_for_a_formation() {
+    let survey =
+        healthy().with_empty(&[1, 2, 3]).with(&[2], |report| report.cluster = Some(ClusterId::new(1)));
+
+    survey.assert_step(&[1, 2, 3], Kind::Restore, &[]);
 }
 
 #[test]
@@ -107,6 +118,15 @@ fn empty_nodes_are_not_expected_to_join_while_a_peer_has_formed_another_cluster(
         report.replicas.values_mut().for_each(|replica| replica.voters = vec![[Voter::from(1)].into()])
     });
     alone.assert_step(&[2], Kind::Start, &[2]);
+}
+
+#[test]
+fn node_without_a_known_address_is_not_given_up() {
+    let mut survey = healthy().with_silent(&[2, 3]);
+    survey.addresses.remove(&NodeId::new(3));
+
+    let text = survey.assert_step(&[2, 3], Kind::Recover, &[2, 3]);
+    assert!(text.starts_with("no address of node 3 is known, so add it to the setting `peers`"), "{text}");
 }
 
 #[test]

@@ -68,7 +68,7 @@ impl HaltedDisk {
 
         let mut targets = BTreeMap::new();
         for (id, group) in &plan.groups {
-            let term = NewTerm { term: group.term, source: group.source };
+            let term = NewTerm { term: group.term, me };
             if group.source == me {
                 term.begin(&self.storage.group(*id), &group.voters, first_batch(plan, *id, group, now))
                     .await?;

@@ -90,7 +90,7 @@ impl Plan {
     /// # Errors
     /// [`PlanError`].
     pub(crate) fn new(survey: &Survey, lost: &Nodes, cluster: ClusterId) -> Result<Self, PlanError> {
-        let system_source = choose_source(survey, GroupId::SYSTEM).filter(|source| knows_groups(source));
+        let system_source = choose_source(survey, GroupId::SYSTEM).filter(|source| source.view.is_complete());
         let (system_source, from) = system_source.zip(survey.cluster).ok_or(PlanError::NoData)?;
         check_lost(survey, lost)?;
 
@@ -160,7 +160,7 @@ impl GroupPlan {
         let last_term = survey.replicas(id).map(|(_, other)| other.last.term).max();
 
         let view = &system_source.view;
-        let is_unlisted = view.is_complete() && id >= view.next_group;
+        let is_unlisted = id >= view.next_group;
         let name = if is_unlisted {
             Some(RecoveredCluster::name_of_unlisted(id))
         } else {
@@ -192,14 +192,6 @@ fn choose_source(survey: &Survey, id: GroupId) -> Option<&NodeReport> {
     let best = electable.max_by_key(|report| (report.is_sound(), report.replicas[&id].last));
 
     best.or_else(|| Some(survey.newest(id)?.0))
-}
-
-/// Whether the node's log of the system group lists the groups.
-///
-/// A node that has restarted without a majority has only the state of its last checkpoint, and may have none. Its other replicas
-/// then prove that its log lists them. The node replays that log when it halts, which is before a plan is applied.
-fn knows_groups(report: &NodeReport) -> bool {
-    report.view.is_complete() || (report.halt.is_none() && report.replicas.len() > 1)
 }
 
 /// Checks that every node either answers with its data, or is named as lost.

@@ -35,7 +35,8 @@ pub(crate) fn healthy() -> Survey {
         (voter.node, NodeReport { voter, cluster, view: view.clone(), replicas, ..NodeReport::default() })
     };
 
-    Survey { cluster, reports: voters().into_iter().map(report).collect(), ..Survey::default() }
+    let addresses = view.nodes.iter().map(|node| (*node, format!("node-{node}:7421"))).collect();
+    Survey { cluster, addresses, reports: voters().into_iter().map(report).collect(), ..Survey::default() }
 }
 
 impl Survey {

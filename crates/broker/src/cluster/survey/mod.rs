@@ -133,7 +133,7 @@ impl Survey {
         let size = |report: &NodeReport| with_data().filter(|other| other.cluster == report.cluster).count();
 
         let current = with_data().filter(|report| !is_replaced(report));
-        match current.max_by_key(|report| (is_own(report), size(report))) {
+        match current.max_by_key(|report| (is_own(report), report.view.is_complete(), size(report))) {
             Some(report) if report.cluster != self.cluster => {
                 Cow::Owned(Self { cluster: report.cluster, ..self.clone() })
             }
@@ -148,7 +148,7 @@ impl Survey {
 
     /// Whether a node has answered with data that has nothing to do with this cluster.
     pub(crate) fn is_foreign(&self, report: &NodeReport) -> bool {
-        !report.replicas.is_empty() && report.cluster != self.cluster && !self.is_of_former_cluster(report)
+        !report.is_empty() && report.cluster != self.cluster && !self.is_of_former_cluster(report)
     }
 
     fn is_survivor(&self, report: &NodeReport) -> bool {

@@ -3,7 +3,8 @@
 use super::{ClusterView, NodeReport, ReplicaReport, ReportSource};
 use crate::cluster::identity::Identity;
 use futures::future::BoxFuture;
-use quorate_consensus::Registry;
+use quorate_consensus::recovery::GroupRecovery;
+use quorate_consensus::{Group, Registry};
 use quorate_machine::{Machine, System};
 use quorate_storage::Storage;
 use quorate_types::GroupId;
@@ -36,7 +37,7 @@ impl ReportSource for OwnReplicas {
             }
 
             let bare = NodeReport::of(&self.identity);
-            let view = self.read_system(ClusterView::of).filter(|view| !view.nodes.is_empty());
+            let view = self.view(replicas.get(&GroupId::SYSTEM)).await.filter(|view| !view.nodes.is_empty());
             NodeReport { is_starting, replicas, view: view.unwrap_or(bare.view), ..bare }
         })
     }
@@ -79,6 +80,19 @@ impl OwnReplicas {
         replicas.iter().any(|(id, replica)| {
             !is_running(*id) && !replica.is_diverged && replica.damaged_entries == 0 && is_placed(*id)
         })
+    }
+
+    /// Without a majority, a restarted replica applies nothing after its checkpoint. A recovery would use its whole log.
+    async fn view(&self, replica: Option<&ReplicaReport>) -> Option<ClusterView> {
+        let registry = self.registry.as_ref()?;
+        let last = replica?.last.index;
+        let is_current = |group: Group| *group.applied().borrow() >= last;
+        if registry.group(GroupId::SYSTEM).is_some_and(is_current) {
+            return self.read_system(ClusterView::of);
+        }
+
+        let log = GroupRecovery::unverified(&self.storage, GroupId::SYSTEM).await?;
+        log.newest_state().await.ok()?.system().map(ClusterView::of)
     }
 
     fn read_system<R>(&self, query: impl FnOnce(&System) -> R) -> Option<R> {

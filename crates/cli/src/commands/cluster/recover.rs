@@ -67,7 +67,7 @@ pub(super) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure
     }
 
     let text = format!(
-        "{}\n\nThe cluster is recovered, and its new id is {}. `quorate cluster status` shows the next step.",
+        "{}\n\nThe cluster is recovered, and its new id is {}. Follow `quorate cluster status` until it finds no problems.",
         describe(&plan),
         plan.new_cluster_id
     );
@@ -79,7 +79,9 @@ fn describe(plan: &RecoverResponse) -> String {
         &["GROUP", "VHOST", "RESULT", "FROM NODE", "LAST ENTRY", "WRITTEN"],
         plan.groups.iter().map(row).collect(),
     );
-    let effects = effects(plan).into_iter().chain(plan.groups.iter().flat_map(warnings));
+    let effects = effects(plan)
+        .into_iter()
+        .chain(plan.groups.iter().flat_map(|group| warnings(group, !plan.new_cluster_id.is_empty())));
     let effects: Vec<String> = effects.map(|effect| format!("- {effect}")).collect();
 
     format!(
@@ -141,7 +143,7 @@ fn effects(plan: &RecoverResponse) -> Vec<String> {
 }
 
 /// The effects of damage on one group.
-fn warnings(group: &RecoveredGroup) -> Vec<String> {
+fn warnings(group: &RecoveredGroup, is_done: bool) -> Vec<String> {
     let RecoveredGroup { id, vhost, source, damaged_entries, cut_entries, .. } = group;
     let mut warnings = Vec::new();
 
@@ -152,6 +154,11 @@ fn warnings(group: &RecoveredGroup) -> Vec<String> {
         warnings.push(format!(
             "{damaged_entries} log entries are damaged. Their messages are delivered without content, with the header quorate-content-lost"
         ));
+    }
+    // Only a halted node reads its log far enough to know.
+    if *damaged_entries > 0 && !is_done {
+        warnings
+            .push("if one of them is among the newest entries, all later entries can be lost too".to_owned());
     }
     if *cut_entries > 0 {
         warnings.push(format!(
