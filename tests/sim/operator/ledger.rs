@@ -174,6 +174,11 @@ impl Holdings {
         !earlier.synced.is_empty() && !self.synced.is_empty() && self.files_aside == earlier.files_aside
     }
 
+    /// Whether the disk has never been seen with a replica.
+    pub(super) fn is_empty(&self) -> bool {
+        self.applied.is_empty()
+    }
+
     /// Whether the disk is sure to have a replica of the system group.
     pub(super) fn has_system_group(&self) -> bool {
         self.synced.contains_key(&GroupId::SYSTEM)

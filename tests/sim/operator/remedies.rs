@@ -61,6 +61,8 @@ enum Remedy {
     StartWithData(Vec<u64>),
     /// A missing node runs, but the others do not know where.
     ListAllPeers,
+    /// The cluster waits for a third node.
+    AddNode,
     /// The node has the data of another cluster than its peers, and theirs is the right one.
     SetAside(u64),
     /// All missing disks are lost.
@@ -90,9 +92,7 @@ impl Operator<'_> {
                 return Ok(());
             }
 
-            if let Some((node, step)) = self.choose_step(&earlier, &statuses) {
-                trace::line(format_args!("STEP from node {node}: {}", step.text));
-                self.take(node, &step)?;
+            if self.act(&earlier, &statuses)? {
                 self.steps += 1;
                 acted_at = self.stage.now();
                 earlier.clear();
@@ -108,6 +108,20 @@ impl Operator<'_> {
             }
             self.stage.advance(LOOK_INTERVAL)?;
         }
+    }
+
+    /// Does what two statuses in a row advise. Returns whether that was anything.
+    fn act(&mut self, earlier: &Statuses, statuses: &Statuses) -> Result<bool, Violation> {
+        if let Some((node, step)) = self.choose_step(earlier, statuses) {
+            trace::line(format_args!("STEP from node {node}: {}", step.text));
+            self.take(node, &step)?;
+        } else if asks_only_for_a_node(earlier) && asks_only_for_a_node(statuses) {
+            trace::line(format_args!("STEP from a problem: add a node"));
+            self.add_node();
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
     }
 
     fn site(&self) -> &Site {
@@ -170,17 +184,14 @@ impl Operator<'_> {
         let stopped = missing().filter(|(_, pod)| !pod.is_running() && pod.has_data());
         let stopped: Vec<u64> = stopped.map(|(id, _)| *id).collect();
         let are_all_lost = missing().all(|(_, pod)| {
-            if is_restore {
-                !pod.holdings.has_system_group() || pod.is_removed
-            } else {
-                pod.has_lost_data || !pod.has_data()
-            }
+            if is_restore { !pod.holdings.has_system_group() || pod.is_removed } else { pod.is_lost() }
         });
         let lacks_address = step.text.contains("the setting `peers`")
             && missing().any(|(id, pod)| pod.is_running() && *id > self.site().listed);
 
         if step.action() == Action::Wait {
-            None
+            let voters = pods.values().filter(|pod| pod.is_running() && !pod.node.is_standby).count();
+            (step.text.contains("fewer than three nodes") && voters < 3).then_some(Remedy::AddNode)
         } else if !stopped.is_empty() {
             Some(Remedy::StartWithData(stopped))
         } else if lacks_address {
@@ -201,6 +212,9 @@ impl Operator<'_> {
             Some(Remedy::ListAllPeers) => {
                 simulation::reached("advice: list a node as a peer");
                 self.stage.sites[self.site].list_all_peers(&self.stage.plan, &mut self.stage.sim);
+            }
+            Some(Remedy::AddNode) => {
+                self.add_node();
             }
             Some(Remedy::SetAside(node)) => {
                 self.stage.wipe(self.site, node);
@@ -225,6 +239,15 @@ impl Operator<'_> {
             Action::Restore => self.restore(),
             Action::Wait | Action::Unspecified => Ok(()),
         }
+    }
+
+    /// Starts a node with a new ID, and returns that ID.
+    fn add_node(&mut self) -> u64 {
+        let new = self.site().pods.len() as u64 + 1;
+
+        self.stage.sites[self.site].add_pod(&self.stage.plan, new, false);
+        self.stage.start(self.site, new);
+        new
     }
 
     fn start_one_by_one(&mut self, nodes: &[u64]) -> Result<(), Violation> {
@@ -267,9 +290,7 @@ impl Operator<'_> {
             return Ok(());
         }
 
-        let new = self.site().pods.len() as u64 + 1;
-        self.stage.sites[self.site].add_pod(&self.stage.plan, new, false);
-        self.stage.start(self.site, new);
+        let new = self.add_node();
         simulation::reached("node replaced by a new one");
 
         self.run_command("replace", async move {
@@ -376,6 +397,7 @@ impl Operator<'_> {
 
         let nodes = Vec::from_iter(self.site().pods.keys().copied());
         nodes.iter().for_each(|node| self.stage.wipe(self.site, *node));
+        self.stage.sites[self.site].list_founders(&self.stage.plan);
         self.start_one_by_one(&nodes)
     }
 
@@ -422,6 +444,16 @@ fn is_healthy(statuses: &Statuses) -> bool {
     let is_fine = |status: &StatusResponse| status.problems.is_empty() && status.next_step.is_none();
 
     !statuses.is_empty() && statuses.iter().all(|(_, status)| status.as_ref().is_some_and(is_fine))
+}
+
+/// A promoted standby that loses its disk returns as a standby. No node is missing then, but too few can vote.
+fn asks_only_for_a_node(statuses: &Statuses) -> bool {
+    let asks = |status: &StatusResponse| {
+        status.next_step.is_none()
+            && status.problems.iter().any(|problem| problem.advice.starts_with("add nodes"))
+    };
+
+    !statuses.is_empty() && statuses.iter().all(|(_, status)| status.as_ref().is_some_and(asks))
 }
 
 fn note_kind_of_recovery(step: &Step) {

@@ -23,6 +23,8 @@ pub(super) struct Site {
     pub(super) listed: u64,
     /// Whether those nodes run with `--join` too, as in the chart.
     all_join: bool,
+    /// Whether that setting includes the standbys. The nodes can then form no new cluster.
+    lists_standbys: bool,
     pub(super) pods: BTreeMap<u64, Pod>,
     pub(super) ledger: Rc<RefCell<Ledger>>,
     /// The hosts that the publishers know. Empty once the site is removed.
@@ -59,6 +61,7 @@ impl Site {
             namespace: 0,
             listed,
             all_join,
+            lists_standbys: false,
             pods: BTreeMap::new(),
             ledger: Rc::default(),
             hosts: Rc::default(),
@@ -71,6 +74,7 @@ impl Site {
         copy.ledger.replace(self.ledger.borrow().clone());
 
         self.pods.iter().for_each(|(id, pod)| copy.add_pod(plan, *id, pod.node.is_standby));
+        copy.write_configs(plan);
         copy
     }
 
@@ -98,22 +102,27 @@ impl Site {
         self.pods.keys().for_each(|id| net::set_alias(&self.name_of(*id), None));
         self.namespace += 1;
 
-        for (id, pod) in &self.pods {
-            net::set_alias(&self.name_of(*id), Some(&pod.node.host));
-            pod.config.replace(self.config_of(plan, &pod.node));
-        }
+        self.shift_names(0);
+        self.write_configs(plan);
     }
 
-    /// Puts all nodes into the setting `peers`, and restarts those that run.
+    /// Puts all nodes into the setting `peers`, and restarts the running nodes.
     pub(super) fn list_all_peers(&mut self, plan: &Plan, sim: &mut Sim<'_>) {
         self.listed = self.pods.len() as u64;
         self.all_join = true;
-        self.pods.values().for_each(|pod| drop(pod.config.replace(self.config_of(plan, &pod.node))));
+        self.lists_standbys = true;
+        self.write_configs(plan);
 
         for pod in self.pods.values_mut().filter(|pod| pod.is_running()) {
             pod.stop(sim);
             pod.start(sim);
         }
+    }
+
+    /// Leaves only the founders of a new cluster in the setting `peers`. The nodes must be stopped.
+    pub(super) fn list_founders(&mut self, plan: &Plan) {
+        self.lists_standbys = false;
+        self.write_configs(plan);
     }
 
     /// Lets the name of each node lead to the host of the node `shift` places later. 0 is correct.
@@ -172,10 +181,21 @@ impl Site {
         format!("pod-{id}.{}{}", self.prefix, self.namespace)
     }
 
+    fn write_configs(&self, plan: &Plan) {
+        for pod in self.pods.values() {
+            pod.config.replace(self.config_of(plan, &pod.node));
+        }
+    }
+
     fn config_of(&self, plan: &Plan, node: &SimNode) -> Config {
         let address = |id| format!("{}:{PEER_PORT}", self.name_of(id));
-        let is_voter = |id: &u64| self.pods.get(id).is_none_or(|pod| !pod.node.is_standby);
         let id = node.id.get();
+        let is_listed = |peer: &u64| {
+            if *peer == id {
+                return !node.is_standby;
+            }
+            self.lists_standbys || self.pods.get(peer).is_none_or(|pod| !pod.node.is_standby)
+        };
 
         Config {
             advertise: AdvertiseConfig {
@@ -183,7 +203,7 @@ impl Site {
                 peer: Some(address(id)),
                 dashboard: None,
             },
-            peers: (1..=self.listed).filter(is_voter).map(|id| (NodeId::new(id), address(id))).collect(),
+            peers: (1..=self.listed).filter(is_listed).map(|id| (NodeId::new(id), address(id))).collect(),
             join: self.all_join || id > self.listed,
             standby: node.is_standby,
             ..plan.config(node.id)
@@ -200,6 +220,11 @@ impl Pod {
     /// Whether the volume has data with which the node can start.
     pub(super) fn has_data(&self) -> bool {
         !self.is_removed && !self.node.disk.files().is_empty()
+    }
+
+    /// Whether the operator can confirm that the data which the status misses on this node is gone.
+    pub(super) fn is_lost(&self) -> bool {
+        self.has_lost_data || !self.has_data() || (self.is_running() && self.holdings.is_empty())
     }
 
     pub(super) fn start(&mut self, sim: &mut Sim<'_>) {

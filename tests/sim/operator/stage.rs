@@ -42,6 +42,8 @@ impl Stage {
             .tick_duration(TICK)
             .min_message_latency(Duration::from_millis(1))
             .max_message_latency(TICK)
+            // turmoil never frees the port of a connection that has failed, and nodes keep calling their lost peers.
+            .ephemeral_ports(10_000..=u16::MAX)
             .tcp_capacity(1 << 16)
             .enable_random_order()
             .build();
@@ -117,7 +119,7 @@ impl Stage {
         result
     }
 
-    /// Starts a client task that nobody waits for.
+    /// Starts a client task whose result is not needed.
     pub(super) fn detach(&self, work: impl Future<Output = ()> + 'static) {
         // The receiver lives as long as the simulation.
         drop(self.client_tasks.send(Box::pin(work)));

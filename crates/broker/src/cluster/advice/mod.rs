@@ -35,6 +35,7 @@ fn choose_step(survey: &Survey) -> Option<Step> {
     // Each rule relies on the ones before it having found nothing.
     cluster
         .wait_for_joins()
+        .or_else(|| cluster.abandon_formation())
         .or_else(|| cluster.recover())
         .or_else(|| cluster.replace_foreign_data())
         .or_else(|| cluster.wait_for_leaders())
@@ -69,15 +70,10 @@ impl Cluster<'_> {
         (!empty.is_empty() && can_join && self.foreign().is_empty()).then(|| Step::wait(Pending::Join(empty)))
     }
 
-    fn replace_foreign_data(&self) -> Option<Step> {
-        let nodes = self.foreign();
-
-        // This cluster has never finished forming, so it has no data that matters.
-        if !nodes.is_empty() && !self.view.is_complete() {
-            return Some(Step::now(Action::Start(nodes_of(self.survey.survivors()), Vacancy::Foreign)));
-        }
-
-        (!nodes.is_empty()).then(|| Step::unless_found(nodes.clone(), Action::Start(nodes, Vacancy::Foreign)))
+    /// A cluster that has never finished forming has no data that matters, so its nodes should join the other cluster.
+    fn abandon_formation(&self) -> Option<Step> {
+        (!self.view.is_complete() && !self.foreign().is_empty())
+            .then(|| Step::now(Action::Start(nodes_of(self.survey.survivors()), Vacancy::Foreign)))
     }
 
     fn recover(&self) -> Option<Step> {
@@ -130,6 +126,12 @@ impl Cluster<'_> {
                 .survey
                 .replicas(group)
                 .all(|(report, replica)| report.halt.is_none() && replica.lost_entries == 0)
+    }
+
+    fn replace_foreign_data(&self) -> Option<Step> {
+        let nodes = self.foreign();
+
+        (!nodes.is_empty()).then(|| Step::unless_found(nodes.clone(), Action::Start(nodes, Vacancy::Foreign)))
     }
 
     fn wait_for_leaders(&self) -> Option<Step> {
@@ -200,8 +202,9 @@ impl Cluster<'_> {
         let mut nodes =
             &nodes_of(survey.reports.values().filter(|report| survey.is_foreign(report))) | &survey.strangers;
 
-        // A removed node harms only those that it keeps from serving or from joining.
-        if survey.halted(Halt::Foreign).is_empty() && !survey.reports.values().any(NodeReport::is_empty) {
+        // A removed node matters only while it keeps another node from serving or from joining.
+        let is_held_up = |report: &NodeReport| report.halt == Some(Halt::Foreign) || report.is_empty();
+        if !survey.reports.values().any(is_held_up) {
             nodes.retain(|node| self.view.nodes.contains(node) || self.view.vacant.contains(node));
         }
         nodes

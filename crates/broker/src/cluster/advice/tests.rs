@@ -121,6 +121,18 @@ fn empty_nodes_are_not_expected_to_join_while_a_peer_has_formed_another_cluster(
 }
 
 #[test]
+fn node_that_has_halted_before_its_first_replica_names_the_stranger() {
+    let mut survey = healthy().with_empty(&[3]).with(&[3], |report| {
+        report.cluster = Some(ClusterId::new(1));
+        report.halt = Some(Halt::Foreign);
+    });
+    survey.silent = node(4);
+    survey.strangers = node(4);
+
+    assert_eq!(advise(&survey).unwrap().action, Action::Start(node(4), Vacancy::Foreign));
+}
+
+#[test]
 fn node_without_a_known_address_is_not_given_up() {
     let mut survey = healthy().with_silent(&[2, 3]);
     survey.addresses.remove(&NodeId::new(3));
