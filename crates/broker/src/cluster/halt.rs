@@ -23,7 +23,7 @@ pub(crate) enum Halt {
     LeftBehind,
     /// Its peers belong to another cluster. It serves again when they no longer do.
     Foreign,
-    /// An operator has removed it from the cluster. Nobody needs its answers, so it exits.
+    /// An operator has removed it from the cluster. No survey needs its answers, so it exits.
     Removed,
 }
 

@@ -101,7 +101,7 @@ impl AddressBook {
         entry.tether.clone()
     }
 
-    /// The addresses to pass on in a hello: only those that this process has heard from the nodes themselves.
+    /// The addresses that this process has heard from the nodes themselves. A hello passes on no others.
     pub(super) fn first_hand(&self) -> BTreeMap<u64, String> {
         let heard = self.0.iter().filter(|(_, entry)| entry.process.is_some());
 

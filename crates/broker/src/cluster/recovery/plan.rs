@@ -51,7 +51,7 @@ pub(crate) struct GroupPlan {
     pub(crate) unusable: Nodes,
 }
 
-/// What a recovery means for the messages of a group.
+/// The effect of a recovery on the messages of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Outcome {
     /// The group has a majority, and loses nothing.

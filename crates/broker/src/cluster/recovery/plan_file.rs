@@ -20,7 +20,7 @@ struct Versioned<P> {
 }
 
 impl Plan {
-    /// The stored plan. `None` if there is none, or if it is unreadable: other survivors have it too.
+    /// The stored plan. `None` if the file is missing or unreadable. Other survivors have the plan too.
     pub(crate) async fn read(disk: &dyn Disk) -> Option<Self> {
         let bytes = file::read_checked(disk, PATH).await;
 

@@ -72,7 +72,7 @@ pub(crate) struct ReplicaReport {
 }
 
 impl ReplicaReport {
-    /// Whether the replica remembers all that it has promised, as Raft requires of a voter.
+    /// Whether the replica remembers all its entries and votes, as Raft requires of a voter.
     pub(crate) fn can_vote(&self) -> bool {
         !self.has_lost_writes && !self.is_diverged && self.cut_entries == 0
     }
