@@ -78,7 +78,8 @@ pub(crate) fn set_alias(name: &str, host: Option<&str>) {
 }
 
 fn host_behind(name: &str) -> io::Result<String> {
-    let host = if name.contains('.') {
+    let is_alias = name.contains('.') && name.parse::<IpAddr>().is_err();
+    let host = if is_alias {
         ALIASES.with_borrow(|aliases| aliases.get(name).cloned())
     } else {
         Some(name.to_owned())
