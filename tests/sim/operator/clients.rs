@@ -1,11 +1,13 @@
 //! The applications of a site: they create their topology, publish all the time, and read back what the cluster has.
 
 use super::ledger::{Confirmed, Ledger};
+use super::site::Site;
 use super::stage::Stage;
 use crate::net::SimNet;
 use crate::oracle::Violation;
 use crate::plan::CLIENT_PORT;
 use crate::rng::{Rng, SeededEntropy};
+use quorate_client::v1::LinkKey;
 use quorate_client::{
     Client, ClientOptions, Message, Publisher, PublisherOptions, ReadFrom, ReadOptions, Settings,
 };
@@ -19,6 +21,9 @@ use tokio::time::{sleep, timeout};
 
 const VHOSTS: [&str; 3] = ["/", "one", "two"];
 const TOPIC: &str = "events";
+/// A link that stays idle.
+const LINK: &str =
+    r#"{"src-uri": "amqp://", "src-queue": "from", "dest-uri": "amqp://", "dest-queue": "to"}"#;
 /// A publisher tries another node after this time.
 const PUBLISH_TIMEOUT: Duration = Duration::from_millis(700);
 /// The time limit for all calls of a check on a healthy cluster.
@@ -29,6 +34,7 @@ pub(super) fn client_of(host: &str, seed: u64) -> Client {
     let options = ClientOptions {
         connect: Arc::new(SimNet::default()),
         entropy: Arc::new(SeededEntropy::new(seed)),
+        insecure: true,
         ..ClientOptions::default()
     };
     let Ok(client) = Client::new(&[format!("{host}:{CLIENT_PORT}")], options) else {
@@ -38,18 +44,36 @@ pub(super) fn client_of(host: &str, seed: u64) -> Client {
     client
 }
 
-/// Creates the virtual hosts and topics that do not exist. After a total loss, this stands for the restore of a backup.
+/// Creates the missing virtual hosts and topics, and runs a link in each virtual host. After a total loss, this stands for the restore of a backup.
 pub(super) fn create_topology(stage: &mut Stage, site: usize) -> Result<(), Violation> {
     check(stage, site, "the topology cannot be created", async |client| {
         for vhost in VHOSTS {
             client.create_vhost(vhost).await?;
-            client
-                .vhost(vhost)
-                .create_topic(TOPIC, Settings::new().retention_age(Duration::from_secs(36_000)))
-                .await?;
+
+            let client = client.vhost(vhost);
+            client.create_topic(TOPIC, Settings::new().retention_age(Duration::from_secs(36_000))).await?;
+            client.put_link(&LinkKey::shovel("relay"), LINK, Some(false)).await?;
         }
         Ok(())
     })
+}
+
+/// Checks that no leader of a healthy site runs a link.
+pub(super) fn check_links_are_paused(site: &Site) -> Result<(), Violation> {
+    let groups = site.pods.values().flat_map(|pod| pod.node.groups());
+
+    for group in groups.filter(|group| group.quorum_ack_age().is_some()) {
+        let runs_link = group.read(|machine| {
+            machine.vhost().is_some_and(|vhost| vhost.links().iter().any(|link| !link.is_paused()))
+        });
+        if runs_link {
+            return Err(Violation::new(
+                "safety",
+                format!("group {} runs a link after a recovery", group.id()),
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that a healthy site confirms in every virtual host, has its confirmed messages, and has none of a copy.

@@ -1,6 +1,6 @@
 //! The obedient operator. It reads only the status, and knows nothing else but which volumes exist.
 
-use super::clients::{check_messages, client_of, create_topology};
+use super::clients::{check_links_are_paused, check_messages, client_of, create_topology};
 use super::ledger::Holdings;
 use super::site::Site;
 use super::stage::Stage;
@@ -35,20 +35,29 @@ type Statuses = Vec<(u64, Option<StatusResponse>)>;
 
 /// Waits until the first site has no problems.
 pub(super) fn wait_for_health(stage: &mut Stage) -> Result<(), Violation> {
-    while !is_healthy(&look(stage, 0)?) {
+    loop {
+        let statuses = look(stage, 0)?;
+        if is_healthy(&statuses) {
+            stage.known_clusters.insert(cluster_of(&statuses));
+            return Ok(());
+        }
+
         if stage.now() > PATIENCE {
             return Err(progress("the cluster did not form"));
         }
         stage.advance(LOOK_INTERVAL / 4)?;
     }
-    Ok(())
 }
 
 /// Follows the status until the site is healthy, and then checks its messages.
 pub(super) fn heal(stage: &mut Stage, site: usize, rng: &mut Rng) -> Result<(), Violation> {
     let mut operator = Operator { stage, site, rng, steps: 0, interruptions: 0 };
-    operator.follow_status()?;
+    let cluster = operator.follow_status()?;
 
+    // A cluster with a new ID was recovered, or has no links yet.
+    if stage.known_clusters.insert(cluster) {
+        check_links_are_paused(&stage.sites[site])?;
+    }
     create_topology(stage, site)?;
     check_messages(stage, site)?;
     stage.sites[site].pods.values_mut().for_each(|pod| pod.has_lost_data = false);
@@ -78,7 +87,8 @@ struct Operator<'a> {
 }
 
 impl Operator<'_> {
-    fn follow_status(&mut self) -> Result<(), Violation> {
+    /// Returns the ID of the cluster once it is healthy.
+    fn follow_status(&mut self) -> Result<String, Violation> {
         let mut acted_at = self.stage.now();
         let mut earlier: Statuses = Vec::new();
 
@@ -89,7 +99,7 @@ impl Operator<'_> {
 
             let statuses = look(self.stage, self.site)?;
             if is_healthy(&statuses) && is_healthy(&earlier) && self.has_right_cluster(&statuses) {
-                return Ok(());
+                return Ok(cluster_of(&statuses));
             }
 
             if self.act(&earlier, &statuses)? {
@@ -444,6 +454,12 @@ fn is_healthy(statuses: &Statuses) -> bool {
     let is_fine = |status: &StatusResponse| status.problems.is_empty() && status.next_step.is_none();
 
     !statuses.is_empty() && statuses.iter().all(|(_, status)| status.as_ref().is_some_and(is_fine))
+}
+
+fn cluster_of(statuses: &Statuses) -> String {
+    let status = statuses.iter().find_map(|(_, status)| status.as_ref());
+
+    status.map(|status| status.cluster_id.clone()).unwrap_or_default()
 }
 
 /// A promoted standby that loses its disk returns as a standby. No node is missing then, but too few can vote.

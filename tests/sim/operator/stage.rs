@@ -8,6 +8,7 @@ use crate::rng::Rng;
 use crate::{determinism, trace};
 use futures::future::LocalBoxFuture;
 use quorate_types::simulation;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use turmoil::{Builder, Sim};
@@ -28,6 +29,8 @@ pub(super) struct Stage {
     /// The original comes first.
     pub(super) sites: Vec<Site>,
     pub(super) faults: u64,
+    /// The IDs of the clusters that have been healthy.
+    pub(super) known_clusters: BTreeSet<String>,
     /// All clients share one host, because the cost of a tick grows with the square of the number of hosts.
     client_tasks: mpsc::UnboundedSender<LocalBoxFuture<'static, ()>>,
     now: Duration,
@@ -63,6 +66,7 @@ impl Stage {
             sim,
             sites: Vec::new(),
             faults: 0,
+            known_clusters: BTreeSet::new(),
             client_tasks,
             now: Duration::ZERO,
             observed_at: Duration::ZERO,
