@@ -106,7 +106,7 @@ impl Cluster<'_> {
         let unseen = lost.iter().copied().filter(is_unseen);
 
         let without_replica = stuck.iter().filter(|group| survey.newest(**group).is_none());
-        let sources = nodes_of(stuck.iter().filter_map(|group| Some(survey.newest(*group)?.0)));
+        let sources = nodes_of(stuck.iter().filter_map(|group| survey.most_complete(*group)));
         let missing_disks = unseen.chain(former).collect();
         let recovery = Recovery {
             lost_vhosts: without_replica.filter_map(|group| self.view.vhosts.get(group).cloned()).collect(),

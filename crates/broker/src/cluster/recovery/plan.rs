@@ -47,7 +47,7 @@ pub(crate) struct GroupPlan {
     pub(crate) voters: BTreeSet<Voter>,
     /// The nodes on which the group is placed. They keep their replicas while it regains its voters.
     pub(crate) hosts: Nodes,
-    /// The nodes whose replicas could not follow the source.
+    /// The nodes whose replicas cannot follow the source, or may have entries that the source lacks.
     pub(crate) unusable: Nodes,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct GroupPlan {
 pub(crate) enum Outcome {
     /// The group has a majority, and loses nothing.
     Kept,
-    /// The group continues from its newest replica, which may lack confirmed entries.
+    /// The group continues from its most complete replica, which may lack confirmed entries.
     TakenBack,
     /// No replica is left.
     Empty,
@@ -145,12 +145,13 @@ impl GroupPlan {
             None => Outcome::Empty,
         };
 
-        // A damaged replica is repaired from the source, unless the source gives up entries too.
-        let is_source_damaged = replica.is_some_and(|replica| replica.damaged_entries > 0);
+        // A follower would overwrite the confirmed entries that only it has.
+        let may_have_more = |other: &ReplicaReport| {
+            outcome == Outcome::TakenBack
+                && replica.is_some_and(|chosen| chosen.damaged_entries > 0 || chosen.last < other.last)
+        };
         let can_follow = |other: &ReplicaReport| {
-            other.can_vote()
-                && !survey.lacks_restore(id, other)
-                && (other.damaged_entries == 0 || !is_source_damaged)
+            other.can_vote() && !survey.lacks_restore(id, other) && !may_have_more(other)
         };
         let (usable, unusable): (Vec<_>, Vec<_>) =
             survey.replicas(id).partition(|(report, other)| report.voter == source || can_follow(other));
@@ -181,7 +182,7 @@ impl GroupPlan {
     }
 }
 
-/// A node that would win an election, or else the one with the newest replica. `None` if no survivor has a usable replica.
+/// A node that would win an election, or else the one with the most complete replica. `None` if no survivor has a usable replica.
 fn choose_source(survey: &Survey, id: GroupId) -> Option<&NodeReport> {
     if simulation::bug_enabled("a recovery chooses an older replica") {
         return survey.replicas(id).min_by_key(|(_, replica)| replica.last).map(|(report, _)| report);
@@ -191,7 +192,7 @@ fn choose_source(survey: &Survey, id: GroupId) -> Option<&NodeReport> {
     let electable = survey.electable(id).into_iter().rev().filter(|report| report.replicas.contains_key(&id));
     let best = electable.max_by_key(|report| (report.is_sound(), report.replicas[&id].last));
 
-    best.or_else(|| Some(survey.newest(id)?.0))
+    best.or_else(|| survey.most_complete(id))
 }
 
 /// Checks that every node either answers with its data, or is named as lost.

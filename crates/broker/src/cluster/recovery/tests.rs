@@ -57,6 +57,20 @@ fn damaged_nodes_from_which_no_group_continues_are_rebuilt() {
 }
 
 #[test]
+fn group_continues_from_the_replica_that_lacks_the_fewest_entries() {
+    for (damaged, source, other) in [(2, 1, 2), (3, 2, 1)] {
+        let survey = healthy().with_silent(&[3]).with_shop(&[1], |replica| {
+            replica.last.index += 2;
+            replica.damaged_entries = damaged;
+        });
+        let plan = plan(&survey, &[3]).unwrap();
+
+        assert_eq!(plan.groups[&SHOP].source, Voter::from(source));
+        assert_eq!(plan.groups[&SHOP].unusable, nodes(&[other]), "it has entries that the source lacks");
+    }
+}
+
+#[test]
 fn replica_that_differs_is_the_last_choice() {
     let survey = healthy().with_silent(&[3]).with_shop(&[1], |replica| {
         replica.last = LogId { term: 7, index: 99 };

@@ -52,9 +52,19 @@ impl Survey {
 
     /// The replica with the newest log. One that differs comes last. Among equal logs, an intact one and then a voter's comes first.
     pub(crate) fn newest(&self, group: GroupId) -> Option<(&NodeReport, &ReplicaReport)> {
-        let complete = self.replicas(group).filter(|(_, replica)| !self.lacks_restore(group, replica));
+        self.openable_replicas(group).max_by_key(|(report, replica)| rank(report, replica))
+    }
 
-        complete.max_by_key(|(report, replica)| rank(report, replica))
+    /// The node whose replica lacks the fewest entries, because it lags or because they are damaged. Without damage, that
+    /// replica is the [newest](Self::newest).
+    pub(crate) fn most_complete(&self, group: GroupId) -> Option<&NodeReport> {
+        let end = self.newest(group)?.1.last.index;
+
+        let best = self.openable_replicas(group).max_by_key(|(report, replica)| {
+            let lacking = end.saturating_sub(replica.last.index).saturating_add(replica.damaged_entries);
+            (!replica.is_diverged, Reverse(lacking), rank(report, replica))
+        });
+        best.map(|(report, _)| report)
     }
 
     /// Whether the end of a restore has reached the system group but not this replica, which could never be opened.
@@ -149,6 +159,10 @@ impl Survey {
     /// Whether a node has answered with data that has nothing to do with this cluster.
     pub(crate) fn is_foreign(&self, report: &NodeReport) -> bool {
         !report.is_empty() && report.cluster != self.cluster && !self.is_of_former_cluster(report)
+    }
+
+    fn openable_replicas(&self, group: GroupId) -> impl Iterator<Item = (&NodeReport, &ReplicaReport)> {
+        self.replicas(group).filter(move |(_, replica)| !self.lacks_restore(group, replica))
     }
 
     fn is_survivor(&self, report: &NodeReport) -> bool {

@@ -177,7 +177,10 @@ fn warnings(group: &RecoveredGroup, is_done: bool) -> Vec<String> {
     if !group.unusable.is_empty() {
         let fate =
             if group.outcome() == Outcome::Kept { "is replaced" } else { "stays on disk without running" };
-        warnings.push(format!("the replica on {} is damaged or differs, and {fate}", named(&group.unusable)));
+        warnings.push(format!(
+            "the replica on {} is damaged or differs from the chosen one, and {fate}",
+            named(&group.unusable)
+        ));
     }
 
     warnings.into_iter().map(|warning| format!("Group {id}: {warning}.")).collect()
