@@ -49,7 +49,7 @@ pub enum DefinitionsEvent {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DefinitionFiles {
     nodes: BTreeMap<NodeId, NodeFile>,
-    /// The files that nodes have read, with the newest last.
+    /// The files that nodes have read or operators have imported, with the newest last.
     history: Vec<Fingerprint>,
     /// The newest change, until its import begins.
     pending: Option<Fingerprint>,
@@ -124,7 +124,8 @@ impl DefinitionFiles {
             DefinitionsEvent::ImportedByHand(text) if self.has_node_with(file) => {
                 self.record_import(file, Some(text));
             }
-            // A newer file has overtaken this one, or no node has it.
+            DefinitionsEvent::ImportedByHand(_) => self.remember(file),
+            // A newer file has overtaken this one.
             _ => return Ok(Answer::Done),
         }
 
@@ -152,7 +153,10 @@ impl DefinitionFiles {
         let is_up_to_date = was_up_to_date || self.last_imported() == Some(file);
         self.nodes.insert(node, NodeFile { file, is_up_to_date });
         self.drop_abandoned_change();
+        self.remember(file);
+    }
 
+    fn remember(&mut self, file: Fingerprint) {
         self.history.retain(|known| *known != file);
         self.history.push(file);
         self.history.drain(..self.history.len().saturating_sub(HISTORY_MAX));

@@ -44,6 +44,15 @@ fn late_node_brings_back_no_older_file() {
 }
 
 #[test]
+fn late_node_brings_back_no_file_that_was_imported_by_hand() {
+    let mut cluster = Cluster::with_first_file();
+    cluster.record(SECOND, ImportedByHand(String::new()));
+    cluster.restart(1, THIRD);
+
+    assert!(!cluster.restart(3, SECOND));
+}
+
+#[test]
 fn replaced_node_imports_only_its_next_change() {
     let mut cluster = Cluster::with_first_file();
     cluster.replace_disk(3);
