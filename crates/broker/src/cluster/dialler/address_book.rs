@@ -23,7 +23,7 @@ pub(super) struct AddressBook(BTreeMap<NodeId, Entry>);
 #[derive(Debug, Default)]
 pub(super) struct Entry {
     /// From the setting `peers`.
-    configured: Option<String>,
+    pub(super) configured: Option<String>,
     /// From the node's last hello. It is read from the disk while `process` is `None`.
     greeted: Option<String>,
     /// From the hello of a third node. Nodes that are not in `peers` find each other in this way.

@@ -263,6 +263,10 @@ impl Dialler {
             return Err(HelloError::WrongNode { expected, found: self.0.me });
         }
 
+        if let Some(tether) = self.tether_of_unproven(caller) {
+            return Ok(Some(tether));
+        }
+
         let is_visitor = caller.node == 0;
         match Relation::between(&self.own(), caller) {
             Relation::Stranger(cluster) => Err(HelloError::WrongCluster(cluster)),
@@ -275,6 +279,17 @@ impl Dialler {
             // A node that was left behind must be able to find that out, even if it has a successor.
             Relation::Member | Relation::LeftBehind(_) => Ok(None),
         }
+    }
+
+    /// A node without a cluster cannot recognize a stranger. So a caller counts as one of its `peers` only after this node has
+    /// reached that process at the listed address. Until then, the caller's connection ends when any process counts as its node.
+    fn tether_of_unproven(&self, caller: &Hello) -> Option<Tether> {
+        let has_cluster = !self.own().cluster_id.is_empty();
+        let book = self.0.book.lock();
+        let entry = book.get(NodeId::new(caller.node))?;
+
+        let is_proven = entry.process == Some(caller.process);
+        (!has_cluster && entry.configured.is_some() && !is_proven).then(|| entry.tether.clone())
     }
 
     /// Lets the sender of `hello` count as its node, unless another process does. `dialled` is the address at which it has answered.

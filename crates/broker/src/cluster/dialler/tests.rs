@@ -96,6 +96,17 @@ async fn empty_and_recovered_nodes_are_reached_in_both_directions() {
 }
 
 #[tokio::test]
+async fn empty_node_looks_for_a_listed_node_only_at_its_listed_address() {
+    let listed = Process::start(1, &[], &[]).await;
+    let empty = Process::start(3, &[], &[(1, &listed)]).await;
+    let stranger = Process::start(1, &[8], &[(3, &empty)]).await;
+
+    stranger.open(3).await.unwrap();
+    assert!(works(&mut empty.open(1).await.unwrap()).await);
+    assert_eq!(empty.dialler.addresses_of(NodeId::new(1)), [listed.address]);
+}
+
+#[tokio::test]
 async fn second_process_is_refused_until_the_first_stops_answering() {
     let other = Process::start(1, &[CLUSTER], &[]).await;
     let mut first = Process::start(2, &[CLUSTER], &[(1, &other)]).await;
