@@ -106,7 +106,7 @@ pub(crate) enum PeerCheck {
     Complete,
     /// Some peers have not answered.
     Incomplete,
-    /// Either this node or that peer has the wrong data directory, and this node's cluster has no majority of the peers.
+    /// Either this node or that peer has the wrong data directory, and this node's cluster does not outnumber the strangers.
     Foreign { node: NodeId, cluster: ClusterId },
 }
 
@@ -117,14 +117,15 @@ pub(crate) async fn check_peers(identity: &Identity, peers: Vec<NodeId>, pool: &
     judge_peers(&reports, identity.cluster, &identity.former_clusters)
 }
 
-/// If a majority of the listed nodes is in this node's cluster, the stranger has the wrong directory, and only it must halt.
+/// If more of the answering nodes are in this node's cluster than in others, the strangers have the wrong directories, and only
+/// they must halt.
 fn judge_peers(
     reports: &BTreeMap<NodeId, PeerState>,
     own_cluster: Option<ClusterId>,
     own_former_ids: &[ClusterId],
 ) -> PeerCheck {
     let mut members = 1;
-    let mut foreign = None;
+    let mut strangers = Vec::new();
 
     for (node, state) in reports {
         let PeerState::Formed { cluster, former_ids, .. } = state else { continue };
@@ -134,17 +135,17 @@ fn judge_peers(
         if Some(*cluster) == own_cluster {
             members += 1;
         } else if !is_related {
-            foreign = Some(PeerCheck::Foreign { node: *node, cluster: *cluster });
+            strangers.push(PeerCheck::Foreign { node: *node, cluster: *cluster });
         }
     }
 
-    let has_majority = 2 * members > reports.len() + 1;
-    let is_complete = !reports.is_empty() && reports.values().all(|state| *state != PeerState::Unreachable);
-    foreign.filter(|_| !has_majority).unwrap_or(if is_complete {
+    if strangers.len() >= members {
+        strangers[0]
+    } else if !reports.is_empty() && reports.values().all(|state| *state != PeerState::Unreachable) {
         PeerCheck::Complete
     } else {
         PeerCheck::Incomplete
-    })
+    }
 }
 
 async fn identify_all(me: NodeId, nodes: Vec<NodeId>, pool: &PeerPool) -> BTreeMap<NodeId, PeerState> {
@@ -201,20 +202,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stranger_halts_only_a_node_without_a_majority_of_its_peers() {
+    fn strangers_halt_only_a_node_whose_cluster_does_not_outnumber_them() {
         let own = ClusterId::new(1);
         let formed = |id, former_ids| PeerState::Formed {
             cluster: ClusterId::new(id),
             founders: Vec::new(),
             former_ids,
         };
-        let must_halt = |second, third| {
-            let reports = BTreeMap::from([(NodeId::new(2), second), (NodeId::new(3), third)]);
+        let must_halt = |peers: Vec<PeerState>| {
+            let reports = (2..).map(NodeId::new).zip(peers).collect();
             matches!(judge_peers(&reports, Some(own), &[]), PeerCheck::Foreign { .. })
         };
 
-        assert!(!must_halt(formed(1, vec![]), formed(2, vec![])));
-        assert!(must_halt(PeerState::Unreachable, formed(2, vec![])));
-        assert!(!must_halt(PeerState::Unreachable, formed(2, vec![own])));
+        assert!(!must_halt(vec![formed(1, vec![]), formed(2, vec![])]));
+        assert!(!must_halt(vec![formed(1, vec![]), PeerState::Unreachable, formed(2, vec![])]));
+        assert!(must_halt(vec![formed(1, vec![]), formed(2, vec![]), formed(2, vec![])]));
+        assert!(must_halt(vec![PeerState::Unreachable, formed(2, vec![])]));
+        assert!(!must_halt(vec![PeerState::Unreachable, formed(2, vec![own])]));
     }
 }
