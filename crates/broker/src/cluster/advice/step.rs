@@ -149,7 +149,7 @@ impl Display for Step {
                 let order = if nodes.len() > 1 { ", one at a time" } else { "" };
                 write!(
                     f,
-                    "the cluster has too few nodes. Start {} again{order}, where an empty disk is enough, or add other nodes with `quorate serve --join`",
+                    "the cluster has too few nodes. Start {} again{order}, or add other nodes. Each needs `--join`, and an empty disk is enough",
                     named(nodes)
                 )
             }
