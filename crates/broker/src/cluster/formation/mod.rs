@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strangers_halt_only_a_node_whose_cluster_does_not_outnumber_them() {
+    fn node_halts_unless_its_cluster_outnumbers_the_strangers() {
         let own = ClusterId::new(1);
         let formed = |id, former_ids| PeerState::Formed {
             cluster: ClusterId::new(id),
