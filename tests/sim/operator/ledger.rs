@@ -170,8 +170,10 @@ impl Ledger {
 
 impl Holdings {
     /// Whether the disk is sure to have had a replica all the time since an earlier observation.
-    pub(super) fn has_replica_since(&self, earlier: &Self) -> bool {
-        !earlier.synced.is_empty() && !self.synced.is_empty() && self.files_aside == earlier.files_aside
+    pub(super) fn has_replica_since(&self, earlier: &Self, node: &SimNode) -> bool {
+        !earlier.synced.is_empty()
+            && !self.synced.is_empty()
+            && count_files_aside(node) == earlier.files_aside
     }
 
     /// Whether the disk has never been seen with a replica.
@@ -186,7 +188,7 @@ impl Holdings {
 
     /// Notes the entries that a node has applied, and forgets the replicas that it may have deleted or set aside.
     pub(super) fn observe(&mut self, node: &SimNode, groups: &[Group]) {
-        let files_aside = node.disk.files().iter().filter(|(path, ..)| path.starts_with("aside-")).count();
+        let files_aside = count_files_aside(node);
         if files_aside != self.files_aside {
             *self = Self { files_aside, ..Self::default() };
         }
@@ -210,4 +212,8 @@ impl Holdings {
 
         self.synced.extend(running.filter_map(|id| Some((id, *self.applied.get(&id)?))));
     }
+}
+
+fn count_files_aside(node: &SimNode) -> usize {
+    node.disk.files().iter().filter(|(path, ..)| path.starts_with("aside-")).count()
 }

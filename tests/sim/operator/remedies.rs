@@ -438,9 +438,8 @@ fn look(stage: &mut Stage, site: usize) -> Result<Statuses, Violation> {
     let pods = &stage.sites[site].pods;
     let mut nodes =
         statuses.iter().filter_map(|(_, status)| status.as_ref()).flat_map(|status| &status.nodes);
-    if let Some(node) =
-        nodes.find(|node| node.data_lost && pods[&node.id].holdings.has_replica_since(&before[&node.id]))
-    {
+    let has_data = |id: u64| pods[&id].holdings.has_replica_since(&before[&id], &pods[&id].node);
+    if let Some(node) = nodes.find(|node| node.data_lost && has_data(node.id)) {
         return Err(Violation::new(
             "safety",
             format!("the status calls the disk of node {} lost, which has data", node.id),
