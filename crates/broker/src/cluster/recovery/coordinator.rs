@@ -101,6 +101,10 @@ impl Coordinator {
             return Ok(());
         }
 
+        // These nodes may have started since the survey.
+        if running.is_disjoint(&self.surveyor.collect().await.silent) {
+            return Err(waiting("the start of", &running));
+        }
         Err(Refusal::invalid(format!(
             "the address of {} accepts connections, but does not say whether its data is lost: stop that process or block the access to it, and repeat the command",
             named(&running)
