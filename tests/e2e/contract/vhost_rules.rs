@@ -13,8 +13,8 @@ async fn import_creates_queues_only_up_to_the_limit() -> Result<()> {
         (0..50).map(|number| json!({ "name": format!("q{number}"), "vhost": "shop", "durable": true })),
     );
 
-    node.import(json!({ "vhosts": [{ "name": "shop", "limits": { "max-queues": 20 } }], "queues": queues }))
-        .await?;
+    node.import(json!({ "vhosts": [{ "name": "shop", "limits": { "max-queues": 20 } }] })).await?;
+    node.import(json!({ "queues": queues })).await?;
 
     ensure!(node.admin.queues().await?.len() == 20);
     node.finish().await
