@@ -221,6 +221,7 @@ async fn neither_a_client_certificate_nor_the_client_port_acts_as_a_node() -> Re
         variable("tls-peer-cert", text(&client.cert)),
         variable("tls-peer-key", text(&client.key)),
         variable("tls-peer-names", "localhost".to_owned()),
+        variable("advertise-peer", "localhost:1".to_owned()),
     ]);
     let with_client_certificate = release.reset_password("2s").await?;
     ensure!(with_client_certificate.code == Some(3), "{with_client_certificate:?}");
