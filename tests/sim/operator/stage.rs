@@ -51,7 +51,6 @@ impl Stage {
             .enable_random_order()
             .build();
 
-        #[expect(clippy::disallowed_methods, reason = "a run starts only a few tasks in each tick")]
         let (client_tasks, mut tasks) = mpsc::unbounded_channel();
         sim.client("desk", async move {
             while let Some(task) = tasks.recv().await {
