@@ -33,7 +33,8 @@ pub enum DiskOpenError {
     },
     /// A file system call failed.
     #[error(
-        "cannot use data directory {path}: {source}. The user of this process must be able to write it: change its owner, or choose another directory"
+        "cannot use data directory {path}: {source}. The user of this process must be able to write it: run `chown -R {user} DIRECTORY`, or choose another directory. For a container, run that on the host's directory, or use a named volume",
+        user = rustix::process::geteuid().as_raw()
     )]
     Io {
         /// The directory.
