@@ -50,6 +50,13 @@ impl Definitions {
             && !permissions.any(|item| item["vhost"] == virtual_host && item["read"] != "")
     }
 
+    /// Whether RabbitMQ has version 4.3 or later, in which `basic.nack` does not count towards a delivery limit.
+    pub(super) fn has_free_nacks(&self) -> bool {
+        let mut numbers = field(&self.0, "rabbit_version").split('.').map_while(|part| part.parse().ok());
+
+        numbers.next().zip(numbers.next()) >= Some((4_u32, 3))
+    }
+
     /// Whether the selection would include its own user.
     pub(super) fn leaves_out_own_user(&self, selection: &Selection<'_>) -> bool {
         self.users(selection).contains(selection.own_user)
@@ -140,6 +147,15 @@ pub(crate) async fn only_new(client: &Client, file: Json) -> Result<Json, Failur
     let used = existing.hosts_with_queues();
     existing.0["vhosts"] = json!(existing.filter("vhosts", |host| used.contains(field(host, "name"))));
     Ok(without(file, &objects_of(&existing.0)))
+}
+
+/// The users to which a file gives permissions, although it does not create them.
+pub(super) fn existing_users_with_permissions(file: &Json) -> BTreeSet<&str> {
+    let names = |list: &str, name: &'static str| {
+        BTreeSet::from_iter(file[list].as_array().into_iter().flatten().map(|item| field(item, name)))
+    };
+
+    &names("permissions", "user") - &names("users", "name")
 }
 
 fn identity(list: &str, item: &Json) -> String {

@@ -113,6 +113,10 @@ impl Migration {
             self.check_link(host.links().await?.map(|_| host)).await?;
 
             plan.add_host(&self.source, &host.name, snapshot);
+            if definitions.has_free_nacks() {
+                plan.warn_of_counted_nacks(&host.name, snapshot);
+            }
+
             let user = self.source.amqp.user();
             if definitions.denies_reading(user, &host.name) {
                 plan.warnings.push(format!(
@@ -133,6 +137,8 @@ impl Migration {
         let missing = objects_of(&only_new(&self.client, everything.clone()).await?);
         let pending = self.without_imported(everything.clone(), &missing, &snapshots);
         let file = only_new(&self.client, pending.clone()).await?;
+
+        plan.warn_of_existing_users(&file);
 
         let mut preview = import(&self.client, &file, true).await?;
         // This also counts a new queue or exchange that Quorate already has with other arguments.

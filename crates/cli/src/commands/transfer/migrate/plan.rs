@@ -1,5 +1,6 @@
 //! Describes what a migration will do, before the user consents to it.
 
+use super::definitions::existing_users_with_permissions;
 use super::delivery_limits;
 use super::host::Source;
 use super::snapshot::HostSnapshot;
@@ -8,7 +9,11 @@ use crate::output::terminal::escape_line;
 use crate::output::{Column, counted, table_of};
 use quorate_client::v1;
 use serde::Serialize;
+use serde_json::Value as Json;
 use std::collections::BTreeMap;
+
+/// A warning names this many queues or users.
+const NAMED_MAX: usize = 20;
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Plan {
@@ -83,6 +88,33 @@ impl Plan {
         }
     }
 
+    /// Names the quorum queues in which `basic.nack` would begin to count towards a delivery limit.
+    pub(super) fn warn_of_counted_nacks(&mut self, vhost: &str, snapshot: &HostSnapshot) {
+        let queues =
+            snapshot.queues.iter().filter(|queue| queue.is_quorum() && !queue.has("delayed-retry-type"));
+        let names = Vec::from_iter(queues.map(|queue| queue.name.as_str()));
+
+        if !names.is_empty() {
+            self.warnings.push(format!(
+                "unlike in this RabbitMQ, basic.nack will count towards the delivery limit of {} in {vhost}. \
+                 To keep RabbitMQ's rule, set delayed-retry-type to disabled in Quorate",
+                join_some(&names)
+            ));
+        }
+    }
+
+    /// Names the users that Quorate already has, and to which an import of `file` gives permissions.
+    pub(super) fn warn_of_existing_users(&mut self, file: &Json) {
+        let names = Vec::from_iter(existing_users_with_permissions(file));
+
+        if !names.is_empty() {
+            self.warnings.push(format!(
+                "these users exist in both brokers, keep their passwords in Quorate, and get their permissions from RabbitMQ: {}",
+                join_some(&names)
+            ));
+        }
+    }
+
     pub(super) fn text(&self) -> String {
         let pace = if self.finishes {
             "at once, and end the migration"
@@ -107,6 +139,13 @@ impl Plan {
         sections.extend(self.warnings.iter().map(|warning| format!("warning: {}", escape_line(warning))));
 
         sections.join("\n\n") + "\n"
+    }
+}
+
+fn join_some(names: &[&str]) -> String {
+    match names.split_at_checked(NAMED_MAX) {
+        Some((named, others @ [_, ..])) => format!("{} and {} more", named.join(", "), others.len()),
+        _ => names.join(", "),
     }
 }
 

@@ -5,6 +5,7 @@ use super::api::Api;
 use super::definitions::{Definitions, Selection};
 use super::delivery_limits::{Layer, missing_overrides, needs_lifting};
 use super::host::{Step, choose_linked, link_name};
+use super::plan::Plan;
 use super::record::ImportRecord;
 use super::snapshot::{Snapshot, SourceQueue};
 use super::treatment::{Circumstances, Obstacle, Treatment};
@@ -319,4 +320,27 @@ async fn slow_server_is_tried_again() {
 
         assert!(matches!(failure, Failure::SourceUnavailable(_)), "{failure}");
     }
+}
+
+#[test]
+fn plan_names_existing_users_and_the_queues_whose_nacks_will_count() {
+    let has_free_nacks = |version| Definitions(json!({ "rabbit_version": version })).has_free_nacks();
+    assert_eq!(
+        ["3.13.7", "4.2.9", "4.3.0", "5.0.0", ""].map(has_free_nacks),
+        [false, false, true, true, false]
+    );
+
+    let queues = [
+        json!({ "vhost": "/", "name": "jobs", "type": "quorum" }),
+        json!({ "vhost": "/", "name": "retries", "type": "quorum", "arguments": { "x-delayed-retry-type": "all" } }),
+        json!({ "vhost": "/", "name": "old", "type": "classic" }),
+    ];
+    let mut plan = Plan::default();
+    plan.warn_of_counted_nacks("/", &Snapshot::new(queues.into(), &[], &[]).take("/"));
+    plan.warn_of_existing_users(
+        &json!({ "users": [{ "name": "new" }], "permissions": [{ "user": "new" }, { "user": "ann" }] }),
+    );
+
+    assert!(plan.warnings[0].contains("limit of jobs in /"), "{plan:?}");
+    assert!(plan.warnings[1].ends_with("from RabbitMQ: ann"), "{plan:?}");
 }
