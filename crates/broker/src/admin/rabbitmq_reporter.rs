@@ -3,13 +3,10 @@
 use super::node_status::NodeStatus;
 use crate::cluster::liveness::quorum_age;
 use crate::config::Config;
-use crate::observe::metrics::rabbitmq::{Churn, Endpoint, QueueTable, RabbitMqScrape, Resources};
-use parking_lot::Mutex;
+use crate::observe::metrics::rabbitmq::{Endpoint, QueueTable, RabbitMqScrape, Resources};
 use quorate_consensus::Group;
 use quorate_machine::{QueueLength, VhostState};
 use quorate_topology::stream_name;
-use quorate_types::GroupId;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,28 +14,17 @@ use std::time::Duration;
 pub(crate) struct RabbitMqReporter {
     /// A follower votes for no other node for this long after it has acknowledged its leader.
     leader_lease: Duration,
-    queue_churn: Mutex<QueueChurn>,
 }
 
 /// A virtual host that this node leads.
 struct LedHost {
     name: Arc<str>,
     group: Group,
-    term: u64,
-}
-
-/// Counts the queues that were created and deleted while this node led their group. The totals of the groups themselves would
-/// make the counters jump whenever a leadership moves.
-#[derive(Default)]
-struct QueueChurn {
-    sum: Churn,
-    /// The totals at the last scrape, by group and term.
-    seen: BTreeMap<(GroupId, u64), Churn>,
 }
 
 impl RabbitMqReporter {
     pub(crate) fn new(config: &Config) -> Self {
-        Self { leader_lease: config.consensus.election_timeout_max, queue_churn: Mutex::default() }
+        Self { leader_lease: config.consensus.election_timeout_max }
     }
 
     pub(crate) fn scrape(&self, status: &NodeStatus, endpoint: Endpoint) -> RabbitMqScrape {
@@ -55,7 +41,7 @@ impl RabbitMqReporter {
         }
         queues.keep_longest();
 
-        let queue_churn = self.queue_churn.lock().update(&hosts);
+        let queue_churn = *status.gateway.metrics().queue_churn.lock();
         let clients = *status.gateway.metrics().amqp.lock();
         RabbitMqScrape {
             endpoint,
@@ -78,7 +64,7 @@ impl RabbitMqReporter {
             let name =
                 status.state.read(|system| Some(system.vhost_of(group.id())?.name.as_str().into()))??;
 
-            Some(LedHost { name, term: group.leading_term()?, group })
+            group.leading_term().map(|_| LedHost { name, group })
         });
         hosts.collect()
     }
@@ -98,29 +84,6 @@ impl RabbitMqReporter {
             sockets: status.gateway.metrics().node_stats().client_connections,
             sockets_max: status.connections.table.established_max() as u64,
         }
-    }
-}
-
-impl QueueChurn {
-    fn update(&mut self, hosts: &[LedHost]) -> Churn {
-        let seen = std::mem::take(&mut self.seen);
-
-        for host in hosts {
-            let key = (host.group.id(), host.term);
-            let totals = host.group.read(|machine| {
-                machine
-                    .vhost()
-                    .map(|state| Churn { opened: state.queues_created(), closed: state.queues_deleted() })
-            });
-            let totals = totals.unwrap_or_default();
-
-            let previous = seen.get(&key).unwrap_or(&totals);
-            self.sum.opened += totals.opened.saturating_sub(previous.opened);
-            self.sum.closed += totals.closed.saturating_sub(previous.closed);
-            self.seen.insert(key, totals);
-        }
-
-        self.sum
     }
 }
 

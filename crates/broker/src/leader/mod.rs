@@ -14,6 +14,7 @@ mod membership;
 mod node_sessions;
 mod placement;
 mod policies;
+mod queue_churn;
 mod rewrite;
 
 mod tasks;

@@ -6,6 +6,7 @@
 
 use super::block_work::LeaderTerm;
 use super::cooldown::Cooldown;
+use super::queue_churn::QueueChurn;
 use super::{
     Handover, RunLinks, backfill, dead_letters, links, machine_version, membership, node_sessions, policies,
     rewrite, wills,
@@ -90,11 +91,13 @@ impl LeaderTasks {
         let term_start = Instant::now();
         let mut maintenance_at = next_maintenance(group, self.tick_schedule);
         let mut last_balanced = term_start;
+        let mut queue_churn = QueueChurn::new(&self.gateway, group);
 
         let mut applied = group.applied();
         while !term.has_ended() {
             self.form_cluster(group).await;
             applied.mark_unchanged();
+            queue_churn.update();
             let due_in = self.fire_timers(term).await;
             if Instant::now() >= maintenance_at {
                 if membership::reconcile(group, &self.gateway, &self.handover).await {

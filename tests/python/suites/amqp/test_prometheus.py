@@ -126,7 +126,6 @@ class Prometheus:
 def test_series_and_alerts_stay_exact_while_leaders_change(cluster, pytestconfig):
     """The steps form one test, because each depends on the counters that the earlier steps have left."""
     cluster.run("vhost add shop")
-    # A node counts the queues that are created between two scrapes only if it is the leader at both.
     cluster.balance_leaders()
 
     with Prometheus(cluster) as prometheus:

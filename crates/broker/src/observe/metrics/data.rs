@@ -1,7 +1,7 @@
 //! The counters, gauges and histograms that the *data plane* (the code that handles connections, publishes and
 //! deliveries) updates as it works.
 
-use super::rabbitmq::AmqpTotals;
+use super::rabbitmq::{AmqpTotals, Churn};
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -43,6 +43,8 @@ pub(crate) struct DataMetrics {
     pub(crate) peer_connections: Connections,
     /// The activity of this node's AMQP clients.
     pub(crate) amqp: Arc<Mutex<AmqpTotals>>,
+    /// The queues that were created and deleted while this node led their group.
+    pub(crate) queue_churn: Arc<Mutex<Churn>>,
 }
 
 /// The connections of one port, and the refusals of their clients. Clones share the values.
