@@ -6,7 +6,7 @@
 //! access    = frame of kind 5: a definitions file with users, roles and quotas
 //! vhost     = frame of kind 2: JSON { vhost }, then its parts, in order
 //! part      = frame of kind 3: a protobuf message quorate.v1.BackupPart: header, rows, entries, rows, trailer
-//! end       = frame of kind 4: JSON { vhosts: [{ vhost, term, index, content_hash }] }
+//! end       = frame of kind 4: JSON { vhosts: [{ vhost, term, index, content_hash, and counts }] }
 //! ```
 //! A file without an end frame is truncated, and no data may follow that frame. JSON fields can be added freely. A
 //! change that an older version would misread needs a new format number.
@@ -51,7 +51,8 @@ struct End {
 }
 
 /// A virtual host in a backup.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct VhostSummary {
     /// Name of the virtual host.
     pub vhost: String,
@@ -61,12 +62,18 @@ pub struct VhostSummary {
     pub index: u64,
     /// Hash of the content, in hexadecimal. Virtual hosts with the same content have the same hash.
     pub content_hash: String,
+    /// Number of queues.
+    pub queues: u64,
+    /// Number of unsettled messages and dead letters in those queues.
+    pub queued_messages: u64,
+    /// Number of messages that topics and streams store. A message for several queues is stored once.
+    pub stored_messages: u64,
 }
 
 impl VhostSummary {
     /// The summary of a virtual host before its first part.
     fn new(vhost: &str) -> Self {
-        Self { vhost: vhost.to_owned(), term: 0, index: 0, content_hash: String::new() }
+        Self { vhost: vhost.to_owned(), ..Self::default() }
     }
 
     /// Copies the fields that a header or a trailer provides.
@@ -75,6 +82,9 @@ impl VhostSummary {
             Some(Part::Header(header)) => {
                 self.term = header.term;
                 self.index = header.index;
+                self.queues = header.queues;
+                self.queued_messages = header.queued_messages;
+                self.stored_messages = header.stored_messages;
             }
             Some(Part::Trailer(trailer)) => self.content_hash = hex(&trailer.content_hash),
             _ => {}

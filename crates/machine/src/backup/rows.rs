@@ -99,6 +99,11 @@ impl Machine {
 }
 
 impl VhostBackup {
+    /// The state that the backup has.
+    pub fn state(&self) -> &VhostState {
+        &self.vhost
+    }
+
     /// Returns the next log entry whose payloads are needed, in log order.
     pub fn next_entry(&mut self) -> Option<SourceEntry> {
         while self.batch.is_empty() {

@@ -18,6 +18,9 @@ const PART_ROWS: usize = 1_000;
 
 pub(crate) fn header_part(backup: &VhostBackup) -> Part {
     let head = &backup.header;
+    let state = backup.state();
+    let counters = || state.all_queue_stats().map(|queue| queue.counters);
+
     Part::Header(v1::BackupHeader {
         now_ms: head.now.get(),
         term: backup.log_id.term,
@@ -26,6 +29,9 @@ pub(crate) fn header_part(backup: &VhostBackup) -> Part {
         last_queue: head.last_queue,
         last_binding: head.last_binding,
         producers: head.producers,
+        queues: counters().count() as u64,
+        queued_messages: counters().map(|counters| counters.unsettled() + counters.dead).sum(),
+        stored_messages: state.oldest_topic_stats(usize::MAX).iter().map(|topic| topic.messages).sum(),
     })
 }
 

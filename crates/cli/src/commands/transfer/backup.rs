@@ -4,7 +4,7 @@ use super::restore::verify;
 use super::saved_access::SavedAccess;
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
-use crate::output::{Output, terminal};
+use crate::output::{Output, counted, terminal};
 use crate::process::input;
 use crate::process::output_file::{OutputFile, PartialFile};
 use clap::Args;
@@ -179,5 +179,12 @@ fn summary(vhosts: &[VhostSummary], destination: &str) -> String {
 
 /// Formats the line for a virtual host, with `name` as its name. A line feed precedes the line.
 pub(super) fn vhost_line(name: &str, summary: &VhostSummary) -> String {
-    format!("\n{name}: log index {}, content hash {}", summary.index, summary.content_hash)
+    format!(
+        "\n{name}: {} in {}, {} in topics and streams; log index {}, content hash {}",
+        counted(summary.queued_messages, "message"),
+        counted(summary.queues, "queue"),
+        summary.stored_messages,
+        summary.index,
+        summary.content_hash
+    )
 }
