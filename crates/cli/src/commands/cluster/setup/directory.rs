@@ -1,7 +1,7 @@
 //! The directory that holds a cluster's certificate authority, and one subdirectory for each node.
 
 use super::host::Host;
-use super::node::{DIRECTORY_PREFIX, Node, Role};
+use super::node::{CLIENT_PORT, DIRECTORY_PREFIX, Node, Role};
 use crate::commands::cluster::authority::{Authority, CertifiedKey};
 use crate::output::failure::Failure;
 use crate::process::secrets::{self, PRIVATE, write_new};
@@ -14,6 +14,10 @@ use tempfile::TempDir;
 const INSTALL_SCRIPT: &str = include_str!("../../../../../../deploy/systemd/install");
 const UNIT: &str = include_str!("../../../../../../deploy/systemd/quorate.service");
 const KERNEL_SETTINGS: &str = include_str!("../../../../../../deploy/systemd/90-quorate.conf");
+
+/// The file with the command line's profile for the cluster, and the name of that profile.
+pub(super) const PROFILES_FILE: &str = "profiles.toml";
+pub(super) const PROFILE: &str = "admin";
 
 /// The file with a node's host and aliases, one per line.
 const NAMES_FILE: &str = "names";
@@ -111,6 +115,7 @@ fn write_cluster(dir: &Path, nodes: &[Node]) -> io::Result<()> {
     write_new(&dir.join("ca.crt"), &authority.pem.certificate, PUBLIC)?;
     write_new(&dir.join("ca.key"), &authority.pem.key, PRIVATE)?;
     write_new(&dir.join("admin-password"), &password, PRIVATE)?;
+    write_new(&dir.join(PROFILES_FILE), &profile_of(nodes), PUBLIC)?;
 
     for node in nodes {
         create_atomically(&dir.join(node.directory_name()), |dir| {
@@ -119,6 +124,15 @@ fn write_cluster(dir: &Path, nodes: &[Node]) -> io::Result<()> {
         })?;
     }
     Ok(())
+}
+
+/// Its paths are relative to the file, so the directory can move.
+fn profile_of(nodes: &[Node]) -> String {
+    let addresses = Vec::from_iter(nodes.iter().map(|node| node.host.with_port(CLIENT_PORT)));
+
+    format!(
+        "[{PROFILE}]\nnodes = {addresses:?}\nca = \"ca.crt\"\nuser = \"admin\"\npassword_file = \"admin-password\"\n"
+    )
 }
 
 fn write_node(dir: &Path, node: &Node, role: Role, peers: &[Node], authority: &Authority) -> io::Result<()> {

@@ -5,12 +5,13 @@ mod host;
 mod node;
 
 use crate::commands::cluster::authority::NODE_VALIDITY_DAYS;
+use crate::connect::profiles::FILE_VARIABLE;
 use crate::output::failure::Failure;
 use crate::output::{Output, counted};
 use clap::Args;
-use directory::ClusterDirectory;
+use directory::{ClusterDirectory, PROFILE, PROFILES_FILE};
 use host::Host;
-use node::{CLIENT_PORT, Node, Role};
+use node::{Node, Role};
 use std::path::{Path, PathBuf};
 
 #[derive(Args, Debug)]
@@ -61,16 +62,17 @@ pub(super) fn init(args: &InitArgs, output: Output) -> Result<(), Failure> {
 
     ClusterDirectory::create(dir, &nodes)?;
 
-    let addresses: Vec<String> = nodes.iter().map(|node| node.host.with_port(CLIENT_PORT)).collect();
+    let profiles = std::path::absolute(dir.join(PROFILES_FILE)).map_err(Failure::cannot_use(dir))?;
     let text = format!(
-        "created a certificate authority, the password of admin and the files of {count} in {dir}\n\n\
+        "created a certificate authority, the password of admin, a profile and the files of {count} in {dir}\n\n\
          Install the nodes:\n{commands}\n\n\
-         Then check the cluster:\n  \
-         quorate cluster status --nodes {addresses} --ca {dir}/ca.crt --user admin --password-file {dir}/admin-password",
+         Then select the profile, and check the cluster:\n  \
+         export {FILE_VARIABLE}={profiles:?} QUORATE_PROFILE={PROFILE}\n  \
+         quorate cluster status",
         count = counted(nodes.len() as u64, "node"),
         commands = install_commands(dir, &nodes, Install::Everything),
-        addresses = addresses.join(","),
         dir = dir.display(),
+        profiles = profiles.display().to_string(),
     );
     output.result(text, &nodes)
 }
