@@ -165,6 +165,7 @@ test("paused queue delivers nothing until it is resumed", async (t) => {
   assert.deepEqual(await shop.peek("shipping --state ready"), ["parcel"]);
 
   await tab.press("Resume", { within: "#remedies" });
+  await tab.press("Resume", { within: "form.confirm" });
   await eventually(async () => assert.equal((await shop.counters("shipping")).acked, 1));
 });
 

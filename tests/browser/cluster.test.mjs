@@ -109,7 +109,7 @@ test("leader is moved, and the leaders are rebalanced", async (t) => {
 async function measureVerdict(t, variant) {
   const leader = await leaderOfTraffic();
   const tab = await newTab(t, traffic, { variant, node: cluster.nodes.find((node) => node !== leader) });
-  await tab.open("/", { heading: /^Everything is safe/ });
+  await tab.open("/", { heading: /^The cluster is healthy/ });
   // The worst moment for a failure is just after an update.
   if (variant.javaScriptEnabled) await tab.nextUpdate();
   tab.expectOutage();
@@ -118,7 +118,7 @@ async function measureVerdict(t, variant) {
   await tab.waitFor("h1", new RegExp(`^Node ${leader.id} does not answer\\.`));
   const elapsedMs = Math.round(performance.now() - killedAt);
   leader.start();
-  await tab.waitFor("h1", /^Everything is safe/);
+  await tab.waitFor("h1", /^The cluster is healthy/);
   // The next measurement may kill the node of this tab.
   await tab.page.close();
   return elapsedMs;
@@ -138,7 +138,7 @@ test("pages report that their own node is gone, and that the majority is lost", 
   const [first, second, third] = cluster.nodes;
   const group = await eventually(() => cluster.groupOf("traffic"));
   const [orphan, survivor] = [await newTab(t, traffic, { node: first }), await newTab(t, traffic, { node: third })];
-  for (const tab of [orphan, survivor]) await tab.open("/", { heading: /^Everything is safe/ });
+  for (const tab of [orphan, survivor]) await tab.open("/", { heading: /^The cluster is healthy/ });
   assert.ok(await orphan.page.locator("#gone").isHidden());
   for (const tab of [orphan, survivor]) tab.expectOutage();
   await first.kill();
@@ -166,7 +166,7 @@ test("pages report that their own node is gone, and that the majority is lost", 
   }
 
   [first, second].forEach((node) => node.start());
-  await survivor.waitFor("h1", /^Everything is safe/);
+  await survivor.waitFor("h1", /^The cluster is healthy/);
   // A sign-in outlasts a restart.
-  await orphan.waitFor("h1", /^Everything is safe/);
+  await orphan.waitFor("h1", /^The cluster is healthy/);
 });

@@ -38,8 +38,8 @@ test("shovel is added, paused, resumed and deleted, and its queue says that it w
   assert.doesNotMatch(await tab.text("#remedies"), /consumer/);
   await tab.audit();
 
-  await tab.press("Open the link relay");
-  await tab.press("Resume");
+  await tab.press("Resume relay");
+  await tab.press("Resume", { within: "form.confirm" });
   await eventually(async () => assert.deepEqual(await shop.peek("archive"), ["first", "second"]));
 
   await tab.press("Delete");

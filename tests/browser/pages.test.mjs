@@ -35,7 +35,7 @@ const group = (await cluster.groupOf("shop")).id;
 
 /** Each page, with its heading for an administrator. */
 const PAGES = {
-  "/": /safe/,
+  "/": /healthy/,
   "/queues": /./,
   "/queue?name=billing": /^billing /,
   "/dead-letters": /^1 message failed, and waits in mailer/,
@@ -64,6 +64,7 @@ const ACTIONS = {
   purge: ["name=billing", "confirm=billing&before=3&counted=3"],
   "delete-queue": ["name=billing", "confirm=billing"],
   "configure-queue": ["name=billing", "delivery-limit=2"],
+  remedy: ["name=billing&setting=delivery-limit", "value=2"],
   retry: ["name=mailer&range=0-0"],
   discard: ["name=mailer&range=0-0", "confirm=mailer"],
   "create-queue": ["", "name=added&topic=orders"],

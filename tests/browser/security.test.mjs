@@ -102,7 +102,7 @@ test("sign-out ends an open page, and the old cookie no longer works", async (t)
 test("changed password ends an open page", async (t) => {
   await cluster.addUser("ann", "admin");
   const tab = await newTab(t, traffic, { user: "ann" });
-  await tab.open("/", { heading: /safe/ });
+  await tab.open("/", { heading: /healthy/ });
   await cluster.cli.run("user password ann --new-password-file", cluster.write("new-password", "another long password"));
   await tab.waitFor("h1", /^Sign in$/);
 });

@@ -43,7 +43,7 @@ const MISSING = [
   { afterwards: (channel, queue) => channel.purgeQueue(queue), answer: /purged/ },
   { afterwards: (channel, queue) => channel.deleteQueue(queue), answer: /deleted with its queue/ },
   { afterwards: (channel, queue) => channel.consume(queue, () => {}), answer: /held unacked in attempt 1 by .*forgotten-worker/ },
-  { afterwards: (channel, queue) => channel.consume(queue, () => {}, { noAck: true }), answer: /acked in attempt 1 by .*forgotten-worker/ },
+  { afterwards: (channel, queue) => channel.consume(queue, () => {}, { noAck: true }), answer: /sent to forgotten-worker, which sends no acks/ },
 ];
 
 test("one search explains each of ten missing messages, also in another virtual host", async (t) => {
@@ -69,6 +69,26 @@ test("one search explains each of ten missing messages, also in another virtual 
   await tab.audit();
 });
 
+test("message without an ID is found by its routing key, which explains its route", async (t) => {
+  const shop = Object.assign(new Shop(), { cluster, cli: await cluster.vhost("sales") });
+  t.after(() => shop.close());
+  const channel = await shop.channel("checkout");
+  await channel.assertQueue("audit");
+  await channel.bindQueue("audit", "amq.topic", "#");
+  channel.publish("amq.topic", "order.payed", Buffer.from("a lamp"));
+  await channel.waitForConfirms();
+
+  const tab = await newTab(t, shop.cli, { node: proxy });
+  await tab.open("/search?find=order-17", { heading: /^No message was found/ });
+  assert.equal(await tab.text("nav [aria-current]"), "Topics");
+  await tab.fill({ Exchange: "amq.topic", "Routing key": "order.payed" });
+  await tab.press("Find");
+
+  assert.match(await tab.text("#verdict"), /In audit, it is waiting.*published by checkout with the key "order.payed"/s);
+  await shop.cli.paste(await tab.text(".cmd"));
+  await tab.audit();
+});
+
 const ENDINGS = {
   "signing out": (tab) => tab.press("Sign out"),
   "a new password": (_, user) => cluster.cli.run(`user password ${user} --new-password-file`, cluster.write("new", "another long password")),
@@ -80,7 +100,7 @@ for (const [number, [ending, end]] of Object.entries(ENDINGS).entries()) {
     const user = `user-${number}`;
     await cluster.addUser(user, "admin");
     const tab = await newTab(t, traffic, { node: proxy, user });
-    await tab.open("/", { heading: /safe/ });
+    await tab.open("/", { heading: /healthy/ });
     await tab.nextUpdate();
 
     const cookie = (await tab.page.context().cookies()).map(({ name, value }) => `${name}=${value}`).join("; ");

@@ -53,6 +53,7 @@ mod shutdown;
 mod slow_consumer;
 mod stalled_clients;
 mod standby;
+mod tail;
 mod tls;
 mod tokens;
 mod tour;

@@ -245,7 +245,7 @@ impl ConnectionTask {
     }
 
     fn report_activity(&mut self) {
-        self.client.admission.details().set_blocked(self.protocol.has_held_publish());
+        self.client.admission.details().set_blocked(self.protocol.held_publish_reason());
 
         if let Some(meter) = &self.meter
             && let Some(activity) = self.protocol.take_activity()

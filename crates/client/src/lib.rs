@@ -71,6 +71,7 @@ mod requester;
 mod routing;
 mod settings;
 mod streams;
+mod tail;
 mod topic_contents;
 pub mod trace;
 mod transport;
@@ -110,4 +111,5 @@ pub use quorate_wire::{
 pub use reader::{ReadFrom, ReadOptions, Reader, StoredMessage};
 pub use routing::Headers;
 pub use settings::ConfigureMode;
+pub use tail::{Tail, TailEvent, TailedMessage};
 pub use topic_contents::TopicContents;

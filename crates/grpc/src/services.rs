@@ -87,6 +87,7 @@ impl tower::Service<http::Request<Body>> for ConsumerService {
 service! {
     impl Reader for Services {
         type ReadStream = Responses<v1::ReadResponse>;
+        type TailStream = Responses<v1::TailResponse>;
 
         async fn read(
             &self,
@@ -94,6 +95,11 @@ service! {
         ) -> RpcResult<Self::ReadStream> {
             let admin = admin(&self.broker, &request)?;
             respond_with_stream(admin.client(), admin.read(request.get_ref()).await)
+        }
+
+        async fn tail(&self, request: Request<v1::TailRequest>) -> RpcResult<Self::TailStream> {
+            let admin = admin(&self.broker, &request)?;
+            respond_with_stream(admin.client(), admin.tail(request.get_ref()).await)
         }
     }
 

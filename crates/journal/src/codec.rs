@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! file  = { [version u8][length u32][CRC-32C u32][frame] }
-//! frame = [header][ID hashes][buckets][records]
+//! frame = [header][hashes][buckets][records]
 //! ```
 //!
 //! Hashes and buckets have eight bytes each. They tell a search whether it must decode the records.
@@ -13,8 +13,9 @@ use quorate_machine::{EventKind, MessageRef};
 use quorate_types::{ConsumerId, QueueId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 
 /// The version, the length and the checksum.
 const PREFIX_BYTES: usize = 9;
@@ -27,7 +28,7 @@ const VALUE_BYTES_MAX: usize = 16 << 20;
 struct Header {
     first: Position,
     last: Position,
-    ids: usize,
+    hashes: usize,
     buckets: usize,
 }
 
@@ -35,8 +36,8 @@ struct Header {
 pub(crate) struct Frame<'a> {
     pub(crate) first: Position,
     pub(crate) last: Position,
-    /// One hash for each [`Record::Id`].
-    pub(crate) ids: &'a [Key],
+    /// One for each [`Record::Id`] and each [`Record::Text`].
+    pub(crate) hashes: &'a [Key],
     /// The [buckets](bucket_of) of all messages that have events.
     pub(crate) buckets: &'a [Key],
     pub(crate) records: &'a [u8],
@@ -62,6 +63,15 @@ pub(crate) enum Record<'a> {
     ConsumerName(ConsumerId, &'a str),
     /// The next hash belongs to the message with this number in the next event.
     Id(u64),
+    /// A routing key or a publisher, which takes the next hash. Later records refer to the texts of a frame by their number.
+    Text(&'a str),
+    /// This text is the routing key of the next event's messages, from the one with the number `from` on.
+    RoutingKey {
+        from: u64,
+        text: usize,
+    },
+    /// This text is the publisher of the next event's messages.
+    Publisher(usize),
     Event {
         first: MessageRef,
         count: u64,
@@ -77,7 +87,12 @@ pub(crate) enum PlaceId {
 }
 
 pub(crate) fn hash_id(id: &[u8]) -> Key {
-    xxhash_rust::xxh3::xxh3_64(id).to_le_bytes()
+    xxh3_64(id).to_le_bytes()
+}
+
+/// The same key has another hash in each topic, so that a search skips the frames of other topics.
+pub(crate) fn hash_routing_key(topic: &str, routing_key: &[u8]) -> Key {
+    xxh3_64_with_seed(routing_key, xxh3_64(topic.as_bytes())).to_le_bytes()
 }
 
 /// Two buckets with the same key only cost a search some time.
@@ -87,11 +102,16 @@ pub(crate) fn bucket_of(message: MessageRef) -> Key {
 
 impl<'a> Frame<'a> {
     pub(crate) fn encode(&self) -> Bytes {
-        let parts = [self.ids.as_flattened(), self.buckets.as_flattened(), self.records];
+        let parts = [self.hashes.as_flattened(), self.buckets.as_flattened(), self.records];
         let mut bytes = vec![0; PREFIX_BYTES];
         append(
             &mut bytes,
-            &Header { first: self.first, last: self.last, ids: self.ids.len(), buckets: self.buckets.len() },
+            &Header {
+                first: self.first,
+                last: self.last,
+                hashes: self.hashes.len(),
+                buckets: self.buckets.len(),
+            },
         );
         bytes.reserve_exact(parts.iter().map(|part| part.len()).sum());
         parts.into_iter().for_each(|part| bytes.extend_from_slice(part));
@@ -118,11 +138,11 @@ impl<'a> Frame<'a> {
     }
 
     fn decode(mut body: &'a [u8]) -> Option<Self> {
-        let Header { first, last, ids, buckets } = take(&mut body)?;
-        let (ids, _) = body.split_off(..ids.checked_mul(size_of::<Key>())?)?.as_chunks();
+        let Header { first, last, hashes, buckets } = take(&mut body)?;
+        let (hashes, _) = body.split_off(..hashes.checked_mul(size_of::<Key>())?)?.as_chunks();
         let (buckets, _) = body.split_off(..buckets.checked_mul(size_of::<Key>())?)?.as_chunks();
 
-        Some(Self { first, last, ids, buckets, records: body })
+        Some(Self { first, last, hashes, buckets, records: body })
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = Record<'a>> {

@@ -1,10 +1,12 @@
 //! Collects the events of consecutive log entries in a frame.
 
-use crate::codec::{self, BUCKET_OFFSETS, EVERY_BUCKET, Frame, Key, PlaceId, Record, bucket_of, hash_id};
+use crate::codec::{
+    self, BUCKET_OFFSETS, EVERY_BUCKET, Frame, Key, PlaceId, Record, bucket_of, hash_id, hash_routing_key,
+};
 use crate::journal::ConsumerNames;
 use crate::search::Position;
 use bytes::Bytes;
-use quorate_machine::{EntryEvents, EventKind, MessageEvent, Place, block};
+use quorate_machine::{EntryEvents, EventKind, MessageEvent, Place, TopicArrival, block};
 use quorate_types::ConsumerId;
 use quorate_types::message::visit_ids;
 use std::borrow::Cow;
@@ -12,15 +14,24 @@ use std::borrow::Cow;
 /// With more active topics, queues or consumers than this, a frame repeats some names.
 const RECENT_SLOTS: usize = 64;
 
+/// With more active routing keys and publishers than this, a frame repeats some. One byte of a hash selects the slot.
+const TEXT_SLOTS: usize = 256;
+
+/// The default exchange stores a longer routing key, which names no queue.
+const TEXT_BYTES_MAX: usize = 255;
+
 pub(crate) struct FrameBuilder {
     first: Position,
     pub(crate) last: Position,
-    ids: Vec<Key>,
+    hashes: Vec<Key>,
     buckets: Vec<Key>,
     records: Vec<u8>,
     recent_buckets: Recent<Key>,
     recent_places: Recent<PlaceId>,
     recent_consumers: Recent<ConsumerId>,
+    /// The hash and the number of each text.
+    recent_texts: [Option<(Key, usize)>; TEXT_SLOTS],
+    text_count: usize,
 }
 
 /// A frame that waits for the writer.
@@ -48,17 +59,19 @@ impl FrameBuilder {
         Box::new(Self {
             first,
             last: first,
-            ids: Vec::new(),
+            hashes: Vec::new(),
             buckets: Vec::new(),
             records: Vec::new(),
             recent_buckets: Recent::EMPTY,
             recent_places: Recent::EMPTY,
             recent_consumers: Recent::EMPTY,
+            recent_texts: [None; TEXT_SLOTS],
+            text_count: 0,
         })
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.records.len() + (self.ids.len() + self.buckets.len()) * size_of::<Key>()
+        self.records.len() + (self.hashes.len() + self.buckets.len()) * size_of::<Key>()
     }
 
     pub(crate) fn add(&mut self, entry: &EntryEvents<'_>, consumers: &ConsumerNames) {
@@ -82,7 +95,10 @@ impl FrameBuilder {
                 self.push(&Record::ConsumerName(id, name));
             }
             if let EventKind::Published { fragment, .. } = event.kind {
-                self.add_ids(entry.block.get(fragment as usize..).unwrap_or_default(), event.count);
+                self.add_messages(event, entry.block.get(fragment as usize..).unwrap_or_default());
+            }
+            if let Some(arrival) = &event.arrival {
+                self.add_arrival(arrival);
             }
 
             self.push(&Record::Event {
@@ -98,7 +114,7 @@ impl FrameBuilder {
         let frame = Frame {
             first: self.first,
             last: self.last,
-            ids: &self.ids,
+            hashes: &self.hashes,
             buckets: &self.buckets,
             records: &self.records,
         };
@@ -107,13 +123,13 @@ impl FrameBuilder {
     }
 
     fn add_place(&mut self, place: &Place) -> PlaceId {
-        let (id, number, name) = match place {
-            Place::Topic(id, name) => (PlaceId::Topic(*id), !id.get(), name.as_str()),
-            Place::Queue(id, name) => (PlaceId::Queue(*id), id.get(), name.as_str()),
+        let (id, number) = match place {
+            Place::Topic(id, _) => (PlaceId::Topic(*id), !id.get()),
+            Place::Queue(id, _) => (PlaceId::Queue(*id), id.get()),
         };
 
         if self.recent_places.insert(number, id) {
-            self.push(&Record::PlaceName(id, name));
+            self.push(&Record::PlaceName(id, place.name()));
         }
         id
     }
@@ -130,13 +146,54 @@ impl FrameBuilder {
         }
     }
 
-    fn add_ids(&mut self, fragment: &[u8], count: u64) {
-        for (number, message) in (0..count).zip(block::all_bodies(fragment)) {
-            visit_ids(message, |id| {
-                self.ids.push(hash_id(id));
+    /// Records the IDs and the routing keys of published messages.
+    fn add_messages(&mut self, event: &MessageEvent, fragment: &[u8]) {
+        let mut previous_key = None;
+
+        for (number, message) in (0..event.count).zip(block::all_bodies(fragment)) {
+            let routing_key = visit_ids(message, |id| {
+                self.hashes.push(hash_id(id));
                 self.push(&Record::Id(number));
             });
+
+            if previous_key.replace(routing_key) != Some(routing_key) {
+                let text = self.add_text(hash_routing_key(event.place.name(), routing_key), routing_key);
+                self.push(&Record::RoutingKey { from: number, text });
+            }
         }
+    }
+
+    /// Records the publisher, or the routing key that a queue has given to its dead letters.
+    fn add_arrival(&mut self, arrival: &TopicArrival) {
+        let publisher = arrival.publisher.as_str().as_bytes();
+        if !publisher.is_empty() {
+            let text = self.add_text(hash_id(publisher), publisher);
+            self.push(&Record::Publisher(text));
+        }
+
+        if let Some(key) = arrival.slice.provenance.as_ref().and_then(|origin| origin.replaced_routing_key())
+        {
+            let text = self.add_text(hash_id(key.as_str().as_bytes()), key.as_str().as_bytes());
+            self.push(&Record::RoutingKey { from: 0, text });
+        }
+    }
+
+    /// Returns the number of the text.
+    fn add_text(&mut self, hash: Key, text: &[u8]) -> usize {
+        let slot = &mut self.recent_texts[usize::from(hash[0])];
+        if let Some((known, number)) = *slot
+            && known == hash
+        {
+            return number;
+        }
+
+        let number = self.text_count;
+        self.text_count += 1;
+        *slot = Some((hash, number));
+
+        self.hashes.push(hash);
+        self.push(&Record::Text(&String::from_utf8_lossy(&text[..text.len().min(TEXT_BYTES_MAX)])));
+        number
     }
 
     fn push(&mut self, record: &Record<'_>) {

@@ -10,7 +10,7 @@ use quorate_types::{ClusterId, ConsumerId, GroupId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::Duration;
 use tokio::sync::{Notify, SetOnce};
 use tokio::time::Instant;
@@ -24,6 +24,9 @@ const FLUSH_BYTES: usize = 1 << 20;
 /// If more bytes wait for the writer, busy groups skip entries. The fastest node needs a few seconds to fill them.
 const UNWRITTEN_BYTES_MAX: usize = 16 << 20;
 
+/// A journal of this size is kept when the disk is low. Deleting it would free too little space to matter.
+const KEPT_BYTES: u64 = 64 << 20;
+
 /// The name of a detached consumer is kept at least this long, because its last settlements may not be applied yet.
 const NAME_GRACE: Duration = Duration::from_secs(10);
 
@@ -36,6 +39,8 @@ pub struct Journal {
     pub(crate) groups: Mutex<BTreeMap<GroupId, Arc<Mutex<GroupJournal>>>>,
     /// The size for which the disk has room.
     pub(crate) room_bytes: AtomicU64,
+    /// Whether the journal has ever shrunk to that size. Only the first time is logged.
+    has_yielded: AtomicBool,
     pub(crate) disk_bytes: AtomicU64,
     pub(crate) unwritten_bytes: AtomicUsize,
     pub(crate) skipped_entries: AtomicU64,
@@ -105,6 +110,7 @@ impl Journal {
             bytes_max,
             groups: Mutex::default(),
             room_bytes: AtomicU64::new(u64::MAX),
+            has_yielded: AtomicBool::new(false),
             disk_bytes: AtomicU64::new(0),
             unwritten_bytes: AtomicUsize::new(0),
             skipped_entries: AtomicU64::new(0),
@@ -162,14 +168,18 @@ impl Journal {
         self.flush_soon();
     }
 
-    /// Limits the journal to half of the space above `free_bytes_min`, so that it is gone before the node refuses publishes. Returns the
-    /// bytes that this call is about to free.
+    /// Limits the journal to half of the space above `free_bytes_min`, but not to less than 64 MiB. So it shrinks before the node
+    /// refuses publishes. Returns the bytes that this call is about to free.
     pub fn yield_space(&self, free_bytes: u64, free_bytes_min: u64) -> u64 {
         let used = self.disk_bytes.load(Relaxed);
-        let room = free_bytes.saturating_add(used).saturating_sub(free_bytes_min) / 2;
+        let spare = free_bytes.saturating_add(used).saturating_sub(free_bytes_min);
+        let room = KEPT_BYTES.max(spare / 2);
         let earlier_room = self.room_bytes.swap(room, Relaxed);
 
         if used > room {
+            if !self.has_yielded.swap(true, Relaxed) {
+                tracing::warn!("the disk is low, so the journal shrinks and traces reach less far back");
+            }
             self.flush_soon();
         }
         used.min(earlier_room).saturating_sub(room)

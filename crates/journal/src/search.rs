@@ -1,14 +1,14 @@
-//! A search reads the journal of one virtual host from old to new. It finds the messages with an ID, and follows them from
-//! topic to topic.
+//! A search reads the journal of one virtual host from old to new. It finds the messages with an ID or a routing key, and
+//! follows them from topic to topic.
 
-use crate::codec::{EVERY_BUCKET, Frame, Key, PlaceId, Record, bucket_of, hash_id};
+use crate::codec::{EVERY_BUCKET, Frame, Key, bucket_of, hash_id, hash_routing_key};
+use crate::events::RecordedEvent;
 use quorate_machine::{Cause, EventKind, MessageRef};
 use quorate_types::{ConsumerId, GroupId, Millis, simulation};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::Duration;
 
-/// A search keeps the newest messages with its ID.
+/// A search keeps the newest messages that it finds.
 const STORIES_MAX: usize = 20;
 
 /// After this many messages, a search only counts further ones, and then returns to the newest. It would decode everything otherwise.
@@ -28,6 +28,8 @@ const CONSUMERS_MAX: usize = 100;
 pub enum Target {
     /// The hash of a message ID or a correlation ID. See [`Target::id`].
     Id([u8; 8]),
+    /// The hash of a topic and of a routing key. See [`Target::routing_key`].
+    RoutingKey([u8; 8]),
     /// One message of a topic.
     Message(MessageRef),
 }
@@ -74,6 +76,10 @@ pub struct Step {
     pub is_queue: bool,
     /// The event.
     pub kind: EventKind,
+    /// The routing key of a publish, or the one that a queue has given to a dead letter.
+    pub routing_key: Option<String>,
+    /// The client of a publish. Empty for other events.
+    pub publisher: String,
 }
 
 /// The state of a search. Any replica of its virtual host can continue it.
@@ -108,7 +114,7 @@ pub struct Search {
     pub(crate) unnamed_consumers: BTreeMap<ConsumerId, u64>,
     /// The buckets of all copies.
     buckets: BTreeSet<Key>,
-    /// How often the ID has occurred. `None` after the search has returned to the newest ones.
+    /// How often the hash of the target has occurred. `None` after the search has returned to the newest ones.
     matches: Option<u64>,
     /// The frame of each of the last few.
     last_matches: VecDeque<Position>,
@@ -118,6 +124,11 @@ impl Target {
     /// The messages with this message ID or correlation ID.
     pub fn id(id: &[u8]) -> Self {
         Self::Id(hash_id(id))
+    }
+
+    /// The messages that were published to this topic with this routing key.
+    pub fn routing_key(topic: &str, routing_key: &str) -> Self {
+        Self::RoutingKey(hash_routing_key(topic, routing_key.as_bytes()))
     }
 }
 
@@ -213,10 +224,10 @@ impl Search {
             return true;
         }
 
-        let has_id = self.count_matches(frame);
+        let has_target = self.count_matches(frame);
         let has_copy = !self.buckets.is_empty()
             && frame.buckets.iter().any(|bucket| *bucket == EVERY_BUCKET || self.buckets.contains(bucket));
-        if (has_id || has_copy) && !self.is_only_counting() {
+        if (has_target || has_copy) && !self.is_only_counting() {
             self.read_records(frame);
         }
 
@@ -245,11 +256,11 @@ impl Search {
     }
 
     fn count_matches(&mut self, frame: &Frame<'_>) -> bool {
-        let Target::Id(wanted) = self.target else { return false };
+        let (Target::Id(wanted) | Target::RoutingKey(wanted)) = self.target else { return false };
         if frame.last.at < self.since || self.is_too_late(frame.first) {
             return false;
         }
-        let count = frame.ids.iter().filter(|id| **id == wanted).count();
+        let count = frame.hashes.iter().filter(|hash| **hash == wanted).count();
         // The matches of a frame that is partly too late must not displace earlier ones.
         if self.is_too_late(frame.last) {
             return count > 0;
@@ -264,42 +275,17 @@ impl Search {
     }
 
     fn read_records(&mut self, frame: &Frame<'_>) {
-        let mut position = frame.first;
-        let mut names = BTreeMap::new();
-        let mut ids = frame.ids.iter();
-        let mut with_id = Vec::new();
-
-        for record in frame.records() {
-            match record {
-                Record::Entry { entries, millis } => {
-                    position = Position {
-                        index: frame.first.index.saturating_add(entries),
-                        at: frame.first.at.after(Duration::from_millis(millis)),
-                    };
-                }
-                Record::PlaceName(id, name) => drop(names.insert(id, name)),
-                Record::ConsumerName(..) => {}
-                Record::Id(number) => {
-                    let is_wanted = matches!(self.target, Target::Id(wanted) if ids.next() == Some(&wanted));
-                    with_id.extend((is_wanted && with_id.last() != Some(&number)).then_some(number));
-                }
-                Record::Event { .. } if position.index < self.next.index || position.at < self.since => {
-                    with_id.clear()
-                }
-                Record::Event { first, count, place, kind } => {
-                    let step_of = |message| Step {
-                        position,
-                        message,
-                        place: names.get(&place).copied().unwrap_or_default().to_owned(),
-                        is_queue: matches!(place, PlaceId::Queue(_)),
-                        kind: kind.clone().into_owned(),
-                    };
-
-                    self.stories.iter_mut().for_each(|story| story.follow(first, count, &kind, step_of));
-                    with_id.drain(..).for_each(|number| self.begin_story(step_of(first.after(number))));
-                }
+        frame.visit_events(|event| {
+            if event.position.index < self.next.index || event.position.at < self.since {
+                return;
             }
-        }
+            self.stories.iter_mut().for_each(|story| story.follow(event));
+
+            // One more than a search keeps shows that older messages exist.
+            for message in event.messages_of(self.target, STORIES_MAX + 1) {
+                self.begin_story(event.step_of(message));
+            }
+        });
 
         self.buckets = self.stories.iter().flat_map(|story| &story.copies).copied().map(bucket_of).collect();
     }
@@ -310,7 +296,7 @@ impl Search {
         }
 
         let is_stored = matches!(step.kind, EventKind::Published { is_duplicate: false, .. });
-        // A duplicate is a step in the story of its original, if that has the ID too.
+        // A duplicate is a step in the story of its original, if the search has found that too.
         if !is_stored && self.stories.iter().any(|story| story.copies.contains(&step.message)) {
             return;
         }
@@ -328,23 +314,19 @@ impl Search {
 }
 
 impl Story {
-    /// Adds a step for each copy among the `count` messages of an event.
-    fn follow(
-        &mut self,
-        first: MessageRef,
-        count: u64,
-        kind: &EventKind,
-        step_of: impl Fn(MessageRef) -> Step,
-    ) {
-        let messages = first..first.after(count);
+    /// Adds a step for each copy among the messages of an event.
+    fn follow(&mut self, event: &RecordedEvent<'_>) {
+        let messages = event.first..event.first.after(event.count);
 
-        for mut message in Vec::from_iter(self.copies.iter().copied().filter(|copy| messages.contains(copy)))
-        {
-            if let EventKind::Forwarded(to) = kind {
-                message = to.after(message.offset - first.offset);
-                self.copies.push(message);
+        for message in Vec::from_iter(self.copies.iter().copied().filter(|copy| messages.contains(copy))) {
+            let step = event.step_of(message);
+
+            match step.kind {
+                EventKind::Forwarded(_) => self.copies.push(step.message),
+                EventKind::Requeued(_) => self.remove_previous_attempt(&step),
+                _ => {}
             }
-            self.steps.push(step_of(message));
+            self.steps.push(step);
         }
 
         let middle = STEPS_MAX / 4..STEPS_MAX / 2;
@@ -359,6 +341,18 @@ impl Story {
         }
         while self.copies.len() > STEPS_MAX {
             self.copies.drain(middle.clone());
+        }
+    }
+
+    /// Of consecutive failed attempts, only the last stays. Its number tells how many there were.
+    fn remove_previous_attempt(&mut self, step: &Step) {
+        let previous =
+            self.steps.iter().rposition(|other| other.message == step.message && other.place == step.place);
+
+        if let Some(index) =
+            previous.filter(|index| matches!(self.steps[*index].kind, EventKind::Requeued(_)))
+        {
+            self.steps.remove(index);
         }
     }
 }

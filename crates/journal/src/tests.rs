@@ -4,9 +4,13 @@ use crate::codec::Frame;
 use crate::frame_builder::FrameBuilder;
 use crate::journal::ConsumerNames;
 use crate::{Journal, Position, Search, Target};
-use quorate_machine::{Attempt, Cause, EntryEvents, EventKind, MessageEvent, MessageRef, Place, block};
+use quorate_machine::{
+    Attempt, BlockSlice, Cause, EntryEvents, EventKind, MessageEvent, MessageRef, Place, TopicArrival, block,
+};
 use quorate_storage::SimDisk;
-use quorate_types::{ClusterId, ConsumerId, GroupId, Millis, QueueId, QueueName, TopicId, TopicName};
+use quorate_types::{
+    ClientLabel, ClusterId, ConsumerId, GroupId, Millis, QueueId, QueueName, TopicId, TopicName,
+};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use tokio::task::JoinSet;
@@ -21,9 +25,14 @@ struct Node {
 /// The entry with the index N has the time N. It publishes a message at the offset N, and acks the previous one.
 fn with_entry(index: u64, id: &str, visit: impl FnOnce(EntryEvents<'_>)) {
     let topic = TopicId::new(1);
-    let event =
-        |offset, place, kind| MessageEvent { first: MessageRef { topic, offset }, count: 1, place, kind };
-    let attempt = Attempt { number: 1, consumer: Some(ConsumerId::default()) };
+    let event = |offset, place, kind| MessageEvent {
+        first: MessageRef { topic, offset },
+        count: 1,
+        place,
+        kind,
+        arrival: None,
+    };
+    let attempt = Attempt { number: 1, consumer: Some(ConsumerId::default()), is_auto_acked: false };
 
     let events = [
         event(
@@ -72,7 +81,11 @@ impl Node {
 }
 
 async fn find(nodes: &[&Node], id: &str, last_index: u64) -> Search {
-    let mut search = Search::new(GROUP, 0, Target::id(id.as_bytes()), Millis::default());
+    find_target(nodes, Target::id(id.as_bytes()), last_index).await
+}
+
+async fn find_target(nodes: &[&Node], target: Target, last_index: u64) -> Search {
+    let mut search = Search::new(GROUP, 0, target, Millis::default());
     search.end = Position { index: last_index, at: Millis::new(last_index) };
 
     'search: while !search.is_finished() {
@@ -185,7 +198,7 @@ async fn blocked_writer_costs_bounded_memory_and_leaves_a_gap() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn full_disk_leaves_a_gap_and_low_space_deletes_the_journal() {
+async fn full_disk_leaves_a_gap_and_low_space_keeps_a_small_journal() {
     let disk = SimDisk::new(1);
     let node = Node::start(&disk, 1 << 20).await;
     node.write(1..=5).await;
@@ -195,10 +208,91 @@ async fn full_disk_leaves_a_gap_and_low_space_deletes_the_journal() {
     node.write(10..=12).await;
     assert_eq!(gaps(&find(&[&node], "order-7", 12).await), [[5, 10]]);
 
-    let used = node.journal.stats().bytes;
-    assert_eq!(node.journal.yield_space(0, used), used);
+    assert_eq!(node.journal.yield_space(0, 1 << 30), 0);
     node.write(13..=14).await;
-    assert_eq!(disk.used_bytes(), 0);
+    assert_eq!(step_indexes(&find(&[&node], "order-1", 14).await), [1, 2]);
+    assert_eq!(step_indexes(&find(&[&node], "order-13", 14).await), [13, 14]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn low_space_shrinks_a_large_journal() {
+    let disk = SimDisk::new(1);
+    let node = Node::start(&disk, 1 << 30).await;
+    let _name = node.journal.name_consumer(GROUP, ConsumerId::default(), &"x".repeat(1 << 20));
+    for index in 1..=80 {
+        node.write(index..=index).await;
+    }
+
+    assert!(node.journal.yield_space(0, 1 << 30) >= 16 << 20);
+    node.journal.flush().await;
+
+    assert!((60 << 20..=64 << 20).contains(&disk.used_bytes()));
+    assert_eq!(step_indexes(&find(&[&node], "order-79", 80).await), [79, 80]);
+}
+
+/// Records a publish of one message for each key. Its first offset is 100 times its index.
+fn record_publish(node: &Node, index: u64, topic: &str, keys: &[&str]) {
+    // The field `routing_key` has the number 1.
+    let messages =
+        keys.iter().map(|key| [&[1 << 3 | 2, u8::try_from(key.len()).unwrap()], key.as_bytes()].concat());
+    let first = MessageRef { topic: TopicId::new(1), offset: 100 * index };
+    let slice = BlockSlice {
+        index,
+        start: 0,
+        bytes: 0,
+        offset: first.offset,
+        count: 0,
+        timestamp: Millis::new(index),
+        provenance: None,
+    };
+    let publisher = ClientLabel::new(&format!("client-{}", index % 2));
+
+    let event = MessageEvent {
+        first,
+        count: keys.len() as u64,
+        place: Place::Topic(first.topic, TopicName::parse(topic).unwrap()),
+        kind: EventKind::Published { fragment: 0, is_duplicate: false },
+        arrival: Some(Box::new(TopicArrival { slice, publisher, continues_routing: false })),
+    };
+    let block = &block::fragment(&Vec::from_iter(messages));
+    node.journal
+        .record(GROUP, &EntryEvents { timeline: 0, index, at: Millis::new(index), events: &[event], block });
+}
+
+#[tokio::test(start_paused = true)]
+async fn routing_key_finds_the_messages_of_its_topic_with_their_publishers() {
+    let node = Node::start(&SimDisk::new(1), 1 << 20).await;
+    record_publish(&node, 1, "orders", &["paid", "payed", "payed", "paid"]);
+    record_publish(&node, 2, "orders", &["payed"]);
+    record_publish(&node, 3, "refunds", &["payed"]);
+
+    let search = find_target(&[&node], Target::routing_key("orders", "payed"), 3).await;
+
+    let steps = Vec::from_iter(search.stories.iter().map(|story| &story.steps[0]));
+    assert!(steps.iter().all(|step| step.routing_key.as_deref() == Some("payed")) && !search.has_more);
+    assert_eq!(
+        Vec::from_iter(steps.iter().map(|step| (step.message.offset, step.publisher.as_str()))),
+        [(101, "client-1"), (102, "client-1"), (200, "client-0")]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn common_routing_key_finds_its_newest_messages_and_is_stored_once_per_frame() {
+    let disk = SimDisk::new(1);
+    let node = Node::start(&disk, 1 << 20).await;
+    let key = "k".repeat(100);
+    for index in 1..=3_000 {
+        record_publish(&node, index, "orders", &[key.as_str(); 15]);
+        if index % 10 == 0 {
+            node.journal.flush().await;
+        }
+    }
+
+    let search = find_target(&[&node], Target::routing_key("orders", &key), 3_000).await;
+
+    let offsets = search.stories.iter().map(|story| story.copies[0].offset);
+    assert!(offsets.eq((299_910..299_915).chain(300_000..300_015)) && search.has_more, "{search:?}");
+    assert!(disk.used_bytes() < 3_000 * 50, "{}", disk.used_bytes());
 }
 
 #[tokio::test(start_paused = true)]
@@ -239,7 +333,8 @@ fn fuzz_journal() {
 
     quorate_fuzz::run!(|source, seen| {
         let intact = Frame::decode_all(&file).next().unwrap();
-        let mut search = Search::new(GROUP, 0, Target::id(b"id"), Millis::default());
+        let target = if source.boolean() { Target::id(b"id") } else { Target::routing_key("orders", "") };
+        let mut search = Search::new(GROUP, 0, target, Millis::default());
         seen.count_valid();
 
         let mut records = intact.records.to_vec();

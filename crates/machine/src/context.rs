@@ -13,7 +13,7 @@ use crate::rows::RowKey;
 use crate::rows::dirty::DirtyRows;
 use bytes::Bytes;
 use quorate_types::QueueName;
-use quorate_types::{ConsumerId, Limits, LogId, Millis, NodeId, QueueId, TopicId};
+use quorate_types::{ClientLabel, ConsumerId, Limits, LogId, Millis, NodeId, QueueId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Cost in steps of ending or extending a lease in a settlement.
@@ -52,6 +52,8 @@ pub(crate) struct Context {
     /// The last cause that the gate has not allowed.
     pub(crate) forbidden_cause: Option<Cause>,
     pub(crate) request: Request,
+    /// The client that has sent the messages of the current operation.
+    pub(crate) publisher: ClientLabel,
     pub(crate) receipt: Receipt,
     /// Topics that may now route a message differently, each with the queue whose binding is the reason.
     pub(crate) rerouted_topics: BTreeSet<(TopicId, Option<QueueId>)>,
@@ -211,7 +213,7 @@ impl Context {
 
     /// Records an event of `count` messages. Extends the previous event if they continue it.
     pub(crate) fn report(&mut self, place: Place, first: MessageRef, count: u64, kind: EventKind) {
-        let event = MessageEvent { first, count, place, kind };
+        let event = MessageEvent { first, count, place, kind, arrival: None };
 
         match self.events.last_mut() {
             Some(last) if last.is_continued_by(&event) => last.count += count,

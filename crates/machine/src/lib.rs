@@ -51,9 +51,10 @@ pub use config::vhost::{VhostConfig, VhostProperties, VhostSetting};
 pub use limit_use::LimitUse;
 pub use machine::Machine;
 pub use message::added_headers::{AddedHeaders, Counter, first_and_last_death};
+pub use message::block_slice::BlockSlice;
 pub use message::cause::{Cause, Removals};
 pub use message::counters::MessageCounters;
-pub use message::event::{Attempt, EntryEvents, EventKind, MessageEvent, MessageRef, Place};
+pub use message::event::{Attempt, EntryEvents, EventKind, MessageEvent, MessageRef, Place, TopicArrival};
 pub use message::mqtt_options::{MqttOptions, RetainedChange};
 pub use message::options::{KeyHash, MessageOptions};
 pub use message::provenance::{Address, Death, DeathReason, Provenance};
@@ -90,9 +91,9 @@ pub use vhost::mqtt::{
     SESSION_PACKET_IDS, UnknownIds, session_packet_id,
 };
 pub use vhost::{
-    BackfillView, Backlog, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView,
-    EventCounts, Footprint, Growth, Loss, Pause, PeekPage, PeekStates, PeekedRun, PeekedState,
-    PendingDeadLetters, PendingRun, QueueActivity, QueueBytes, QueueHealth, QueueLength, QueuePurpose,
-    QueueStats, QueueView, Scan, SparseSearch, Stall, TopicBindingView, TopicStats, TopicView, TraceRoute,
-    Unmeasured, UnroutedKey, VhostState, VhostStats, Violation, entries_in_row,
+    BackfillView, Backlog, BindingView, CompactableBlock, ConsumerView, DeadLettersView, EventCounts,
+    Footprint, Growth, Loss, Pause, PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters,
+    PendingRun, QueueActivity, QueueBytes, QueueHealth, QueueLength, QueuePurpose, QueueStats, QueueView,
+    Scan, SparseSearch, Stall, TopicBindingView, TopicStats, TopicView, TraceRoute, Unmeasured, UnroutedKey,
+    VhostState, VhostStats, Violation, entries_in_row,
 };

@@ -203,7 +203,7 @@ fn client_json(connection: &ClientConnection) -> Json {
 fn connection_json(connection: &ClientConnection) -> Json {
     let mut json = json!({
         "type": "network",
-        "state": if connection.is_blocked { "blocked" } else { "running" },
+        "state": if connection.blocked_by.is_empty() { "running" } else { "blocked" },
         "protocol": if connection.protocol == Protocol::MQTT.0 { "MQTT" } else { "AMQP 0-9-1" },
         "ssl": connection.tls,
         "connected_at": connection.connected_at_ms,

@@ -241,9 +241,10 @@ impl ConnectionTask {
         };
         let shortage = vhost.device_shortage();
 
+        self.client.admission.details().set_blocked(shortage.as_ref().map(|refusal| refusal.reason));
+
         if shortage.is_some() != self.protocol.is_blocked() {
             self.protocol.set_blocked(shortage.is_some());
-            self.client.admission.details().set_blocked(shortage.is_some());
 
             if let Some(refusal) = shortage {
                 self.client.report_refused_publish(&refusal);

@@ -4,6 +4,7 @@
 //! Names and filters are newtypes that are validated on construction, so code that receives one need not check it.
 
 mod access;
+mod client_label;
 mod failure_text;
 mod fair_shares;
 mod filter;
@@ -28,6 +29,7 @@ mod traceparent;
 pub mod units;
 
 pub use access::{Permission, USER_BYTES_MAX, UserName, UserNameError};
+pub use client_label::{ClientLabel, ClientLabelError};
 pub use failure_text::{FailureText, FailureTextError};
 pub use fair_shares::fair_shares;
 pub use filter::{
@@ -41,8 +43,8 @@ pub use id::{
 pub use limits::{LAG_MAX, Limits};
 pub use memory::{Memory, MemoryUse};
 pub use name::{
-    DEFAULT_EXCHANGE, DIRECT_REPLY_TO, HIDDEN_NAME, NAME_BYTES_MAX, NameError, ProducerName, QueueName,
-    RoleName, STREAM_PREFIX, TopicName, VhostName,
+    DEFAULT_EXCHANGE, DELAY_PREFIX, DIRECT_REPLY_TO, HIDDEN_NAME, NAME_BYTES_MAX, NameError, ProducerName,
+    QueueName, RoleName, STREAM_PREFIX, TopicName, VhostName,
 };
 pub use name_pattern::NamePattern;
 pub use parts::Parts;

@@ -65,6 +65,9 @@ pub const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
 /// The start of the name of a stream's topic.
 pub const STREAM_PREFIX: &str = "amq.stream.";
 
+/// The start of the name of the queue that holds the delayed messages of a topic.
+pub const DELAY_PREFIX: &str = "amq.delayed.";
+
 fn check_length(kind: &'static str, name: &str) -> Result<(), NameError> {
     if name.is_empty() {
         return Err(NameError::Empty { kind });

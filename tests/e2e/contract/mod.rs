@@ -81,6 +81,7 @@ macro_rules! contract {
             refusals_are_counted_once_by_reason,
             message_is_traced_from_publish_to_ack,
             ack_in_a_transaction_is_traced,
+            tail_shows_a_message_and_its_trace_names_the_publisher,
             changes_are_audited,
             forbidden_actions_are_refused_and_audited,
             wrong_password_and_foreign_vhost_are_refused,

@@ -20,6 +20,7 @@ super::contract! {
     Mqtt:
     publishes_deliveries_and_acks_are_counted,
     message_is_traced_from_publish_to_ack,
+    tail_shows_a_message_and_its_trace_names_the_publisher,
     wrong_password_and_foreign_vhost_are_refused,
     old_password_is_refused,
     new_password_closes_connections_only_on_request,
@@ -188,7 +189,7 @@ async fn shortage_stops_publishers_but_lets_a_subscriber_drain() -> Result<()> {
     node.expect_metric("settled_messages_total", 1).await?;
 
     let listed = node.admin.list_connections(v1::ListConnectionsRequest::default()).await?;
-    ensure!(listed.connections.iter().any(|connection| connection.is_blocked));
+    ensure!(listed.connections.iter().any(|connection| !connection.blocked_by.is_empty()));
     ensure!(node.counters(JOBS).await?.routed == 1);
     node.finish().await
 }

@@ -3,8 +3,8 @@
 use super::fixture::{APP, Fixture, JOBS, RESULTS, SECRET};
 use super::{Adapter, Login, Outgoing};
 use crate::harness::wait_until;
-use anyhow::{Context, Result, ensure};
-use quorate_client::{Reason, TraceParent, v1};
+use anyhow::{Context, Result, bail, ensure};
+use quorate_client::{Reason, TailEvent, TraceParent, v1};
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -67,6 +67,28 @@ pub async fn message_is_traced_from_publish_to_ack<A: Adapter>(node: &mut Fixtur
     app.ack(delivery).await?;
 
     node.expect_all_spans(trace).await
+}
+
+pub async fn tail_shows_a_message_and_its_trace_names_the_publisher<A: Adapter>(
+    node: &mut Fixture,
+) -> Result<()> {
+    let mut tail = node.admin.tail(JOBS, None).await?;
+    node.publish_once::<A>().await?;
+
+    let TailEvent::Message(tailed) = tail.next().await? else { bail!("the tail has skipped the message") };
+    ensure!(tailed.stored.message.payload == super::PAYLOAD, "{tailed:?}");
+    ensure!(tailed.routes.iter().any(|route| route.queue == JOBS), "{tailed:?}");
+
+    // MQTT reaches the topic only through its own.
+    let origin = tailed.stored.message.headers.iter().find(|(name, _)| name == "quorate-origin-topic");
+    let request = v1::TraceRequest {
+        topic: origin.map_or(JOBS.into(), |(_, topic)| String::from_utf8_lossy(topic).into()),
+        routing_key: Some(tailed.stored.message.routing_key),
+        ..Default::default()
+    };
+    let stories = node.admin.trace(request, drop).await?.stories;
+    ensure!(stories.len() == 1 && stories[0].events[0].publisher.starts_with(APP.name), "{stories:?}");
+    Ok(())
 }
 
 pub async fn ack_in_a_transaction_is_traced<A: Adapter>(node: &mut Fixture) -> Result<()> {

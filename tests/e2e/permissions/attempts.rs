@@ -28,6 +28,7 @@ const QUERIES: &[Attempt] = &[
     Command("queue peek QUEUE"),
     Command("read TOPIC"),
     Command("topic trace TOPIC 1"),
+    Command("trace --topic=TOPIC --routing-key=KEY"),
     Command("mqtt retained"),
     Command("backup --file=-"),
 ];

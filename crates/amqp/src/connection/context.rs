@@ -177,8 +177,8 @@ impl Context {
         self.block.is_some()
     }
 
-    pub(super) fn has_held_publish(&self) -> bool {
-        self.block_reported_at.is_some()
+    pub(super) fn held_publish_reason(&self) -> Option<Reason> {
+        self.block_reported_at.and(self.block).map(|block| block.reason)
     }
 
     pub(super) fn set_blocked(&mut self, block: Option<Block>) {

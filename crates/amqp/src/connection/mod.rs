@@ -30,7 +30,7 @@ use channel::Channel;
 use closing::Ending;
 use context::Context;
 use handshake::{HANDSHAKE_TIMEOUT, Step};
-use quorate_types::{ConsumerId, Parts, QueueName};
+use quorate_types::{ConsumerId, Parts, QueueName, Reason};
 use quorate_wire::{ActivityCounts, ChannelTraffic, ChannelUse};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -294,9 +294,9 @@ impl Connection {
         self.context.is_blocked()
     }
 
-    /// Whether the client has published during the current shortage, and waits for its end.
-    pub fn has_held_publish(&self) -> bool {
-        self.context.has_held_publish()
+    /// The current shortage, if the client has published during it and waits for its end.
+    pub fn held_publish_reason(&self) -> Option<Reason> {
+        self.context.held_publish_reason()
     }
 
     /// Holds publishes, or continues with them after `None`. A channel that

@@ -6,7 +6,7 @@
 use super::batch::{Batch, EncodedBatch, Message, SubmittedBatch};
 use crate::request::Request;
 use bytes::Bytes;
-use quorate_machine::{Commit, CommitSettle, Settlement, Verdict, VhostOp};
+use quorate_machine::{Commit, CommitSettle, Settlement, VhostOp};
 use quorate_types::{ConsumerId, Limits};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -82,7 +82,7 @@ impl Operations {
     pub(super) fn settle(&mut self, channel: u16, consumer: ConsumerId, mut settlement: Settlement) {
         loop {
             let settle = self.settles.entry(consumer).or_default();
-            if settlement.verdict != Verdict::Ack {
+            if !settlement.verdict.is_ack() {
                 settle.awaited_by = Some(channel);
             }
 

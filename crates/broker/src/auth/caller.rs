@@ -98,6 +98,11 @@ impl<'a> Requirement<'a> {
 
         [Self::OnName(Permission::Consume, vhost, name)].into_iter().chain(administer)
     }
+
+    /// The requirements to read a topic, which shows the messages of all routing keys.
+    pub(crate) fn to_read(vhost: &'a str, topic: &'a str) -> impl Iterator<Item = Self> {
+        Self::to_receive(vhost, topic).chain([Self::AllRoutingKeys(Permission::Consume, vhost, topic)])
+    }
 }
 
 impl fmt::Display for Requirement<'_> {

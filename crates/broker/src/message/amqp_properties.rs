@@ -9,7 +9,9 @@ use prost::Message as _;
 use quorate_machine::{AddedHeaders, Death};
 use quorate_types::message::amqp_properties;
 use quorate_types::message::append_further_routing_keys;
-use quorate_types::message::{DELAY_HEADER, Properties, TableBuilder, Value, header_text, parse_delay_ms};
+use quorate_types::message::{
+    BCC, DELAY_HEADER, Properties, TableBuilder, Value, header_text, parse_delay_ms,
+};
 use quorate_types::{Reason, Refusal, RoutingKey};
 use quorate_wire::{self as wire, HEADERS_MAX, MessageView, v1};
 use std::borrow::Cow;
@@ -90,6 +92,25 @@ pub(crate) fn negate_delay(message: &mut Bytes) {
     if encoded.len() <= PROPERTIES_BYTES_MAX {
         replace_properties(message, encoded.freeze());
     }
+}
+
+/// Removes `BCC` from both kinds of headers of an encoded message.
+pub(crate) fn without_bcc(message: &Bytes) -> Bytes {
+    // A message can contain several copies of its properties, of which decoding keeps the last.
+    let mut decoded = v1::Message::decode(message.clone()).unwrap_or_default();
+    decoded.headers.retain(|header| header.name != BCC);
+
+    if let Ok(published @ Properties { headers: Some(table), .. }) =
+        Properties::decode(&decoded.amqp_properties)
+    {
+        let mut headers = TableBuilder::default();
+        headers.copy_from(table, |name| name != BCC.as_bytes());
+
+        let mut encoded = BytesMut::new();
+        Properties { headers: Some(headers.table()), ..published }.encode(&mut encoded);
+        decoded.amqp_properties = encoded.freeze();
+    }
+    decoded.encode_to_vec().into()
 }
 
 fn replace_properties(message: &mut Bytes, amqp_properties: Bytes) {

@@ -4,6 +4,7 @@ use super::VhostClient;
 use crate::auth::hide_in_refusal;
 use crate::data::forwarder::Operation;
 use crate::limits::pressure::BudgetReservation;
+use crate::net::audit_object;
 use futures::future::BoxFuture;
 use quorate_machine::{Answer, DeviceUsage, Entity, Op, VhostOp, VhostState};
 use quorate_types::{Refusal, Rope};
@@ -27,7 +28,7 @@ impl VhostClient {
     /// creation of a standard exchange or the deletion of a closed connection's queue.
     pub fn change_as_broker(&self, op: VhostOp) -> BoxFuture<'_, Result<Answer, Refusal>> {
         debug_assert!(!matches!(op, VhostOp::Publish(_) | VhostOp::Commit(_) | VhostOp::Settle { .. }));
-        let audited = audited_act(&op).map(|(act, name)| (act, format!("{}/{name}", self.name)));
+        let audited = audited_act(&op).map(|(act, name)| (act, audit_object(self.name.as_str(), name)));
 
         Box::pin(async move {
             let mut reply = self.apply(op).await;

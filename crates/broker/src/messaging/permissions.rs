@@ -3,6 +3,7 @@
 use super::VhostClient;
 use crate::auth::{Caller, Dialect, Requirement, Rules};
 use crate::message::amqp_properties;
+use crate::net::audit_object;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_machine::ConsumerToken;
@@ -240,7 +241,7 @@ impl VhostClient {
 
     pub(super) fn audit_denial(&self, act: &str, name: &str, refusal: &Refusal) {
         if refusal.reason == Reason::PermissionDenied {
-            self.client.audit(act, &format!("{}/{name}", self.name), Some(refusal));
+            self.client.audit(act, &audit_object(self.name.as_str(), name), Some(refusal));
         }
     }
 }

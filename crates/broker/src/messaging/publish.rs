@@ -96,6 +96,8 @@ impl VhostClient {
                 commit.settles.iter_mut().for_each(|settle| settle.token = self.token_of_user(settle.token));
             }
 
+            request.op.set_publisher(&self.label);
+
             let (publishes, settles) = request.parts()?;
             spans =
                 self.gateway.traces().begin_for_publishes(Kind::Publish, publishes.iter(), &request.payloads);

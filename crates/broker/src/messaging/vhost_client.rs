@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use quorate_machine::{Machine, QuotaTarget, VhostState};
 use quorate_topology::Owner;
 use quorate_types::mqtt::ClientId;
-use quorate_types::{GroupId, Millis, QueueName, Reason, Refusal, SessionId, VhostName};
+use quorate_types::{ClientLabel, GroupId, Millis, QueueName, Reason, Refusal, SessionId, VhostName};
 use quorate_wire::slow_transfer_time;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,6 +29,8 @@ pub struct VhostClient {
     pub(super) gateway: Gateway,
     pub(super) local_group: LocalGroup,
     pub(super) client: Client,
+    /// Names the client in traces.
+    pub(super) label: ClientLabel,
     /// The ID to which the permissions of an MQTT client refer.
     pub(super) client_id: Option<ClientId>,
     pub(super) name: VhostName,
@@ -62,6 +64,7 @@ impl VhostClient {
 
         let mut vhost = Self {
             local_group: gateway.serving_group(group)?,
+            label: client.label(),
             client_id: client.caller.client_id(),
             permissions: Mutex::new(client.caller.with_cache()),
             quota_keys: quota_keys(&name, client.caller.user()),

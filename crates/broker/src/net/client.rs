@@ -3,7 +3,7 @@
 use super::{Admission, Origin};
 use crate::auth::Caller;
 use crate::config::ports::Protocol;
-use quorate_types::{Reason, Refusal};
+use quorate_types::{ClientLabel, Reason, Refusal, VhostName};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
@@ -11,6 +11,13 @@ use std::sync::Arc;
 const LOGGED_BYTES_MAX: usize = 512;
 /// The owner of internal calls. The proxy keeps separate connections to other nodes for each owner.
 const INTERNAL_OWNER: &str = "(this node)";
+
+/// The object of an action in the audit log, such as `shop/orders`. In the default virtual host, it is `/orders`.
+pub(crate) fn audit_object(vhost: &str, name: &str) -> String {
+    let vhost = if vhost == VhostName::DEFAULT { "" } else { vhost };
+
+    format!("{vhost}/{name}")
+}
 
 /// A client of any protocol. Cheap to clone.
 #[derive(Clone)]
@@ -48,6 +55,15 @@ impl Client {
         let origin = Origin { remote, protocol: Protocol::INTERNAL, tls: false };
 
         Self::new(caller, Admission::unlisted(INTERNAL_OWNER, origin))
+    }
+
+    /// The name of the client, or else its user and address.
+    pub(crate) fn label(&self) -> ClientLabel {
+        match self.caller.user() {
+            _ if !self.name.is_empty() => ClientLabel::new(&self.name),
+            Some(user) => ClientLabel::new(&format!("{user} at {}", self.remote)),
+            None => ClientLabel::new(&self.remote.to_string()),
+        }
     }
 
     /// Counts and logs a refusal that the client receives. Do not pass the outcomes of publishes and settles, which the broker

@@ -4,7 +4,7 @@ use super::meter::Meter;
 use crate::config::ports::Protocol;
 use parking_lot::Mutex;
 use quorate_machine::{PublishView, Publishes};
-use quorate_types::{ConsumerId, GroupId, QueueName, VhostName, routing_keys};
+use quorate_types::{ConsumerId, GroupId, QueueName, Reason, VhostName, routing_keys};
 use quorate_wire::v1::{AmqpChannel, MessageCount, PublishAddress};
 use quorate_wire::{ChannelTraffic, sanitize_client_name};
 use std::collections::BTreeMap;
@@ -101,7 +101,7 @@ impl ConnectionDetails {
         self.opened_host.get_or_init(|| OpenedHost {
             virtual_host: virtual_host.to_owned(),
             relayed_for,
-            is_blocked: AtomicBool::new(false),
+            blocked_by: Mutex::default(),
             channels: Mutex::default(),
         });
     }
@@ -203,10 +203,10 @@ impl ConnectionDetails {
         self.close_reason.wait().await
     }
 
-    /// Records whether the node holds the publishes of the client.
-    pub fn set_blocked(&self, is_blocked: bool) {
+    /// Records the shortage for which the node holds the publishes of the client, if it does.
+    pub fn set_blocked(&self, reason: Option<Reason>) {
         if let Some(host) = self.opened_host() {
-            host.is_blocked.store(is_blocked, Ordering::Relaxed);
+            *host.blocked_by.lock() = reason;
         }
     }
 
@@ -253,7 +253,7 @@ pub(crate) struct OpenedHost {
     pub(crate) virtual_host: String,
     /// The client's address, if another node relays the connection.
     pub(crate) relayed_for: Option<SocketAddr>,
-    pub(crate) is_blocked: AtomicBool,
+    pub(crate) blocked_by: Mutex<Option<Reason>>,
     channels: Mutex<BTreeMap<u16, ChannelDetails>>,
 }
 
@@ -301,17 +301,6 @@ pub(crate) struct ConsumerDetails {
     pub(crate) last_ack: Arc<LastAck>,
     /// Set if the broker, and not the client, ends the connection.
     pub(crate) is_lost: Arc<AtomicBool>,
-}
-
-impl ConsumerDetails {
-    /// The name of the client, or else its user and address.
-    pub(crate) fn client_label(&self) -> String {
-        match &self.user {
-            _ if !self.client_name.is_empty() => self.client_name.to_string(),
-            Some(user) => format!("{user} at {}", self.remote),
-            None => self.remote.to_string(),
-        }
-    }
 }
 
 /// The time of a consumer's last ack.

@@ -24,6 +24,7 @@ pub(crate) use admission::PortLimits;
 pub use admission::{Admission, Charge, ConnectionTable, spawn_for_client};
 pub use chunk::Chunk;
 pub use client::Client;
+pub(crate) use client::audit_object;
 pub use details::{ConnectionDetails, Origin};
 pub(crate) use details::{ConsumerDetails, LastAck, ListedConsumer};
 pub(crate) use outgoing::Outgoing;

@@ -3,7 +3,7 @@
 use crate::commands::access::{connection, permission, profile, quota, role, token, user};
 use crate::commands::cluster::{self, bench, dev, health, prove, serve, top};
 use crate::commands::completion;
-use crate::commands::messages::{consume, dead_letters, producer, publish, read, request, trace};
+use crate::commands::messages::{consume, dead_letters, producer, publish, read, request, tail, trace};
 use crate::commands::topology::{binding, mqtt, policy, queue, search, topic, vhost};
 use crate::commands::transfer::{
     backup, definitions, export, import, link, migrate, move_messages, restore, webhook,
@@ -43,7 +43,7 @@ pub(crate) enum Command {
     #[command(subcommand, visible_alias = "exchange")]
     Topic(topic::TopicCommand),
     /// Create, list, describe, bind, pause, purge and delete queues.
-    #[command(subcommand, alias = "subscription")]
+    #[command(subcommand)]
     Queue(queue::QueueCommand),
     /// Create, list and delete virtual hosts.
     #[command(subcommand)]
@@ -62,7 +62,9 @@ pub(crate) enum Command {
     Webhook(webhook::WebhookCommand),
     /// Find queues, streams and exchanges in all virtual hosts.
     Search(search::SearchArgs),
-    /// Tell what has happened to a message, by its ID.
+    /// Print the messages of a topic as they pass, with their queues.
+    Tail(tail::TailArgs),
+    /// Tell what has happened to a message, by ID or routing key.
     Trace(trace::TraceArgs),
     /// Limit the publish rate and streams of virtual hosts and users.
     #[command(subcommand)]
@@ -136,14 +138,6 @@ mod tests {
     #[test]
     fn command_tree_is_consistent() {
         crate::app::help::command().debug_assert();
-    }
-
-    #[test]
-    fn subscription_is_a_hidden_alias_of_queue() {
-        let cli = Cli::try_parse_from(["quorate", "subscription", "list"]).unwrap();
-
-        assert!(matches!(cli.command, Command::Queue(_)));
-        assert!(!Cli::command().render_long_help().to_string().contains("subscription"));
     }
 
     #[test]

@@ -14,7 +14,7 @@ Start                                     Cluster
 Messages                                    top          Watch live rates
   publish       Publish messages            connection   List, close connections
   consume       Print and ack messages      mqtt         Manage MQTT sessions
-  read          Print without consuming     health       Check one node
+  tail, read    Show new, stored messages   health       Check one node
   request       Publish, await a reply      bench, prove Test speed and safety
   trace         Find where a message went Access
   move          Move messages to a queue    user, role   Manage users and roles

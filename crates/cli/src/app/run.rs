@@ -62,7 +62,8 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
             Box::pin(access::permission::run(args, client()?, invocation.typed_vhost(), output))
         }
         Command::Search(args) => Box::pin(topology::search::run(args, output)),
-        Command::Trace(args) => Box::pin(messages::trace::by_id(args, output)),
+        Command::Tail(args) => Box::pin(messages::tail::run(args, output)),
+        Command::Trace(args) => Box::pin(messages::trace::run(args, output)),
         Command::Status(args) => Box::pin(cluster::run(ClusterCommand::Status(args), None, output)),
         Command::Quota(args) => Box::pin(access::quota::run(args, client()?, output)),
         Command::Producer(args) => Box::pin(messages::producer::run(args, client()?, output)),

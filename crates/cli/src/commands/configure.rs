@@ -25,6 +25,10 @@ impl Confirmation {
         }
     }
 
+    pub(super) fn is_dry_run(self) -> bool {
+        self.dry_run
+    }
+
     /// Prints the result of a change. `kind` is "topic" or "queue".
     pub(super) fn report(
         self,
@@ -32,12 +36,14 @@ impl Confirmation {
         deleted: v1::Deletion,
         output: Output,
     ) -> Result<(), Failure> {
-        let v1::Deletion { messages, bytes } = deleted;
-        let amount = format!("{} ({})", counted(messages, "message"), format_rounded_size(bytes));
-        let text = match (self.dry_run, messages) {
+        let amount =
+            format!("{} ({})", counted(deleted.messages, "message"), format_rounded_size(deleted.bytes));
+
+        // A new expiry deletes the messages later, and only if no consumer comes.
+        let text = match (self.dry_run, deleted.messages) {
             (true, _) => format!("the change would delete {amount} of {kind} {name}"),
             (false, 0) => format!("updated {kind} {name}"),
-            (false, _) => format!("updated {kind} {name} and deleted {amount}"),
+            (false, _) => format!("updated {kind} {name}; its new settings delete {amount}"),
         };
 
         // The response for a topic has the same field.

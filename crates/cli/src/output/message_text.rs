@@ -1,9 +1,28 @@
 //! Formats messages as text and as JSON, and parses headers from the command line.
 
+use super::terminal::escape_line;
 use quorate_client::{Message, StoredMessage};
 use quorate_types::Millis;
 use serde::Serialize;
 use serde_json::{Map, Value};
+
+/// [`readable_payload`] cuts text after this many bytes, and binary data after this many.
+const TEXT_BYTES_MAX: usize = 1_000;
+const BINARY_BYTES_MAX: usize = 32;
+
+/// Formats the start of a payload for a person, in one line. Binary data is written in hexadecimal.
+pub(crate) fn readable_payload(payload: &[u8]) -> String {
+    let size = payload.len();
+
+    match str::from_utf8(payload) {
+        Ok(text) if size <= TEXT_BYTES_MAX => escape_line(text),
+        Ok(text) => {
+            format!("{}... ({size} bytes)", escape_line(&text[..text.floor_char_boundary(TEXT_BYTES_MAX)]))
+        }
+        Err(_) if size <= BINARY_BYTES_MAX => format!("{} (binary, {size} bytes)", hex(payload)),
+        Err(_) => format!("{}... (binary, {size} bytes)", hex(&payload[..BINARY_BYTES_MAX])),
+    }
+}
 
 /// Returns the payload followed by a line feed.
 pub(crate) fn raw_line(message: &Message) -> Vec<u8> {
@@ -99,7 +118,11 @@ impl<'a> ContentDocument<'a> {
 }
 
 fn hex_if_binary(bytes: &[u8]) -> Option<String> {
-    str::from_utf8(bytes).is_err().then(|| bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    str::from_utf8(bytes).is_err().then(|| hex(bytes))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Parses the value of `--header`.
@@ -136,6 +159,14 @@ mod tests {
 
         let expected = json!({ "routing_key": "", "key": "abc", "payload_hex": "ff00" });
         assert_eq!(json!(ContentDocument::new(&message)), expected);
+    }
+
+    #[test]
+    fn readable_payload_is_one_short_line() {
+        assert_eq!(readable_payload(b"a\nb"), "a\\nb");
+        assert_eq!(readable_payload(b"\xff\x00"), "ff00 (binary, 2 bytes)");
+        assert_eq!(readable_payload("€".repeat(500).as_bytes()), "€".repeat(333) + "... (1500 bytes)");
+        assert_eq!(readable_payload(&[0xff; 33]), "ff".repeat(32) + "... (binary, 33 bytes)");
     }
 
     #[test]

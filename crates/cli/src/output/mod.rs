@@ -112,6 +112,11 @@ impl Output {
         }
     }
 
+    /// Writes a state that a script may wait for to standard error, in either format.
+    pub(crate) fn status(self, text: &str) {
+        self.diagnostic(text, &Diagnostic::Status(text));
+    }
+
     /// Writes the [`SLOW_BUILD_WARNING`] to standard error, in either format.
     pub(crate) fn warn_of_slow_build(self) {
         if let Some(warning) = SLOW_BUILD_WARNING {
@@ -170,6 +175,7 @@ impl Output {
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Diagnostic<'a> {
+    Status(&'a str),
     Warning(&'a str),
     Error { code: &'a str, message: &'a str, exit: u8 },
 }

@@ -37,7 +37,7 @@ pub struct Backlog {
     pub last_progress_ms: u64,
     /// The diagnosis.
     pub condition: Condition,
-    /// The causes for which messages were dropped within [`RECENT_LOSS`], in words.
+    /// The codes of the causes for which messages were dropped within [`RECENT_LOSS`].
     pub drops: Vec<String>,
     /// The same for dead letters.
     pub deaths: Vec<String>,
@@ -125,7 +125,7 @@ impl Backlog {
             age_ms: age_ms(&stats, now_ms),
             last_progress_ms: last_progress_ms(&stats),
             condition: diagnose(&stats, now_ms),
-            keeps_dropping: recent_causes(&stats, v1::LossKind::Dropped, now_ms).next().is_some()
+            keeps_dropping: Self::is_dropping_at(&stats, now_ms)
                 && EventRates::over(&stats, BEHIND_AFTER, now_ms).failed > FAILED_RATE_MIN,
             drops: recent_causes(&stats, v1::LossKind::Dropped, now_ms).map(str::to_owned).collect(),
             deaths: recent_causes(&stats, v1::LossKind::DeadLettered, now_ms).map(str::to_owned).collect(),
@@ -133,20 +133,20 @@ impl Backlog {
         }
     }
 
-    /// A key that is lowest for the worst incident. First come queues that fall further behind or keep dropping messages, then
-    /// others that are behind, and then those at risk.
+    /// A key that is lowest for the worst incident. A loss comes before a delay: first come queues that drop messages, then those that
+    /// fall further behind, then others that are behind, and then those at risk.
     ///
     /// The key is the same for all healthy queues whose messages are new, so that their rows do not change places at every update.
     pub fn sort_key(stats: &v1::QueueStats, now_ms: u64) -> impl Ord + use<> {
         let backlog = Self::at(stats.clone(), now_ms);
         let minute = EventRates::over(stats, BEHIND_AFTER, now_ms);
 
-        let gets_worse = minute.routed > minute.acked
-            || !backlog.drops.is_empty()
-            || backlog.condition == Condition::Stuck;
+        let gets_worse = minute.routed > minute.acked || backlog.condition == Condition::Stuck;
 
         let severity = [
-            backlog.keeps_dropping || (backlog.is_behind() && gets_worse),
+            backlog.keeps_dropping,
+            !backlog.drops.is_empty(),
+            backlog.is_behind() && gets_worse,
             backlog.is_behind(),
             backlog.is_at_risk(),
         ];
@@ -177,7 +177,10 @@ impl Backlog {
             .filter(|(_, causes)| !causes.is_empty());
 
         kinds
-            .map(|(verb, causes)| format!("{verb} messages ({})", causes.join(", ")))
+            .map(|(verb, causes)| {
+                let words = Vec::from_iter(causes.iter().map(|code| format_cause(code)));
+                format!("{verb} messages ({})", words.join(", "))
+            })
             .reduce(|one, other| format!("{one} and {other}"))
     }
 
@@ -189,6 +192,11 @@ impl Backlog {
     /// Like [`Backlog::is_behind`], without the cost of a diagnosis.
     pub fn is_behind_at(stats: &v1::QueueStats, now_ms: u64) -> bool {
         is_too_old(age_ms(stats, now_ms))
+    }
+
+    /// Whether the queue has [dropped](Backlog::drops) messages, without the cost of a diagnosis.
+    pub fn is_dropping_at(stats: &v1::QueueStats, now_ms: u64) -> bool {
+        recent_causes(stats, v1::LossKind::Dropped, now_ms).next().is_some()
     }
 
     /// Number of ready, leased and delayed messages.
@@ -221,7 +229,7 @@ fn recent_causes(stats: &v1::QueueStats, kind: v1::LossKind, now_ms: u64) -> imp
             loss.kind() == kind
                 && u128::from(now_ms.saturating_sub(loss.last_at_ms)) < RECENT_LOSS.as_millis()
         })
-        .map(|loss| format_cause(&loss.cause))
+        .map(|loss| loss.cause.as_str())
 }
 
 fn is_too_old(age_ms: Option<u64>) -> bool {
@@ -253,9 +261,7 @@ fn diagnose(stats: &v1::QueueStats, now_ms: u64) -> Condition {
             Condition::Failing { retried: minute.retried }
         }
         _ => match trend_of_queue(stats, now_ms) {
-            Condition::KeepsUp if recent_causes(stats, v1::LossKind::Dropped, now_ms).next().is_some() => {
-                Condition::Dropping
-            }
+            Condition::KeepsUp if Backlog::is_dropping_at(stats, now_ms) => Condition::Dropping,
             trend => trend,
         },
     }
@@ -497,6 +503,22 @@ mod tests {
         );
         assert_eq!(diagnose(&parked, NOW_MS), Condition::Parked);
         assert!(!Backlog::is_behind_at(&parked, NOW_MS));
+    }
+
+    #[test]
+    fn queue_that_drops_messages_comes_before_queues_that_are_behind() {
+        let dropping = |failed| {
+            let mut stats = steady(&aged(0), [10, 9, 0, failed]);
+            let kind = v1::LossKind::Dropped.into();
+            let loss = v1::QueueLoss { cause: "rejected".to_owned(), kind, count: 1, last_at_ms: NOW_MS };
+            stats.activity.as_mut().unwrap().losses.push(loss);
+            stats
+        };
+        let growing = steady(&aged(900_000), [90, 30, 0, 0]);
+
+        assert!(
+            [dropping(1), dropping(0), growing].is_sorted_by_key(|stats| Backlog::sort_key(stats, NOW_MS))
+        );
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Formats the conditions under which a binding routes a message to a queue: its filter for routing keys, and its headers.
 
-use quorate_types::mqtt::{self, TopicPath};
+use quorate_types::Filter;
+use quorate_types::mqtt::{self, TopicFilter, TopicPath};
 use quorate_wire::v1;
 
 /// Formats a filter, followed by its kind unless it is a pattern: `orders.*`, `eu (exact)` or `all messages`.
@@ -79,4 +80,26 @@ pub fn format_routing_key(topic: &str, routing_key: &str) -> String {
         Some(name) => format!("{routing_key:?} ({name} in MQTT)"),
         None => format!("{routing_key:?}"),
     }
+}
+
+/// The routing key that a person means. In the topic of MQTT, a text with `/` is a topic name.
+pub fn parse_routing_key(topic: &str, text: &str) -> String {
+    match TopicPath::parse(text) {
+        Ok(name) if topic == mqtt::TOPIC && text.contains('/') => name.routing_key().to_string(),
+        _ => text.to_owned(),
+    }
+}
+
+/// The pattern for routing keys that a person means. In the topic of MQTT, a text with `/` or `+` is a topic filter.
+///
+/// # Errors
+/// An explanation, if the text is invalid or has the wildcards of another system.
+pub fn parse_key_filter(topic: &str, text: &str) -> Result<String, String> {
+    let filter = if topic == mqtt::TOPIC && text.contains(['/', '+']) {
+        TopicFilter::parse(text).map_err(|error| format!("invalid MQTT filter {text:?}: {error}"))?.binding()
+    } else {
+        Filter::parse(text).map_err(|error| error.to_string())?
+    };
+
+    Ok(filter.as_str().to_owned())
 }

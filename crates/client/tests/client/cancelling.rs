@@ -53,6 +53,7 @@ type Reply<T> = Result<Response<T>, Status>;
 #[tonic::async_trait]
 impl v1::reader_server::Reader for FakeReader {
     type ReadStream = BoxStream<'static, Result<v1::ReadResponse, Status>>;
+    type TailStream = BoxStream<'static, Result<v1::TailResponse, Status>>;
 
     async fn read(&self, _: Request<v1::ReadRequest>) -> Reply<Self::ReadStream> {
         if self.0.state().is_read_silent {
@@ -62,6 +63,10 @@ impl v1::reader_server::Reader for FakeReader {
 
         let run = v1::Run { messages: vec![Bytes::new(); 3], ..Default::default() };
         Ok(Response::new(stream::iter([Ok(v1::ReadResponse { runs: vec![run], next_offset: 3 })]).boxed()))
+    }
+
+    async fn tail(&self, _: Request<v1::TailRequest>) -> Reply<Self::TailStream> {
+        Err(Status::unimplemented("the fake only reads"))
     }
 
     async fn peek(&self, _: Request<v1::PeekRequest>) -> Reply<v1::PeekResponse> {

@@ -16,6 +16,7 @@ mod policies;
 mod publish;
 mod purge;
 mod queue;
+mod remedy;
 mod seek;
 mod settings;
 mod unbind;
@@ -63,6 +64,7 @@ pub(crate) const ACTIONS: &[Action] = actions! {
     "unbind": unbind::dialog, unbind::unbind;
     "delete-topic": delete_topic::dialog, delete_topic::delete;
     "configure-queue": settings::queue_dialog, settings::configure_queue;
+    "remedy": remedy::dialog, remedy::apply;
     "configure-topic": settings::topic_dialog, settings::configure_topic;
     "publish": publish::dialog, publish::publish;
     "publish-to-queue": publish::queue_dialog, publish::publish_to_queue;

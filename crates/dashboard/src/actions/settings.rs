@@ -143,7 +143,7 @@ fn permitted_mode(visit: &Visit, dry_run: v1::Deletion) -> Result<ConfigureMode,
 fn done(visit: &Visit, path: &str, command: &Command, deleted: v1::Deletion) -> Done {
     let text = match deleted.messages {
         0 => "The settings are saved.".to_owned(),
-        count => format!("The settings are saved. That deleted {}.", count.counted_exactly("message")),
+        count => format!("The settings are saved. They delete {}.", count.counted_exactly("message")),
     };
     Done::new(visit.link_to(path, visit.name()), text).with_command(command)
 }

@@ -7,7 +7,7 @@ use super::safety::serving_nodes;
 use crate::view::{Count, Level, Sentence, join_with_and};
 use quorate_client::v1;
 
-/// The banner at the top of every page while a node or a majority is missing.
+/// The banner at the top of every page while a node or a majority is missing, or while a shortage blocks publishers.
 #[derive(Debug)]
 pub(crate) struct Outage {
     /// `Bad` if a group cannot work, and `Warning` if all groups still have a majority.
@@ -37,6 +37,21 @@ impl Outage {
         } else {
             (!silent.is_empty()).then(|| Self::with_majority(status, &silent))
         }
+    }
+
+    /// `None` unless a node is short of disk space or memory.
+    pub(crate) fn of_shortage(status: &v1::StatusResponse) -> Option<Self> {
+        let problem =
+            status.problems.iter().find(|problem| ["DISK_LOW", "MEMORY_HIGH"].contains(&&*problem.code))?;
+
+        Some(Self {
+            level: Level::Warning,
+            headline: Sentence::from_message(&problem.text).plain(),
+            effect: "Publishers that need this node are blocked. Consumers continue.".to_owned(),
+            remedy: Sentence::from_message(&problem.advice),
+            caveat: String::new(),
+            symptoms: &[],
+        })
     }
 
     fn without_groups(status: &v1::StatusResponse) -> Self {
@@ -71,7 +86,7 @@ impl Outage {
             effect,
             remedy: next_step(status),
             caveat: String::new(),
-            symptoms: &["NODE_DOWN", "NO_LEADER", "UNDER_REPLICATED"],
+            symptoms: &["NODE_DOWN", "NO_LEADER"],
         }
     }
 
@@ -101,7 +116,7 @@ impl Outage {
                 effect,
                 remedy: next_step(status),
                 caveat: String::new(),
-                symptoms: &["NODE_UNREADY", "NO_MAJORITY", "UNDER_REPLICATED"],
+                symptoms: &["NODE_UNREADY", "NO_MAJORITY"],
             };
         }
 
@@ -113,7 +128,7 @@ impl Outage {
             caveat: format!(
                 "Node {me} cannot tell a stopped node from a broken network. If it is only cut off, the others may still work: try their dashboards."
             ),
-            symptoms: &["NODE_DOWN", "NODE_UNREADY", "NO_MAJORITY", "NO_LEADER", "UNDER_REPLICATED"],
+            symptoms: &["NODE_DOWN", "NODE_UNREADY", "NO_MAJORITY", "NO_LEADER"],
         }
     }
 }

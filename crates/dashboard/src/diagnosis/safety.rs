@@ -69,7 +69,7 @@ impl Safety {
                 ("The nodes are up.", format!("All {nodes} answer, but some messages are on one disk only."))
             }
             (nodes, _) => (
-                "Everything is safe.",
+                "The cluster is healthy.",
                 format!("All {nodes} nodes are up, and every confirmed message goes to {copies} disks."),
             ),
         };
@@ -189,7 +189,7 @@ pub(super) mod tests {
     fn worst_problem_is_the_answer() {
         let answer = |down, problems| Safety::of(&cluster(down, problems)).map(|safety| safety.answer);
 
-        assert_eq!(answer(&[], &[]).unwrap(), "Everything is safe.");
+        assert_eq!(answer(&[], &[]).unwrap(), "The cluster is healthy.");
         assert_eq!(answer(&[2], &[("NO_LEADER", Severity::Critical)]), None);
         assert_eq!(
             answer(&[2], &[("DISK_LOW", Severity::Critical)]).unwrap(),

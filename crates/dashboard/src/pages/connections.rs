@@ -6,7 +6,7 @@ use crate::view::{
 };
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_client::syntax::format_address;
+use quorate_client::syntax::{format_address, format_block};
 use quorate_client::v1::{self, ConnectionRanking};
 use quorate_types::mqtt::ClientId;
 use std::collections::BTreeSet;
@@ -63,11 +63,12 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         }),
         list.total.choose("is open, and holds", "are open, and hold")
     );
-    let evidence = match list.unreachable_nodes.as_slice() { [] if !queue.is_empty() => format!("These clients consume {}, or have recently published to it.", shorten(queue)),
-[] => {
-            "This covers all nodes and virtual hosts. When a connection closes, its messages become ready again."
-                .to_owned()
+    let evidence = match list.unreachable_nodes.as_slice() {
+        [] if !queue.is_empty() => {
+            format!("These clients consume {}, or have recently published to it.", shorten(queue))
         }
+        [] => "This covers all nodes and virtual hosts. When a connection closes, its messages become ready again."
+            .to_owned(),
         [node] => format!("This does not include the connections of node {node}."),
         nodes => format!("This does not include the connections of nodes {}.", join_with_and(nodes)),
     };
@@ -78,6 +79,12 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         format!(" On this page, {} holds the most: {}.", client.trim_start(), holder.unsettled.grouped())
     });
     let evidence = evidence + &holder.unwrap_or_default();
+
+    let blocked = list.connections.iter().filter_map(format_block).count() as u64;
+    let answer = match blocked {
+        0 => answer,
+        _ => format!("{answer} {} {} blocked.", blocked.counted("publisher"), blocked.choose("is", "are")),
+    };
     Page::new(
         Verdict { buttons: mqtt::buttons(visit), ..Verdict::new(question, answer, evidence) },
         &Connections { visit, list },

@@ -128,10 +128,14 @@ impl Page {
 
     /// Renders the whole document. The caller must fill the viewer's CSRF token into its forms (see [`TOKEN_FIELD`]).
     pub(crate) fn to_html(&self, visit: &Visit, notice: Option<&Notice>, can_sign_out: bool) -> String {
-        let ProblemCounts { behind, dead_letters } = visit.problem_counts(&visit.vhost);
+        let ProblemCounts { behind, dead_letters, .. } = visit.problem_counts(&visit.vhost);
         let visible = visit.sample.vhosts.keys().filter(|name| visit.viewer.sees_vhost(name));
         let vhosts = visible.map(String::as_str).take(VHOSTS_LISTED_MAX).collect();
-        let outage = Outage::of(&visit.sample.status);
+
+        // The overview has a shortage as its own answer.
+        let shortage =
+            || Outage::of_shortage(&visit.sample.status).filter(|_| self.tab != Some(Tab::Overview));
+        let outage = Outage::of(&visit.sample.status).or_else(shortage);
 
         let layout = Layout { page: self, visit, outage, notice, can_sign_out, behind, dead_letters, vhosts };
         escape_invisible(&layout.render().unwrap_or_else(|error| error.to_string()))

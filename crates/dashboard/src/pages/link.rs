@@ -78,9 +78,16 @@ pub(super) fn consumer_fact(visit: &Visit, link: &v1::Link) -> Fact {
 
 /// The remedy for a queue whose messages wait for this link.
 pub(super) fn remedy(visit: &Visit, link: &v1::Link) -> Advice {
-    Advice::new(format!("Check the {}.", title_of(link)), explain(link))
+    let is_resumable = link.state() == LinkState::Paused && visit.viewer.administers(&visit.vhost);
+    let (verb, label, path) = if is_resumable {
+        ("Resume", "Resume", "/actions/resume-link")
+    } else {
+        ("Check", "Open the link", "/link")
+    };
+
+    Advice::new(format!("{verb} the {}.", title_of(link)), explain(link))
         .level(level_of(link))
-        .button(Button::link("Open the link", url_of(visit, "/link", link)).about(link.name()))
+        .button(Button::link(label, url_of(visit, path, link)).about(link.name()))
 }
 
 fn explain(link: &v1::Link) -> String {

@@ -63,7 +63,8 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 
     let question = Sentence::default().link(topic, visit.link_to("/topic", topic));
     let mut verdict =
-        story::verdict(visit, question.text(format!(" / {offset}: what happened to this message?")), &story);
+        story::verdict(visit, question.text(format!(" / {offset}: what happened to this message?")), &story)
+            .await;
 
     let is_scheduled = stored.as_ref().is_some_and(|stored| scheduled_for_ms(stored, visit.now()).is_some());
     let action = |path| visit.link_to(path, topic).with("offset", offset);

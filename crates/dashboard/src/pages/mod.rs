@@ -7,6 +7,7 @@ mod dead_letters;
 mod layout;
 mod link;
 mod links;
+mod losses;
 mod message;
 mod message_row;
 mod mqtt;
@@ -20,6 +21,7 @@ mod queues;
 mod remedies;
 mod routes;
 mod search;
+mod setting_remedy;
 mod story;
 mod topic;
 mod topic_messages;
@@ -31,6 +33,7 @@ mod virtual_hosts;
 pub(crate) use layout::{Notice, Page, Tab};
 pub(crate) use link::{key_of as link_key_of, title_of as link_title_of};
 pub(crate) use message_row::added_header;
+pub(crate) use setting_remedy::SettingRemedy;
 pub(crate) use user::find_user;
 
 use crate::visit::{Failure, Visit};
@@ -85,6 +88,6 @@ impl Route {
     /// soon as a load succeeds.
     pub(crate) async fn load(&self, visit: &Visit) -> Page {
         let page = (self.load)(visit).await.unwrap_or_else(|failure| Page::failure(visit, &failure));
-        Page { tab: Some(self.tab), ..page }
+        Page { tab: page.tab.or(Some(self.tab)), ..page }
     }
 }

@@ -38,7 +38,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
     let body = Nodes {
         visit,
         status,
-        problems: problems::of_cluster(status, &visit.viewer),
+        problems: problems::of_cluster(status, &visit.viewer, |_| None),
         heading: heading(status),
         groups,
         pager: Pager::new(

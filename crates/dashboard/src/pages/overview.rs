@@ -3,10 +3,10 @@
 //! It reads only the latest sample and makes no calls of its own, so it stays fast while the cluster is in trouble.
 
 use super::virtual_hosts::{self, HostTable};
-use super::{Page, problems};
+use super::{Page, losses, problems};
 use crate::diagnosis::{Explain, NodeState, Safety};
 use crate::view::{
-    Advice, Command, Count, Figure, Level, Sentence, Sparkline, UNKNOWN, Verdict, format_rate,
+    Advice, Button, Command, Count, Figure, Level, Sentence, Sparkline, UNKNOWN, Verdict, format_rate,
     format_rough_duration, shorten,
 };
 use crate::visit::{Failure, ProblemCounts, Visit};
@@ -14,7 +14,7 @@ use askama::Template;
 use quorate_client::stats::{Backlog, Counter, Key, VhostSample};
 use quorate_client::v1;
 
-/// The number of problems, and of queues, that the page lists.
+/// The number of problems apart from losses, and the number of queues, that the page lists.
 const LISTED_MAX: usize = 5;
 
 #[derive(Template)]
@@ -48,8 +48,12 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
         .filter(is_work_queue)
         .map(|stats| visit.backlog(stats.clone()))
         .max_by_key(|backlog| backlog.age_ms);
-    let mut problems = problems::all(visit);
-    let more_problems = problems.split_off(problems.len().min(LISTED_MAX)).len() as u64;
+    let mut others = problems::all(visit);
+    let more_problems = others.split_off(others.len().min(LISTED_MAX)).len() as u64;
+    let mut problems = Vec::from_iter(losses::all(visit).into_iter().chain(others));
+    if let Some(first) = problems.first_mut() {
+        first.button = first.button.take().map(Button::primary);
+    }
 
     let mut verdict = Verdict::default();
     if let Some(Safety { is_safe, answer, evidence }) = Safety::of(&visit.sample.status) {
@@ -88,7 +92,7 @@ fn flow(visit: &Visit, vhost: Option<&VhostSample>, worst: Option<&Backlog>) -> 
             format!(" The virtual host {name} does not exist, or you have no permission in it."),
         );
     };
-    let ProblemCounts { behind, dead_letters } = visit.problem_counts(&visit.vhost);
+    let ProblemCounts { behind, dead_letters, .. } = visit.problem_counts(&visit.vhost);
     let total = queues_total(visit);
     let evidence = match (behind, total.saturating_sub(behind)) {
         (0, _) | (_, 0) => String::new(),
@@ -96,14 +100,15 @@ fn flow(visit: &Visit, vhost: Option<&VhostSample>, worst: Option<&Backlog>) -> 
         (_, others) => format!(" The other {} are not behind.", others.counted("queue")),
     };
     let start = Sentence::from(" ");
+    if let Some(loss) = losses::headline(visit) {
+        return (start.then(loss), String::new());
+    }
+
     if behind == 0
-        && let Some(Backlog { stats, drops, .. }) = visit.at_risk().next()
+        && let Some(Backlog { stats, .. }) = visit.at_risk().next()
     {
         let name = start.link(&stats.name, visit.link_to("/queue", &stats.name));
-        return (
-            name.text(if drops.is_empty() { " does not keep up." } else { " drops messages." }),
-            evidence,
-        );
+        return (name.text(" does not keep up."), evidence);
     }
 
     if behind == 0

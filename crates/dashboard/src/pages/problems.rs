@@ -2,10 +2,11 @@
 
 use super::remedies;
 use crate::diagnosis::{Explain, Outage, serving_nodes};
-use crate::view::{Advice, Button, Count, Level, Sentence, join_with_and, shorten};
+use crate::view::{Advice, Button, Count, Level, Sentence, Url, join_with_and, shorten};
 use crate::visit::{ProblemCounts, Viewer, Visit};
 use quorate_client::stats::Backlog;
 use quorate_client::v1::{self, Severity};
+use quorate_types::mqtt::ClientId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -15,15 +16,17 @@ const QUEUES_NAMED_MAX: usize = 3;
 const DEAD_LETTERS_NAMED_MAX: usize = 3;
 
 /// The problems that the nodes report, most severe first. Of several with the same code, only the first is listed.
-pub(super) fn of_cluster(status: &v1::StatusResponse, viewer: &Viewer) -> Vec<Advice> {
+/// `button_for` receives the code of a problem.
+pub(super) fn of_cluster(
+    status: &v1::StatusResponse,
+    viewer: &Viewer,
+    button_for: impl Fn(&str) -> Option<Button>,
+) -> Vec<Advice> {
     let has = |code: &str| status.problems.iter().any(|problem| problem.code == code);
-    // Report only causes. The banner names that of an outage, and lost data leaves groups under-replicated.
+    // Report only causes. The banner names that of an outage.
     let symptoms = Outage::of(status).map(|outage| outage.symptoms).unwrap_or_default();
-    let follows_from_other = |code: &str| {
-        symptoms.contains(&code)
-            || (code == "UNDER_REPLICATED" && has("DATA_LOST"))
-            || (code == "NODE_UNREADY" && has("NO_LEADER"))
-    };
+    let follows_from_other =
+        |code: &str| symptoms.contains(&code) || (code == "NODE_UNREADY" && has("NO_LEADER"));
 
     let mut problems: Vec<(&v1::Problem, u64)> = Vec::new();
     for problem in status
@@ -44,7 +47,9 @@ pub(super) fn of_cluster(status: &v1::StatusResponse, viewer: &Viewer) -> Vec<Ad
         };
         let more = (others > 0).then(|| format!(" {} like this.", others.counted("more problem")));
         let advice = Sentence::from_message(&problem.advice).text(more.unwrap_or_default());
-        Advice::new(Sentence::from_message(text_for(viewer, problem, status)), advice).level(level)
+        Advice::new(Sentence::from_message(text_for(viewer, problem, status)), advice)
+            .level(level)
+            .button(button_for(&problem.code))
     };
 
     // The banner or a problem usually shows the next step already.
@@ -54,11 +59,14 @@ pub(super) fn of_cluster(status: &v1::StatusResponse, viewer: &Viewer) -> Vec<Ad
     let step =
         status.next_step.as_ref().filter(|step| step.action() != v1::step::Action::Wait && !is_shown(step));
     let step = step.map(|step| {
-        Advice::new("The nodes need your action.", Sentence::from_message(&step.text)).level(Level::Warning)
+        Advice::new("The nodes need your action.", Sentence::from_message(&step.text))
+            .level(Level::Warning)
+            .button(button_for(""))
     });
 
-    let mut advice: Vec<Advice> =
-        step.into_iter().chain(problems.into_iter().map(advise)).chain(over_share(status, viewer)).collect();
+    let shares =
+        over_share(status, viewer).into_iter().map(|advice| advice.button(button_for("SHARE_USED_UP")));
+    let mut advice = Vec::from_iter(step.into_iter().chain(problems.into_iter().map(advise)).chain(shares));
 
     advice.sort_by_key(|advice| Reverse(advice.level));
     advice
@@ -123,40 +131,76 @@ fn text_for<'a>(viewer: &Viewer, problem: &'a v1::Problem, status: &v1::StatusRe
     }
 }
 
-/// All problems that the viewer may see, most urgent first.
+/// The page on which a problem of the cluster can be ended.
+fn button_for(visit: &Visit, code: &str) -> Button {
+    let groups = visit.sample.status.groups.iter().filter(|group| visit.viewer.sees_vhost(&group.vhost));
+    let in_vhost_with = |label: &str, path: &str, has_problem: fn(&v1::Group) -> bool| {
+        let vhost =
+            groups.clone().find(|group| has_problem(group)).map_or(&visit.vhost, |group| &group.vhost);
+        Button::link(label, visit.link(path).with("vhost", vhost))
+    };
+
+    match code {
+        "SUBSCRIBERS_ABSENT" | "SESSIONS_FULL" | "DEVICES_HELD" => {
+            in_vhost_with("See the sessions", "/mqtt-sessions", |group| {
+                group.holds_devices || !group.absent_subscribers.is_empty() || !group.full_sessions.is_empty()
+            })
+        }
+        "DEAD_LETTERS_FULL" | "DEAD_LETTERS_WAITING" | "MESSAGES_WITHHELD" => {
+            in_vhost_with("Review the dead letters", "/dead-letters", |group| {
+                !group.dead_letters_full.is_empty() || !group.stalls.is_empty()
+            })
+        }
+        "LINK_BACKLOG" => in_vhost_with("Open the links", "/links", |group| !group.paused_links.is_empty()),
+        "LARGEST_BACKLOG" if let Some(url) = largest_backlog(visit) => Button::link("Open it", url),
+        _ => Button::link("Check the nodes", visit.link("/nodes")),
+    }
+}
+
+/// The page of the queue or MQTT session that takes the most disk space, if the viewer may see it.
+fn largest_backlog(visit: &Visit) -> Option<Url> {
+    let groups = visit.sample.status.groups.iter();
+    let backlogs = groups.filter_map(|group| Some((&group.vhost, group.largest_backlog.as_ref()?)));
+    let (vhost, backlog) = backlogs.max_by_key(|(_, backlog)| backlog.bytes)?;
+
+    let url = match ClientId::of_queue(&backlog.queue) {
+        Some(client) => visit.link_to("/mqtt-session", client.as_str()),
+        None => visit.link_to("/queue", &backlog.queue),
+    };
+    visit.viewer.sees(vhost, &backlog.queue).then(|| url.with("vhost", vhost))
+}
+
+/// All problems that the viewer may see, most urgent first, apart from the [losses](super::losses).
 pub(super) fn all(visit: &Visit) -> Vec<Advice> {
-    let to_nodes = |problem: Advice| problem.button(Button::link("Check the nodes", visit.link("/nodes")));
-    let mut problems: Vec<Advice> =
-        of_cluster(&visit.sample.status, &visit.viewer).into_iter().map(to_nodes).collect();
+    let mut problems = of_cluster(&visit.sample.status, &visit.viewer, |code| Some(button_for(visit, code)));
     let (named, others) = of_queues(visit);
     problems.extend(named);
-    problems.extend(unrouted(visit));
     problems.extend(dead_letters(visit));
     problems.extend(others);
     let others = visit.sample.vhosts.keys().filter(|name| **name != visit.vhost);
     problems.extend(others.filter_map(|vhost| in_other_vhost(visit, vhost)));
     problems.sort_by_key(|problem| Reverse(problem.level));
-    if let Some(first) = problems.first_mut() {
-        first.button = first.button.take().map(Button::primary);
-    }
     problems
 }
 
-/// Names the worst queues, and counts the others.
+/// Names the worst queues that drop no messages, and counts the others.
 fn of_queues(visit: &Visit) -> (Vec<Advice>, Option<Advice>) {
     let backlogs = visit.tracked(&visit.vhost).map(|stats| visit.backlog(stats.clone()));
-    let worst = backlogs.take(QUEUES_NAMED_MAX).filter(|backlog| backlog.is_behind() || backlog.is_at_risk());
-    let named = Vec::from_iter(worst.map(|backlog| of_queue(visit, &backlog)));
+    let (losing, troubled): (Vec<_>, Vec<_>) = backlogs
+        .filter(|backlog| backlog.is_behind() || backlog.is_at_risk())
+        .partition(|backlog| !backlog.drops.is_empty());
+    let named =
+        Vec::from_iter(troubled.iter().take(QUEUES_NAMED_MAX).map(|backlog| of_queue(visit, backlog)));
 
     let total = visit.problem_counts(&visit.vhost).behind + visit.at_risk().count() as u64;
-    let others = total.saturating_sub(named.len() as u64);
+    let others = total.saturating_sub((losing.len() + named.len()) as u64);
     let fact = format!("{} {} attention.", others.counted("more queue"), others.choose("needs", "need"));
     let rest = Advice::new(fact, "The list of queues gives the reason for each.").level(Level::Warning);
 
     (named, (others > 0).then(|| rest.button(Button::link("See the list", visit.link("/queues")))))
 }
 
-fn of_queue(visit: &Visit, backlog: &Backlog) -> Advice {
+pub(super) fn of_queue(visit: &Visit, backlog: &Backlog) -> Advice {
     let name = &backlog.stats.name;
     let button = Button::link("See how to fix it", visit.link_to("/queue", name));
     Advice::new(shorten(name) + &backlog.verdict(visit.now()), remedies::evidence(backlog, visit.now()))
@@ -189,22 +233,8 @@ fn dead_letters(visit: &Visit) -> Option<Advice> {
     Some(problem.level(Level::Warning).button(Button::link("Review them", visit.link("/dead-letters"))))
 }
 
-/// Names a topic that has discarded messages in the last minute.
-fn unrouted(visit: &Visit) -> Option<Advice> {
-    let topic = super::topics::discarding(visit).next()?;
-    let fact = format!("{} discards messages.", shorten(&topic.name));
-    let count = topic.unrouted.shortened();
-    let problem =
-        Advice::new(fact, format!("No binding matches them, and it does not retain them: {count} so far."));
-    Some(
-        problem
-            .level(Level::Warning)
-            .button(Button::link("See their keys", visit.link_to("/topic", &topic.name))),
-    )
-}
-
 fn in_other_vhost(visit: &Visit, vhost: &str) -> Option<Advice> {
-    let ProblemCounts { behind, dead_letters } = visit.problem_counts(vhost);
+    let ProblemCounts { behind, dead_letters, .. } = visit.problem_counts(vhost);
     let facts = [
         (behind, format!("{} {} behind.", behind.counted("queue"), behind.choose("is", "are"))),
         (dead_letters, format!("It has {}.", dead_letters.counted("dead letter"))),
@@ -248,7 +278,7 @@ mod tests {
                 name_regex: None,
             };
             let viewer = Viewer::new(v1::WhoAmIResponse { grants: vec![grant], ..Default::default() });
-            of_cluster(&status, &viewer).iter().map(|advice| advice.fact.plain()).collect()
+            of_cluster(&status, &viewer, |_| None).iter().map(|advice| advice.fact.plain()).collect()
         };
 
         assert_eq!(

@@ -277,6 +277,7 @@ fn loss_fact(visit: &Visit, loss: &v1::QueueLoss) -> Fact {
     let name = match loss.kind() {
         v1::LossKind::Dropped => "Dropped",
         v1::LossKind::DeadLettered => "Dead-lettered",
+        v1::LossKind::Unspecified if loss.cause == "duplicate" => "Skipped",
         v1::LossKind::Unspecified => "Removed",
     };
 

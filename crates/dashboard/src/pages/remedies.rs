@@ -1,8 +1,10 @@
 //! The evidence for the condition of a queue, and what an operator can do about it.
 
-use crate::view::{Advice, Button, Count, Now, format_duration, format_rough_duration};
+use super::setting_remedy::{SettingRemedy, describe_last_failure};
+use crate::view::{Advice, Button, Count, Now, Sentence, format_duration, format_rough_duration};
 use crate::visit::Visit;
 use quorate_client::stats::{Backlog, Condition};
+use quorate_client::trace::format_cause;
 use quorate_client::v1;
 use quorate_topology::QueueConfig;
 use quorate_types::Permission::Configure;
@@ -48,7 +50,7 @@ pub(super) fn remedies(
     let has_one_active = config.kind.has_single_active_consumer();
     let mut remedies = match backlog.condition {
         Condition::Paused => {
-            let button = Button::post("Resume", visit.link_to("/actions/resume", name)).primary();
+            let button = Button::link("Resume", visit.link_to("/actions/resume", name)).primary();
             let advice =
                 Advice::new("Resume it.", "Its consumers then receive the ready messages immediately.");
             vec![advice.button(visit.may(Configure, name).then_some(button))]
@@ -113,12 +115,9 @@ pub(super) fn remedies(
 
 fn for_failed_messages(visit: &Visit, backlog: &Backlog, config: &QueueConfig) -> Vec<Advice> {
     let name = &backlog.stats.name;
-    let mut remedies = Vec::new();
-    if !backlog.drops.is_empty() {
-        let explanation = "A dead-letter exchange with a bound queue keeps those that fail, expire or overflow. \
-                           To see the fate of one message, search for its ID.";
-        remedies.push(Advice::new("Keep the messages that it drops.", explanation));
-    }
+    let mut remedies =
+        Vec::from_iter(backlog.drops.iter().map(|cause| for_dropped_messages(visit, name, config, cause)));
+
     if let count @ 1.. = Backlog::dead_letters(&backlog.stats) {
         let advice = Advice::new(
             format!("Review its {}.", count.counted("dead letter")),
@@ -127,6 +126,45 @@ fn for_failed_messages(visit: &Visit, backlog: &Backlog, config: &QueueConfig) -
         remedies.push(advice.button(Button::link("Review them", visit.link_to("/dead-letters", name))));
     }
     remedies
+}
+
+/// `cause` is the code of a cause for which the queue has recently dropped messages.
+fn for_dropped_messages(visit: &Visit, name: &str, config: &QueueConfig, cause: &str) -> Advice {
+    let with_button = |remedy: SettingRemedy, fact: &str, explanation: &str| {
+        Advice::new(fact, explanation).button(remedy.button(visit, name, config))
+    };
+
+    match cause {
+        "rejected" if SettingRemedy::KeepRejected.helps(config) => with_button(
+            SettingRemedy::KeepRejected,
+            "Keep the messages that its consumers reject.",
+            "They then become dead letters, which you can look at and retry.",
+        ),
+        "over_limit" if SettingRemedy::RefuseWhenFull.helps(config) => with_button(
+            SettingRemedy::RefuseWhenFull,
+            "Refuse new messages while it is full.",
+            "It now drops the oldest, and their publishers never learn of it.",
+        ),
+        "refused" => {
+            Advice::new("Make room for new messages.", "Start more consumers, or raise its length limit.")
+        }
+        "expired" => Advice::new(
+            "Keep the messages that expire.",
+            "Raise their time to live, or give the queue a dead-letter exchange to which another queue is bound.",
+        ),
+        "not_taken" | "cycle" => Advice::new(
+            "Check its dead-letter exchange and routing key.",
+            "A dead letter is deleted unless another queue is bound there and has room.",
+        ),
+        "dead_letter_limit" => Advice::new(
+            "Retry or discard its dead letters sooner.",
+            "It deletes the oldest at dead-letter-age, dead-letter-messages-max or dead-letter-bytes-max.",
+        ),
+        _ => Advice::new(
+            format!("Check whether it still drops messages ({}).", format_cause(cause)),
+            "The facts below give the time of the last one. This note stays for ten minutes after it.",
+        ),
+    }
 }
 
 fn outlook_of_dead_letters(config: &QueueConfig) -> &'static str {
@@ -208,17 +246,21 @@ fn for_failing_messages(visit: &Visit, name: &str, config: &QueueConfig) -> Vec<
         "Look at the messages below.",
         "Messages with many attempts are failing. The consumer's log should say why.",
     );
-    let limit = config.max_attempts.is_none().then(|| {
-        let outcome = if config.dead_letter_topic.is_some() {
-            "A message that keeps failing then goes to the dead-letter exchange. Check that it has a destination there."
-        } else if config.keeps_dead_letters() {
-            "A message that keeps failing then becomes a dead letter."
-        } else {
-            "First raise dead-letter-messages-max. At 0, a message that keeps failing is deleted."
-        };
-        let advice = Advice::new("Or limit the attempts.", outcome);
-        advice.button(visit.configure_button("Set a delivery limit", "/actions/configure-queue", name))
-    });
+    let limit = if SettingRemedy::SetAside.helps(config) {
+        let outcome = Sentence::from("With a delivery limit, a message that keeps failing ");
+
+        Some(
+            Advice::new("Or set them aside.", outcome.then(describe_last_failure(visit, config)))
+                .button(SettingRemedy::SetAside.button(visit, name, config)),
+        )
+    } else {
+        config.retry_type.map(|_| {
+            Advice::new(
+                "Or let the consumer give up.",
+                "With a delayed-retry-type, only basic.reject counts towards a delivery limit, and basic.nack does not.",
+            )
+        })
+    };
     [Some(look), limit].into_iter().flatten().collect()
 }
 

@@ -1,13 +1,15 @@
 //! The story of one message, and the answer that follows from it.
 
+use super::SettingRemedy;
 use crate::view::{Button, Count, Level, Sentence, Url, Verdict, join_with_and, shorten};
 use crate::visit::{Selection, Visit};
 use askama::Template;
 use askama::filters::HtmlSafe;
-use quorate_client::trace::{format_event, format_place, shown_events};
+use quorate_client::trace::{format_event, format_place, rows, shown_events};
 use quorate_client::v1::{self, PeekState, TraceEventKind as Kind};
 use quorate_types::Permission::{Configure, Consume};
 use quorate_types::mqtt::ClientId;
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 #[derive(Template)]
@@ -28,10 +30,11 @@ impl HtmlSafe for Story {}
 
 impl Story {
     pub(super) fn new(visit: &Visit, story: &v1::MessageStory) -> Self {
-        let lines = shown_events(story).map(|event| {
+        let lines = rows(story).into_iter().map(|row| {
+            let event = row.last;
             let mut text = Sentence::default()
                 .link(&format_place(event), place_url(visit, event))
-                .text(format!(": {}", describe(visit, event)));
+                .text(format!(": {}", row.format(|at| visit.now().time(at))));
 
             if matches!(event.kind(), Kind::Waiting | Kind::Retained) {
                 text = text.text(visit.pause_mark(&visit.vhost, &event.queue));
@@ -43,8 +46,9 @@ impl Story {
                 }
             }
 
-            let level = Level::Warning
-                .when(is_dropped(event) || matches!(event.kind(), Kind::DeadLettered | Kind::Requeued));
+            let has_failed =
+                |event| is_dropped(event) || matches!(event.kind(), Kind::DeadLettered | Kind::Requeued);
+            let level = Level::Warning.when(event.cause != "acked" && row.events().any(has_failed));
             Line { time: (event.at_ms > 0).then(|| visit.now().time(event.at_ms)), level, text }
         });
 
@@ -53,46 +57,81 @@ impl Story {
 }
 
 /// The answer is the most urgent fact: a dead letter, a drop, a waiting copy, or else the acks.
-pub(super) fn verdict(visit: &Visit, question: Sentence, story: &v1::MessageStory) -> Verdict {
-    let acked_by = BTreeSet::from_iter(
-        story.events.iter().filter(|event| event.cause == "acked").map(|event| shorten(&format_place(event))),
-    );
-    let acked = match acked_by.len() {
-        0 => String::new(),
-        1..=3 => format!("{} acknowledged it.", join_with_and(&acked_by)),
-        count => format!("{} acknowledged it.", (count as u64).counted("queue")),
-    };
+pub(super) async fn verdict(visit: &Visit, question: Sentence, story: &v1::MessageStory) -> Verdict {
+    let ends = [describe_ends(story, false), describe_ends(story, true)];
+    let ends = Vec::from_iter(ends.into_iter().flatten()).join(" ");
+    let origin = describe_publish(visit, story);
 
-    if let Some((event, selection)) =
-        story.events.iter().find_map(|event| Some((event, dead_letter(visit, story, event)?)))
-    {
+    if let Some((event, selection)) = first_dead_letter(visit, story) {
         let answer = format!("It is a dead letter in {}.", shorten(&event.queue));
-        let evidence = format!("{acked} A retry sends it only to the queue where it failed.");
+        let evidence = origin.text(format!("{ends} A retry sends it only to the queue where it failed."));
         return Verdict { buttons: actions(visit, &selection), ..Verdict::new(question, answer, evidence) };
     }
 
-    let waiting = story.events.iter().find(|event| event.kind() == Kind::Waiting);
-    let last = shown_events(story).next_back().filter(|_| acked.is_empty());
+    let waiting = story.events.iter().filter(|event| event.kind() == Kind::Waiting);
+    let most_tried = waiting.min_by_key(|event| Reverse(event.attempts));
+    let last = shown_events(story).next_back().filter(|_| ends.is_empty());
 
-    match first_loss(story).or(waiting).or(last) {
-        Some(event) => {
-            let verb = if event.at_ms == 0 { "is" } else { "was" };
-            Verdict::new(
-                question,
-                format!("In {}, it {verb} {}.", shorten(&format_place(event)), describe(visit, event)),
-                acked,
-            )
-        }
-        None if acked.is_empty() => Verdict::new(
-            question,
-            "No queue of this topic has it any more.",
-            "The journal has no record of it.",
-        ),
-        None if story.omitted_events > 0 => {
-            Verdict::new(question, "No queue has it any more.", format!("At least {acked}"))
-        }
-        None => Verdict::new(question, acked, "No queue still has to process it."),
+    let Some(event) = first_loss(story).or(most_tried).or(last) else {
+        let (answer, evidence) = match ends.as_str() {
+            "" => ("No queue of this topic has it any more.", "The journal has no record of it.".to_owned()),
+            _ if story.omitted_events > 0 => ("No queue has it any more.", format!("At least {ends}")),
+            _ => (ends.as_str(), "No other queue has received it.".to_owned()),
+        };
+        return Verdict::new(question, answer, origin.text(evidence));
+    };
+
+    let verb = if event.at_ms == 0 { "is" } else { "was" };
+    let answer = format!("In {}, it {verb} {}.", shorten(&format_place(event)), describe(visit, event));
+    let buttons = Vec::from_iter(set_aside_button(visit, event).await);
+    Verdict { buttons, ..Verdict::new(question, answer, origin.text(ends)) }
+}
+
+/// Such as "billing acknowledged it.". `None` if no queue has ended the message in this way.
+fn describe_ends(story: &v1::MessageStory, is_auto_acked: bool) -> Option<String> {
+    let acks =
+        story.events.iter().filter(|event| event.cause == "acked" && event.is_auto_acked == is_auto_acked);
+    let places = BTreeSet::from_iter(acks.map(|event| shorten(&format_place(event))));
+
+    let subject = match places.len() {
+        0 => return None,
+        1..=3 => join_with_and(&places),
+        count => (count as u64).counted("queue"),
+    };
+    let end = if is_auto_acked { "sent it without waiting for an ack" } else { "acknowledged it" };
+    Some(format!("{subject} {end}."))
+}
+
+/// Names the routing key, which explains a wrong route together with the bindings. Empty if the viewer may not see the key.
+fn describe_publish(visit: &Visit, story: &v1::MessageStory) -> Sentence {
+    let published =
+        story.events.iter().find(|event| event.kind() == Kind::Published && event.routing_key.is_some());
+
+    published.map_or_else(Sentence::default, |event| {
+        Sentence::from(format!("It was {} to ", describe(visit, event)))
+            .link(&format_place(event), place_url(visit, event))
+            .text(". ")
+    })
+}
+
+/// The button for a message that keeps failing. The page is useful without it, so a failure is ignored.
+async fn set_aside_button(visit: &Visit, event: &v1::TraceEvent) -> Option<Button> {
+    if event.kind() != Kind::Waiting || event.attempts < 2 {
+        return None;
     }
+    let config = visit.client.describe_queue(&event.queue).await.ok()?.config();
+
+    SettingRemedy::SetAside
+        .button(visit, &event.queue, &config)
+        .filter(|_| SettingRemedy::SetAside.helps(&config))
+}
+
+/// The first copy that waits as a dead letter.
+pub(super) fn first_dead_letter<'a>(
+    visit: &Visit,
+    story: &'a v1::MessageStory,
+) -> Option<(&'a v1::TraceEvent, Selection)> {
+    story.events.iter().find_map(|event| Some((event, dead_letter(visit, story, event)?)))
 }
 
 /// A queue that has acked the message has not lost it. Neither has a branch without a route, if another branch has stored it.
@@ -100,7 +139,7 @@ pub(super) fn first_loss(story: &v1::MessageStory) -> Option<&v1::TraceEvent> {
     let was_stored = story.events.iter().any(|event| matches!(event.kind(), Kind::Enqueued | Kind::Retained));
 
     shown_events(story).filter(|event| is_dropped(event)).find(|event| {
-        let is_surplus = was_stored && ["unrouted", "duplicate"].contains(&event.cause.as_str());
+        let is_surplus = was_stored && event.cause == "unrouted";
         !is_surplus && !story.events.iter().any(|other| other.cause == "acked" && other.queue == event.queue)
     })
 }
@@ -111,7 +150,7 @@ fn describe(visit: &Visit, event: &v1::TraceEvent) -> String {
 
 fn is_dropped(event: &v1::TraceEvent) -> bool {
     matches!(event.kind(), Kind::Declined | Kind::Removed)
-        && !["acked", "retention"].contains(&event.cause.as_str())
+        && !["acked", "retention", "duplicate"].contains(&event.cause.as_str())
 }
 
 fn place_url(visit: &Visit, event: &v1::TraceEvent) -> Url {

@@ -1,14 +1,15 @@
-//! The search for a message by its ID: "Where did it go?"
+//! The search for a message by its ID or its routing key: "Where did it go?"
 //!
 //! A long search shows its progress, and continues with the next request. Its whole state is in the URL, so any node can answer that.
 
-use super::Page;
 use super::story::{self, Story};
+use super::{Page, Tab};
 use crate::view::{Button, Command, Sentence, Url, Verdict, shorten};
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_client::trace::{NOT_FOUND_ADVICE, add_result, format_gaps};
-use quorate_client::v1;
+use quorate_client::syntax::{format_routing_key, parse_routing_key, parse_time};
+use quorate_client::trace::{MISSING_ID_ADVICE, NOT_FOUND_ADVICE, add_result, format_gaps};
+use quorate_client::{Millis, v1};
 use std::cmp::Reverse;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -21,7 +22,8 @@ const STORIES_MAX: usize = 100;
 
 #[derive(Template)]
 #[template(path = "pages/trace.html")]
-struct TracePage {
+struct TracePage<'a> {
+    visit: &'a Visit,
     /// Newest first, each with its virtual host.
     stories: Vec<(String, Story)>,
     older: Option<Url>,
@@ -29,12 +31,107 @@ struct TracePage {
     command: Command,
 }
 
-/// Searches the selected virtual host first, and then the others, to which a link may have moved the message.
+/// The messages that the viewer looks for.
+#[derive(Clone, Copy)]
+enum Wanted<'a> {
+    Id(&'a str),
+    RoutingKey { topic: &'a str, text: &'a str },
+}
+
+impl<'a> Wanted<'a> {
+    fn of(visit: &'a Visit) -> Result<Self, Failure> {
+        match (visit.params.given("find"), visit.params.given("topic")) {
+            (Some(id), _) => Ok(Self::Id(id.trim())),
+            (None, Some(topic)) => {
+                Ok(Self::RoutingKey { topic: topic.trim(), text: visit.params.get("key") })
+            }
+            (None, None) => Err(Failure::invalid("type a message ID, or an exchange and a routing key")),
+        }
+    }
+
+    fn request(self) -> v1::TraceRequest {
+        match self {
+            Self::Id(id) => v1::TraceRequest { id: id.to_owned().into(), ..Default::default() },
+            Self::RoutingKey { topic, text } => v1::TraceRequest {
+                topic: topic.to_owned(),
+                routing_key: Some(parse_routing_key(topic, text)),
+                ..Default::default()
+            },
+        }
+    }
+
+    /// The URL that starts this search.
+    fn url(self, visit: &Visit) -> Url {
+        match self {
+            Self::Id(id) => visit.link("/trace").with("find", id),
+            Self::RoutingKey { topic, text } => visit.link("/trace").with("topic", topic).with("key", text),
+        }
+    }
+
+    fn command(self, vhost: &str) -> Command {
+        let command = match self {
+            Self::Id(id) => Command::new("trace").argument(id),
+            Self::RoutingKey { topic, text } => {
+                Command::new("trace").option("topic", topic).option("routing-key", text)
+            }
+        };
+        command.vhost(vhost)
+    }
+
+    fn noun(self) -> &'static str {
+        match self {
+            Self::Id(_) => "ID",
+            Self::RoutingKey { .. } => "routing key",
+        }
+    }
+
+    fn question(self, vhost: &str) -> Sentence {
+        let subject = match self {
+            Self::Id(id) => Sentence::default().name(id),
+            Self::RoutingKey { text, .. } => Sentence::from("the message with the key ").name(text),
+        };
+
+        Sentence::from("Where did ").then(subject).text(format!(" go in virtual host {}?", shorten(vhost)))
+    }
+
+    fn not_found(self) -> Verdict {
+        let (name, explanation) = match self {
+            Self::Id(id) => (
+                format!("\"{}\"", shorten(id)),
+                format!(
+                    "The journal has no message with exactly this ID that you may see. {MISSING_ID_ADVICE}"
+                ),
+            ),
+            Self::RoutingKey { topic, text } => (
+                format_routing_key(topic, &shorten(&parse_routing_key(topic, text))),
+                format!(
+                    "The journal has no message that was published to {} with exactly this key.",
+                    shorten(topic)
+                ),
+            ),
+        };
+
+        Verdict::new(
+            "Where is it?",
+            format!("No message was found for {name}."),
+            format!("{explanation} {NOT_FOUND_ADVICE}"),
+        )
+    }
+}
+
+/// A search for an ID continues in the other virtual hosts, to which a link may have moved the message.
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    let id = Some(visit.params.get("find").trim())
-        .filter(|id| !id.is_empty())
-        .ok_or_else(|| Failure::invalid("type a message ID"))?;
-    let vhosts = vhosts_to_search(visit);
+    let wanted = Wanted::of(visit)?;
+    let until = visit
+        .params
+        .given("until")
+        .map(|text| parse_time(text.trim()))
+        .transpose()
+        .map_err(Failure::invalid)?;
+    let vhosts = match wanted {
+        Wanted::Id(_) => vhosts_to_search(visit),
+        Wanted::RoutingKey { .. } => vec![visit.vhost.as_str()],
+    };
     let started_at = Instant::now();
 
     let mut part = visit.params.number("part").unwrap_or(0);
@@ -54,11 +151,10 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         && stories.len() < STORIES_MAX
     {
         let request = v1::TraceRequest {
-            id: id.to_owned().into(),
             cursor,
             linearizable: vhost == visit.vhost,
-            until_ms: visit.params.number("until"),
-            ..Default::default()
+            until_ms: until.map(Millis::get),
+            ..wanted.request()
         };
         let mut found = match visit.client.vhost(vhost).trace_step(request).await {
             Ok(found) => found,
@@ -81,13 +177,13 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         {
             let percent =
                 (100 * part + cursor.as_ref().map_or(0, |next| next.percent as usize)) / vhosts.len();
-            return Ok(progress(visit, percent, part, cursor.as_ref(), &all.gaps));
+            return Ok(progress(visit, wanted, percent, part, cursor.as_ref(), &all.gaps));
         }
     }
 
     all.has_more |= part < vhosts.len();
     stories.sort_by_key(|(_, story)| Reverse(published_at(story)));
-    result(visit, id, &stories, &all)
+    result(visit, wanted, &stories, &all).await
 }
 
 fn vhosts_to_search(visit: &Visit) -> Vec<&str> {
@@ -106,14 +202,14 @@ fn parse_gap(text: &str) -> Option<v1::JournalGap> {
 
 fn progress(
     visit: &Visit,
+    wanted: Wanted<'_>,
     percent: usize,
     part: usize,
     cursor: Option<&v1::TraceCursor>,
     gaps: &[v1::JournalGap],
 ) -> Page {
-    let next = visit
-        .link("/trace")
-        .with("find", visit.params.get("find"))
+    let next = wanted
+        .url(visit)
         .with("until", visit.params.get("until"))
         .with("part", part)
         .with_all("index", cursor.map(|next| next.index))
@@ -127,53 +223,47 @@ fn progress(
     );
     let page =
         Page::without_body(Verdict { buttons: vec![Button::link("Continue", next.clone())], ..verdict });
-    Page { is_live: false, continues_at: Some(next), ..page }
+    Page { is_live: false, continues_at: Some(next), tab: Some(Tab::Topics), ..page }
 }
 
-fn result(
+async fn result(
     visit: &Visit,
-    id: &str,
+    wanted: Wanted<'_>,
     stories: &[(&str, v1::MessageStory)],
     found: &v1::TraceResponse,
 ) -> Result<Page, Failure> {
-    // The publisher of a refused message or a duplicate has sent it more than once.
-    let lost = stories.iter().find(|(_, story)| {
-        story::first_loss(story).is_some_and(|loss| !["refused", "duplicate"].contains(&loss.cause.as_str()))
-    });
-    let mut verdict = match lost.or(stories.first()) {
-        Some((vhost, story)) => {
-            let question = Sentence::from("Where did ")
-                .name(id)
-                .text(format!(" go in virtual host {}?", shorten(vhost)));
-            story::verdict(&visit.in_vhost(vhost), question, story)
-        }
-        None => Verdict::new(
-            "Where is it?",
-            format!("No message was found for \"{}\".", shorten(id)),
-            format!("The journal has no message with exactly this ID that you may see. {NOT_FOUND_ADVICE}"),
-        ),
+    // The publisher of a refused message has learnt of it, and has probably sent it again.
+    let needs_attention = |(vhost, story): &&(&str, v1::MessageStory)| {
+        story::first_loss(story).is_some_and(|loss| loss.cause != "refused")
+            || story::first_dead_letter(&visit.in_vhost(vhost), story).is_some()
     };
+    let chosen = stories.iter().find(needs_attention).or(stories.first());
+
+    let mut verdict = match chosen {
+        Some((vhost, story)) => story::verdict(&visit.in_vhost(vhost), wanted.question(vhost), story).await,
+        None => wanted.not_found(),
+    };
+    let noun = wanted.noun();
     if found.has_more {
-        verdict.evidence =
-            verdict.evidence.text(" Many messages have this ID, and only the newest were searched.");
+        verdict.evidence = verdict
+            .evidence
+            .text(format!(" Many messages have this {noun}, and only the newest were searched."));
     } else if stories.len() > 1 {
-        verdict.evidence = verdict.evidence.text(format!(" {} messages have this ID.", stories.len()));
+        verdict.evidence = verdict.evidence.text(format!(" {} messages have this {noun}.", stories.len()));
     }
 
     let oldest = stories.last().filter(|_| found.has_more);
     let body = TracePage {
+        visit,
         stories: stories
             .iter()
             .map(|(vhost, story)| (shorten(vhost), Story::new(&visit.in_vhost(vhost), story)))
             .collect(),
-        older: oldest
-            .map(|(_, story)| visit.link("/trace").with("find", id).with("until", published_at(story))),
+        older: oldest.map(|(_, story)| wanted.url(visit).with("until", published_at(story))),
         gaps: format_gaps(&found.gaps, |at| visit.now().time(at)),
-        command: visit
-            .in_vhost(lost.or(stories.first()).map_or(&visit.vhost, |(vhost, _)| vhost))
-            .command("trace", id),
+        command: wanted.command(chosen.map_or(&visit.vhost, |(vhost, _)| vhost)),
     };
-    Ok(Page { is_live: false, ..Page::new(verdict, &body)? })
+    Ok(Page { is_live: false, tab: Some(Tab::Topics), ..Page::new(verdict, &body)? })
 }
 
 fn published_at(story: &v1::MessageStory) -> u64 {

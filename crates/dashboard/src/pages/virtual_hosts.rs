@@ -126,15 +126,18 @@ fn verdict(visit: &Visit, rows: &[Row<'_>]) -> Verdict {
 
 impl Row<'_> {
     fn needs_attention(&self) -> bool {
-        !self.has_leader || self.problems.behind > 0 || self.problems.dead_letters > 0
+        let ProblemCounts { dropping, behind, dead_letters } = self.problems;
+
+        !self.has_leader || dropping > 0 || behind > 0 || dead_letters > 0
     }
 
     /// Compares greater for the row that matters more.
-    fn urgency(&self) -> [u64; 5] {
+    fn urgency(&self) -> [u64; 6] {
         let totals = self.sample.map(|sample| sample.totals).unwrap_or_default();
 
         [
             u64::from(!self.has_leader),
+            self.problems.dropping,
             self.problems.behind,
             self.problems.dead_letters,
             totals.waiting,

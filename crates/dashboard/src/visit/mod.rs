@@ -34,8 +34,9 @@ pub(crate) struct Visit {
     pub(crate) is_submitted: bool,
 }
 
-/// The numbers of queues that are behind, and of dead letters.
+/// The numbers of queues that drop messages, of queues that are behind, and of dead letters.
 pub(crate) struct ProblemCounts {
+    pub(crate) dropping: u64,
     pub(crate) behind: u64,
     pub(crate) dead_letters: u64,
 }
@@ -160,19 +161,29 @@ impl Visit {
         self.tracked(&self.vhost).map(|stats| self.backlog(stats.clone())).filter(Backlog::is_at_risk)
     }
 
+    /// The tracked queues of a virtual host that have recently dropped messages, the worst first.
+    pub(crate) fn dropping<'a>(&'a self, vhost: &'a str) -> impl Iterator<Item = &'a v1::QueueStats> {
+        self.tracked(vhost).filter(|stats| Backlog::is_dropping_at(stats, self.sample.clock_ms))
+    }
+
     /// Counts the problems in a virtual host, among the queues that the viewer may see.
     pub(crate) fn problem_counts(&self, vhost: &str) -> ProblemCounts {
         let is_behind = |stats: &&v1::QueueStats| Backlog::is_behind_at(stats, self.sample.clock_ms);
         let behind = self.tracked(vhost).filter(is_behind).count() as u64;
+        let dropping = self.dropping(vhost).count() as u64;
+
         match self.sample.vhosts.get(vhost).filter(|_| self.viewer.sees_all(vhost)) {
             // The totals also cover the queues that are not tracked.
             Some(found) => ProblemCounts {
+                dropping,
                 behind: behind.max(found.totals.behind),
                 dead_letters: found.totals.dead_letters,
             },
-            None => {
-                ProblemCounts { behind, dead_letters: self.tracked(vhost).map(Backlog::dead_letters).sum() }
-            }
+            None => ProblemCounts {
+                dropping,
+                behind,
+                dead_letters: self.tracked(vhost).map(Backlog::dead_letters).sum(),
+            },
         }
     }
 

@@ -17,7 +17,7 @@ use quorate_types::{Millis, Rope};
 use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-const VERSION: u8 = 23;
+const VERSION: u8 = 24;
 const CHECKSUM_START: usize = 13;
 const HEADER_BYTES: usize = CHECKSUM_START + 4;
 /// The maximum size of the encoded operations of one entry. Well above what a batch of 4 MiB needs.

@@ -93,7 +93,7 @@ fn fuzz_cached_reply() {
 #[test]
 fn fuzz_publishes() {
     let codec = Codec::<Publishes, crate::MalformedPublishes> {
-        encode: |publishes| Bytes::from(publishes.clone()).to_vec(),
+        encode: |publishes| publishes.encoded().to_vec(),
         decode: |bytes| Publishes::try_from(Bytes::copy_from_slice(bytes)),
     };
     let target = Target::new(&codec);

@@ -432,6 +432,7 @@ fn nested_values() -> Vec<Example> {
         Verdict::Return,
         Verdict::Skip,
         Verdict::Deny,
+        Verdict::AutoAck,
     ];
     let backoffs = [
         Backoff::None,

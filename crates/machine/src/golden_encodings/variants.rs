@@ -82,7 +82,7 @@ variants! {
     "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck RequestFlush }
     "origin" Origin { Session Unnumbered }
     "start" Start { Latest Offset Time }
-    "verdict" Verdict { Ack Nack Reject NackAfter Extend Release Return Skip Deny }
+    "verdict" Verdict { Ack Nack Reject NackAfter Extend Release Return Skip Deny AutoAck }
     "dead_letter_source" DeadLetterSource { Retained Queued }
     "dead_letter_action" DeadLetterAction { Redrive Discard }
     "consumer_mode" ConsumerMode { Normal Exclusive Passive Mover Link PassiveLink }

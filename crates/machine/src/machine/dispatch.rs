@@ -33,6 +33,8 @@ impl Machine {
                 check_vhost_origin(op, origin, &self.sessions)?;
                 check_not_exited(origin, &self.sessions)?;
                 self.require_vhost()?.check_not_internal(op)?;
+
+                ctx.publisher = op.publishes().map(|all| all.publisher.clone()).unwrap_or_default();
                 self.execute_vhost_op(op, origin, fragment, ctx)
             }
             Op::System(op) => self.execute_system_op(op, origin, ctx),

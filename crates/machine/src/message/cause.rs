@@ -21,7 +21,7 @@ pub enum Cause {
     DeliveryLimit,
     /// It was a kept dead letter beyond the age or the size that its queue allows.
     DeadLetterLimit,
-    /// No destination took the dead letter or the due delayed message. The destinations count their own causes.
+    /// No destination took the dead letter or the due delayed message.
     NotTaken,
     /// A user purged its queue.
     Purged,
@@ -75,7 +75,8 @@ impl Cause {
         Self::Unauthorized,
     ];
 
-    /// Whether the message is gone without an ack, although no user has asked to remove it.
+    /// Whether the message is gone without an ack, although no user has asked to remove it. A duplicate is no drop,
+    /// because its original has arrived.
     pub const fn is_drop(self) -> bool {
         match self {
             Self::Expired
@@ -87,7 +88,6 @@ impl Cause {
             | Self::Unrouted
             | Self::Refused
             | Self::Cycle
-            | Self::Duplicate
             | Self::Skipped
             | Self::Unauthorized => true,
             Self::Acked
@@ -97,6 +97,7 @@ impl Cause {
             | Self::Cancelled
             | Self::Discarded
             | Self::QueueDeleted
+            | Self::Duplicate
             | Self::Retention => false,
         }
     }
@@ -144,6 +145,16 @@ impl Removals {
 
     pub(crate) fn count(&mut self, cause: Cause, copies: u64) {
         self.by_cause[cause as usize] = self.of(cause).saturating_add(copies);
+    }
+
+    /// Takes back up to `copies` of the messages that topics and queues have declined since the counts were `before`.
+    pub(crate) fn uncount_arrivals(&mut self, before: &Self, mut copies: u64) {
+        for cause in [Cause::Unrouted, Cause::Refused, Cause::Cycle, Cause::Skipped] {
+            let declined = (self.of(cause) - before.of(cause)).min(copies);
+
+            self.by_cause[cause as usize] -= declined;
+            copies -= declined;
+        }
     }
 
     pub(crate) fn add(&mut self, other: &Self) {

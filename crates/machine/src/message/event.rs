@@ -1,7 +1,8 @@
 //! Reports of what has happened to messages. The state forgets a message when it ends, so `apply` returns these for the journal.
 
+use crate::message::block_slice::BlockSlice;
 use crate::message::cause::Cause;
-use quorate_types::{ConsumerId, Millis, QueueId, QueueName, TopicId, TopicName};
+use quorate_types::{ClientLabel, ConsumerId, Millis, QueueId, QueueName, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
 /// The events of one applied log entry.
@@ -30,6 +31,20 @@ pub struct MessageEvent {
     pub place: Place,
     /// The event.
     pub kind: EventKind,
+    /// Set if the messages have entered a topic: for [`EventKind::Forwarded`], and for [`EventKind::Published`] without a duplicate.
+    pub arrival: Option<Box<TopicArrival>>,
+}
+
+/// The details of messages that have entered a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicArrival {
+    /// Their offsets in that topic, and their place in the log. No queue or topic may need them, so the log can drop them soon.
+    pub slice: BlockSlice,
+    /// The client that has published them. Empty unless the event is [`EventKind::Published`].
+    pub publisher: ClientLabel,
+    /// Whether the topic was reached through a binding or as an alternate topic. If not, the event begins the routing of the
+    /// messages, and all other events of that routing follow it before the next one begins.
+    pub continues_routing: bool,
 }
 
 /// Identifies a message within a virtual host. A message gets another one in each topic that it enters.
@@ -85,6 +100,18 @@ pub struct Attempt {
     pub number: u32,
     /// The consumer, if it still held the message.
     pub consumer: Option<ConsumerId>,
+    /// Whether the message ended when it was sent, because the consumer sends no acks.
+    pub is_auto_acked: bool,
+}
+
+impl Place {
+    /// The name of the topic or queue.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Topic(_, name) => name.as_str(),
+            Self::Queue(_, name) => name.as_str(),
+        }
+    }
 }
 
 impl MessageRef {

@@ -18,6 +18,7 @@
 use crate::message::options::MessageOptions;
 use crate::op::Publish;
 use bytes::{BufMut, Bytes};
+use quorate_types::ClientLabel;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use thiserror::Error;
@@ -32,13 +33,22 @@ const ALLOW_PARTIAL: u8 = 4;
 
 /// An ordered list of encoded publishes.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Bytes", into = "Bytes")]
+#[serde(try_from = "EncodedPublishes", into = "EncodedPublishes")]
 pub struct Publishes {
+    /// The client that has sent them. Only traces use it.
+    pub publisher: ClientLabel,
     bytes: Bytes,
     /// Number of publishes. This field and the following ones are derived from `bytes`.
     count: u64,
     messages: u64,
     fragment_bytes: u64,
+}
+
+/// The fields of [`Publishes`] that are not derived.
+#[derive(Serialize, Deserialize)]
+struct EncodedPublishes {
+    publisher: ClientLabel,
+    bytes: Bytes,
 }
 
 /// Builds [`Publishes`] by encoding one publish at a time.
@@ -133,9 +143,15 @@ impl Publishes {
         self.messages().max(self.count())
     }
 
+    /// The encoded publishes, without their publisher.
+    #[cfg(test)]
+    pub(crate) fn encoded(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// Size of the encoding, in bytes.
     pub fn bytes(&self) -> usize {
-        self.bytes.len()
+        self.publisher.as_str().len() + self.bytes.len()
     }
 
     fn add_to_totals(&mut self, publish: &PublishView<'_>) {
@@ -234,9 +250,17 @@ impl TryFrom<Bytes> for Publishes {
     }
 }
 
-impl From<Publishes> for Bytes {
-    fn from(publishes: Publishes) -> Self {
-        publishes.bytes
+impl TryFrom<EncodedPublishes> for Publishes {
+    type Error = MalformedPublishes;
+
+    fn try_from(EncodedPublishes { publisher, bytes }: EncodedPublishes) -> Result<Self, MalformedPublishes> {
+        Ok(Self { publisher, ..Self::try_from(bytes)? })
+    }
+}
+
+impl From<Publishes> for EncodedPublishes {
+    fn from(Publishes { publisher, bytes, .. }: Publishes) -> Self {
+        Self { publisher, bytes }
     }
 }
 
@@ -334,7 +358,7 @@ mod tests {
         assert_eq!(publishes.count(), 3);
         assert_eq!(publishes.messages(), u64::from(u32::MAX) + 4);
         assert_eq!(publishes.fragment_bytes(), u64::from(u32::MAX) + 11);
-        assert_eq!(Publishes::try_from(Bytes::from(publishes.clone())), Ok(publishes));
+        assert_eq!(Publishes::try_from(publishes.bytes.clone()), Ok(publishes));
     }
 
     /// Encodes one publish to topic `a` with the given raw bytes as its runs.

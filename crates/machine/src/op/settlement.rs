@@ -70,6 +70,7 @@ enum EncodedVerdict {
     Skip,
     WithFailure(Verdict, FailureText),
     Deny,
+    AutoAck,
 }
 
 impl From<Settlement> for EncodedSettlement {
@@ -84,6 +85,7 @@ impl From<Settlement> for EncodedSettlement {
             (Verdict::Return, None) => EncodedVerdict::Return,
             (Verdict::Skip, None) => EncodedVerdict::Skip,
             (Verdict::Deny, None) => EncodedVerdict::Deny,
+            (Verdict::AutoAck, None) => EncodedVerdict::AutoAck,
             (verdict, Some(failure)) => EncodedVerdict::WithFailure(verdict, failure),
         };
 
@@ -103,6 +105,7 @@ impl From<EncodedSettlement> for Settlement {
             EncodedVerdict::Return => (Verdict::Return, None),
             EncodedVerdict::Skip => (Verdict::Skip, None),
             EncodedVerdict::Deny => (Verdict::Deny, None),
+            EncodedVerdict::AutoAck => (Verdict::AutoAck, None),
             EncodedVerdict::WithFailure(verdict, failure) => (verdict, Some(failure)),
         };
 
@@ -136,9 +139,21 @@ pub enum Verdict {
     Skip,
     /// The user of an MQTT session may not read the message, which ends as `unauthorized`. Any other queue treats this like `Reject`.
     Deny,
+    /// The message was sent to a consumer that sends no acks. Like `Ack`, but a trace does not claim that it was processed.
+    AutoAck,
 }
 
 impl Verdict {
+    /// Whether the message ends as acked.
+    pub fn is_ack(self) -> bool {
+        matches!(self, Self::Ack | Self::AutoAck)
+    }
+
+    /// Whether the message ends without having failed.
+    pub fn completes_message(self) -> bool {
+        self.is_ack() || matches!(self, Self::Skip | Self::Deny)
+    }
+
     /// Whether a message stays in its queue after this verdict in this attempt.
     pub(crate) fn keeps_message(self, config: &QueueConfig, attempt: u32) -> bool {
         let is_free = self == Self::Release || (self == Self::Return && config.retry_type.is_some());

@@ -111,7 +111,9 @@ impl SplitPublish {
             });
         }
 
-        Ok((builder.build(), fragments.freeze()))
+        let mut part = builder.build();
+        part.publisher = self.publishes.publisher.clone();
+        Ok((part, fragments.freeze()))
     }
 
     fn pieces(&self) -> impl Iterator<Item = Piece<'_>> {

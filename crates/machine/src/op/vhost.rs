@@ -13,7 +13,7 @@ use crate::op::restore::Restore;
 use crate::{Declare, Entity, LinkChange, MeasuredRun, VhostSetting};
 use quorate_topology::{AppliedPolicies, Route, Settings};
 use quorate_types::Millis;
-use quorate_types::{ConsumerId, QueueId, QueueName, Selector, TopicId, TopicName, UserName};
+use quorate_types::{ClientLabel, ConsumerId, QueueId, QueueName, Selector, TopicId, TopicName, UserName};
 use serde::{Deserialize, Serialize};
 
 /// An operation of a virtual host. The system group refuses it.
@@ -352,6 +352,21 @@ impl VhostOp {
             },
             _ => None,
         }
+    }
+
+    /// Names the client that has sent the operation's messages. Does nothing if it stores none.
+    pub fn set_publisher(&mut self, publisher: &ClientLabel) {
+        let publishes = match self {
+            Self::Publish(publishes) => publishes,
+            Self::Commit(commit) => &mut commit.publishes,
+            Self::Mqtt(op) => match &mut **op {
+                MqttOp::Publish { publishes, .. } | MqttOp::PublishWill { publishes, .. } => publishes,
+                _ => return,
+            },
+            _ => return,
+        };
+
+        publishes.publisher = publisher.clone();
     }
 }
 

@@ -1,8 +1,10 @@
-//! Reports the [events](crate::MessageEvent) of a topic or a queue.
+//! Reports the [events](MessageEvent) of a topic or a queue.
 
 use crate::context::Context;
-use crate::message::event::{EventKind, MessageRef, Place};
-use crate::vhost::{Queue, ReadyRun, Topic};
+use crate::message::block_slice::BlockSlice;
+use crate::message::event::{EventKind, MessageEvent, MessageRef, Place, TopicArrival};
+use crate::vhost::{Block, Queue, ReadyRun, Topic};
+use quorate_types::ClientLabel;
 
 impl ReadyRun {
     pub(crate) fn first_message(&self) -> MessageRef {
@@ -31,20 +33,44 @@ impl Topic {
 pub(crate) enum Source {
     /// A publish, whose fragment has this byte position.
     Client(u32),
-    /// Another topic, in which they begin here.
-    Topic(MessageRef),
+    /// A queue or a topic that has kept them, and in which they begin here.
+    Stored(MessageRef),
+    /// The topic in which their routing began, and in which they begin here.
+    Routing(MessageRef),
 }
 
 impl Source {
     /// Must be called before the topic assigns the offsets.
-    pub(super) fn report_arrival(self, topic: &Topic, count: u64, ctx: &mut Context) {
+    pub(super) fn report_arrival(self, topic: &Topic, block: &Block, ctx: &mut Context) {
         let arrived = topic.message_at(topic.next_offset());
-
-        match self {
+        let (first, kind, publisher) = match self {
             Self::Client(fragment) => {
-                topic.report(arrived, count, EventKind::Published { fragment, is_duplicate: false }, ctx)
+                (arrived, EventKind::Published { fragment, is_duplicate: false }, ctx.publisher.clone())
             }
-            Self::Topic(first) => topic.report(first, count, EventKind::Forwarded(arrived), ctx),
-        }
+            Self::Stored(first) | Self::Routing(first) => {
+                (first, EventKind::Forwarded(arrived), ClientLabel::default())
+            }
+        };
+
+        let arrival = TopicArrival {
+            slice: BlockSlice {
+                index: block.index,
+                start: block.start,
+                bytes: block.bytes,
+                offset: arrived.offset,
+                count: block.count,
+                timestamp: ctx.now,
+                provenance: block.origin.as_ref().map(|origin| Box::new(origin.provenance.clone())),
+            },
+            publisher,
+            continues_routing: matches!(self, Self::Routing(_)),
+        };
+        ctx.events.push(MessageEvent {
+            first,
+            count: block.count.into(),
+            place: Place::Topic(topic.id(), topic.name().clone()),
+            kind,
+            arrival: Some(Box::new(arrival)),
+        });
     }
 }

@@ -67,9 +67,7 @@ pub use query::peek::{PeekPage, PeekStates, PeekedRun, PeekedState, TraceRoute};
 pub use query::queue_stats::QueueStats;
 pub use query::size::{QueueBytes, QueueLength};
 pub use query::stats::{TopicStats, VhostStats};
-pub use query::view::{
-    BackfillView, BindingView, BlockSlice, ConsumerView, QueueView, TopicBindingView, TopicView,
-};
+pub use query::view::{BackfillView, BindingView, ConsumerView, QueueView, TopicBindingView, TopicView};
 use queue::ConfigCounts;
 pub use queue::Pause;
 pub(crate) use queue::Queue;

@@ -167,10 +167,7 @@ impl VhostState {
             VhostOp::MakePassive { consumer } => self.session_queue_of(*consumer)?,
             VhostOp::Settle { consumer, settlements }
                 if settlements.iter().any(|settlement| {
-                    !matches!(
-                        settlement.verdict,
-                        Verdict::Ack | Verdict::Skip | Verdict::Deny | Verdict::Release
-                    )
+                    !settlement.verdict.completes_message() && settlement.verdict != Verdict::Release
                 }) =>
             {
                 self.session_queue_of(*consumer)?

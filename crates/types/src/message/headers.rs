@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 /// The numbers of the fields of `quorate.v1.Message`.
+const ROUTING_KEY: u64 = 1;
 const HEADERS: u64 = 3;
 const PAYLOAD: u64 = 4;
 const MESSAGE_ID: u64 = 5;
@@ -187,13 +188,16 @@ impl<'a> FromIterator<Header<'a>> for Headers<'a> {
 }
 
 /// Calls `visit` with each message ID and correlation ID of a message, whichever protocol has published it. There are at most six.
-pub fn visit_ids(message: &[u8], mut visit: impl FnMut(&[u8])) {
+/// Returns the routing key, which the same pass finds.
+pub fn visit_ids(message: &[u8], mut visit: impl FnMut(&[u8])) -> &[u8] {
+    let mut routing_key = &[][..];
     let mut own_id = None;
     let mut encoded_properties = None;
     let mut has_headers = false;
 
     for field in Fields::new(message).map_while(Result::ok) {
         match field.number {
+            ROUTING_KEY => routing_key = field.bytes.unwrap_or_default(),
             HEADERS => has_headers = true,
             MESSAGE_ID => own_id = field.bytes,
             AMQP_PROPERTIES => encoded_properties = field.bytes,
@@ -208,7 +212,7 @@ pub fn visit_ids(message: &[u8], mut visit: impl FnMut(&[u8])) {
         visit(id);
     }
 
-    let Some(Ok(properties)) = encoded_properties.map(Properties::decode) else { return };
+    let Some(Ok(properties)) = encoded_properties.map(Properties::decode) else { return routing_key };
     properties.message_id.filter(|id| own_id != Some(*id)).map(&mut visit);
     properties.correlation_id.map(&mut visit);
     for name in [CORRELATION_DATA_HEADER, CLOUD_EVENT_ID_HEADER] {
@@ -216,6 +220,7 @@ pub fn visit_ids(message: &[u8], mut visit: impl FnMut(&[u8])) {
             visit(id);
         }
     }
+    routing_key
 }
 
 /// Iterates over the field `headers` of a message, in order. Stops at malformed bytes, or at a name that is not UTF-8.

@@ -213,7 +213,7 @@ impl Channel {
         };
 
         if no_ack {
-            context.operations.settle(self.number, id, run.settlement(Verdict::Ack));
+            context.operations.settle(self.number, id, run.settlement(Verdict::AutoAck));
         } else if let Some(consumer) = self.open.consumers.get_mut(id) {
             consumer.unsettled += count;
 

@@ -78,7 +78,7 @@ fn no_ack_consumer_is_acked_by_the_server() {
 
     harness.connection.deliver(1, id, &deliveries(7, 2));
 
-    assert_eq!(harness.settlements(), [range(7, 8, Verdict::Ack)]);
+    assert_eq!(harness.settlements(), [range(7, 8, Verdict::AutoAck)]);
 }
 
 #[test]

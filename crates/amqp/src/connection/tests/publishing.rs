@@ -187,13 +187,13 @@ fn blocked_connection_holds_publishes_and_serves_other_channels() {
     let mut harness = Harness::open();
     harness.connection.set_blocked(Some(Block { reason: Reason::DiskLow, allows_settling_commits: true }));
     assert!(harness.output().is_empty(), "only a publisher is notified");
-    assert!(!harness.connection.has_held_publish());
+    assert!(harness.connection.held_publish_reason().is_none());
 
     harness.publish(1, "q", b"m");
     harness.publish(1, "q", b"m");
     harness.send(2, BasicQos::default());
     assert_eq!(harness.output(), ["0 connection.blocked", "2 basic.qos-ok"]);
-    assert!(harness.connection.has_held_publish());
+    assert_eq!(harness.connection.held_publish_reason(), Some(Reason::DiskLow));
     assert_eq!(harness.requests(), []);
 
     harness.connection.set_blocked(None);

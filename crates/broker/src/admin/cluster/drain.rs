@@ -207,7 +207,11 @@ impl ClusterService {
         let others = voters.iter().filter(|node| **node != me);
         let (caught_up_voters, lagging_voters): (Vec<NodeId>, Vec<NodeId>) = others.partition(|node| {
             reports.replica(**node, id).is_some_and(|replica| {
-                self.local.gateway.health().fault_of(**node).is_none_or(|fault| fault == Fault::Slow)
+                self.local
+                    .gateway
+                    .health()
+                    .fault_of(**node)
+                    .is_none_or(|fault| matches!(fault, Fault::Slow | Fault::ShortOfCpu))
                     && reports.is_leader_or_follower(**node, id)
                     && replica.last_index + LAG_MAX >= commit_index
             })

@@ -217,7 +217,11 @@ fn group_problems(status: &StatusResponse, group: &Group, nodes: &BTreeMap<u64, 
         let is_restarting = missing.iter().all(|node| nodes.get(node).is_some_and(|n| n.draining));
         let severity = if is_restarting { Severity::Notice } else { Severity::Warning };
         let advice = "check the group's nodes; a rebuilt replica votes once it has caught up";
-        problems.push(problem(severity, "UNDER_REPLICATED", text, advice));
+
+        // A node that does not run is one problem, however many groups it has.
+        if missing.iter().any(|node| nodes.get(node).is_none_or(|found| found.reachable)) {
+            problems.push(problem(severity, "UNDER_REPLICATED", text, advice));
+        }
     }
     if group.moving {
         let text = format!("{name} is moving to nodes {}", join_ids(&group.target_voters));

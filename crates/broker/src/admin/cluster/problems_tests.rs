@@ -44,8 +44,9 @@ fn healthy_cluster_has_no_problems() {
 }
 
 #[test]
-fn one_node_down_is_under_replicated_and_two_lose_the_majority() {
-    assert_eq!(codes(|s| make_unreachable(s, 2)), ["NODE_DOWN", "UNDER_REPLICATED"]);
+fn one_node_down_is_one_problem_and_two_lose_the_majority() {
+    assert_eq!(codes(|s| make_unreachable(s, 2)), ["NODE_DOWN"]);
+    assert_eq!(codes(|s| s.groups[0].replicas.truncate(2)), ["UNDER_REPLICATED"]);
     let two = codes(|s| {
         make_unreachable(s, 1);
         make_unreachable(s, 2);
@@ -106,7 +107,7 @@ fn node_that_answers_without_serving_is_not_called_down() {
         make_unreachable(status, 2);
         status.nodes[2].not_ready_reason = "its data is damaged".to_owned();
     });
-    assert_eq!(found, ["NOT_SERVING", "UNDER_REPLICATED"]);
+    assert_eq!(found, ["NOT_SERVING"]);
 }
 
 #[test]

@@ -114,7 +114,8 @@ struct Survey {
 /// A sort key that is lowest for the queue that most needs an operator's attention.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    is_calm: bool,
+    keeps_all: bool,
+    keeps_up: bool,
     behind_key: Millis,
     amounts: Reverse<[u64; 3]>,
     name: QueueName,
@@ -136,7 +137,8 @@ impl Survey {
             totals.behind += u64::from(queue.is_behind(now));
 
             ranks.push(Rank {
-                is_calm: !queue.is_behind(now) && !queue.has_recent_drop(now),
+                keeps_all: !queue.has_recent_drop(now),
+                keeps_up: !queue.is_behind(now),
                 behind_key: queue.behind_key(now),
                 amounts: Reverse([
                     queue.health.dead_letters(),

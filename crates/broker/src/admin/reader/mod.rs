@@ -4,7 +4,9 @@
 //! Deleted messages leave *gaps* in the offsets.
 
 pub(crate) mod inspect;
+mod routes;
 mod story;
+pub(crate) mod tail;
 pub(crate) mod trace;
 
 use crate::admin::Responses;

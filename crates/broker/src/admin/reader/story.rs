@@ -2,7 +2,7 @@
 
 use super::inspect::status_to_proto;
 use crate::admin::hidden_names::{HideNames, may_inspect_topic};
-use crate::auth::Requirement::OnName;
+use crate::auth::Requirement::{self, OnName};
 use crate::auth::{Caller, VisibleNames};
 use quorate_consensus::Group;
 use quorate_journal::{Step, Story};
@@ -145,7 +145,10 @@ impl<'a> StoryView<'a> {
 
         if !is_permitted {
             event.client.clear();
-            event.routing_key.clear();
+        }
+        if !Requirement::to_read(vhost, &event.topic).all(|need| self.caller.may(need)) {
+            event.routing_key = None;
+            event.publisher.clear();
         }
         // A consumer's explanation can quote the message.
         if !may_consume && let Some(status) = &mut event.status {
@@ -191,7 +194,12 @@ fn step_to_proto(step: &Step, topic: &str) -> v1::TraceEvent {
         offset: step.message.offset,
         cause: cause.map_or("", Cause::code).to_owned(),
         attempts: step.kind.attempt().number,
-        routing_key: if let EventKind::Unrouted(key) = &step.kind { key.clone() } else { String::new() },
+        is_auto_acked: step.kind.attempt().is_auto_acked,
+        routing_key: match &step.kind {
+            EventKind::Unrouted(key) => Some(key.clone()),
+            _ => step.routing_key.clone(),
+        },
+        publisher: step.publisher.clone(),
         ..Default::default()
     }
 }

@@ -83,7 +83,9 @@ impl<'a> Tracer<'a> {
         let mut since = Millis::new(request.since_ms);
         let mut target = Target::id(&request.id);
 
-        if request.id.is_empty() {
+        if let Some(routing_key) = request.routing_key.as_ref().filter(|_| request.id.is_empty()) {
+            target = Target::routing_key(&request.topic, routing_key);
+        } else if request.id.is_empty() {
             let is_ahead = |view: &TopicView| request.offset >= view.next_offset;
             let (_, topic) =
                 Box::pin(find_topic(&local.gateway, &request.vhost, &request.topic, false, is_ahead)).await?;

@@ -5,6 +5,7 @@ use crate::admin::link_messages::{report_to_proto, row_to_proto, without_destina
 use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
 use crate::auth::Requirement::{AnyInVhost, ChangePolicies, Global, OnAllNames};
 use crate::auth::{hide_in_refusal, vhost_or_default};
+use crate::net::audit_object;
 use quorate_machine::{LinkChange, LinkKey, LinkKind, LinkPause, OpError};
 use quorate_types::Permission::Administer;
 use quorate_types::Refusal;
@@ -220,5 +221,5 @@ fn parse_key(key: Option<&v1::LinkKey>) -> Result<LinkKey, Refusal> {
 fn audited_name(vhost: &str, key: Option<&v1::LinkKey>) -> String {
     let name = key.map(|key| format!("{}/{}", key.component, key.name)).unwrap_or_default();
 
-    format!("{}/{name}", vhost_or_default(vhost))
+    audit_object(vhost, &name)
 }

@@ -3,12 +3,13 @@
 use super::stream::while_permitted;
 use super::{Admin, calls};
 use crate::admin::Responses;
-use crate::admin::reader::{self, inspect, trace};
+use crate::admin::reader::{self, inspect, tail, trace};
 use crate::admin::topology::changes::check_unowned;
-use crate::auth::Requirement::{self, AllRoutingKeys, AnyInVhost, MessagingIn, OnName, OnSomeName};
+use crate::auth::Caller;
+use crate::auth::Requirement::{self, AnyInVhost, MessagingIn, OnName, OnSomeName};
 use crate::messaging::sessions;
 use quorate_types::Permission::{Consume, Publish};
-use quorate_types::Refusal;
+use quorate_types::{Filter, Refusal, Selector};
 use quorate_wire::v1;
 
 calls! {
@@ -48,21 +49,23 @@ calls! {
     }
 
     read(v1::ReadRequest) -> Responses<v1::ReadResponse> {
-        needs: to_read(&request.vhost, &request.topic),
+        needs: Requirement::to_read(&request.vhost, &request.topic),
         audit: None,
         handler: read_while_permitted(admin, request.clone()),
     }
-}
 
-/// Reading a topic shows the messages of all routing keys.
-fn to_read<'a>(vhost: &'a str, topic: &'a str) -> Vec<Requirement<'a>> {
-    Requirement::to_receive(vhost, topic).chain([AllRoutingKeys(Consume, vhost, topic)]).collect()
+    // The handler also checks the filter, as for a binding.
+    tail(v1::TailRequest) -> Responses<v1::TailResponse> {
+        needs: Requirement::to_receive(&request.vhost, &request.topic),
+        audit: None,
+        handler: tail_while_permitted(admin, request.clone()),
+    }
 }
 
 /// A search for an ID returns only the messages that the caller may inspect.
 fn to_trace(request: &v1::TraceRequest) -> Vec<Requirement<'_>> {
     if request.id.is_empty() {
-        to_read(&request.vhost, &request.topic)
+        Requirement::to_read(&request.vhost, &request.topic).collect()
     } else {
         vec![AnyInVhost(&request.vhost)]
     }
@@ -74,8 +77,24 @@ async fn read_while_permitted(
 ) -> Result<Responses<v1::ReadResponse>, Refusal> {
     let messages = reader::read(admin.gateway(), &request, admin.admission()).await?;
     Ok(while_permitted(messages, admin.caller(), move |caller| {
-        to_read(&request.vhost, &request.topic).into_iter().try_for_each(|need| caller.check(need))
+        Requirement::to_read(&request.vhost, &request.topic).try_for_each(|need| caller.check(need))
     }))
+}
+
+async fn tail_while_permitted(
+    admin: &Admin,
+    request: v1::TailRequest,
+) -> Result<Responses<v1::TailResponse>, Refusal> {
+    let filter = request.filter.as_deref().map_or_else(|| Filter::all(""), Filter::pattern);
+    let filter = filter.map_err(Refusal::invalid)?;
+
+    let selectors = [Selector::from(filter.clone())];
+    let v1::TailRequest { vhost, topic, .. } = request.clone();
+    let permitted = move |caller: &Caller| caller.authorize(&vhost, |rules| rules.select(&topic, &selectors));
+    permitted(&admin.client.caller)?;
+
+    let messages = tail::tail(admin.gateway(), &admin.client, &request, filter).await?;
+    Ok(while_permitted(messages, admin.caller(), permitted))
 }
 
 async fn peek_unless_owned(admin: &Admin, request: &v1::PeekRequest) -> Result<v1::PeekResponse, Refusal> {

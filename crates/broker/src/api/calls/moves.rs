@@ -7,7 +7,7 @@ use super::{Admin, VirtualHost};
 use crate::admin::links::{self, Secrets};
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::auth::Requirement::{self, AllRoutingKeys, Impersonate, OnAllNames, OnName};
-use crate::auth::vhost_or_default;
+use crate::net::audit_object;
 use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, OpError, QueueView, VhostOp};
 use quorate_topology::{QueueType, Route, stream_topic};
 use quorate_types::Permission::{Administer, Consume, Publish};
@@ -49,7 +49,7 @@ pub(super) fn audited_route(request: &v1::StartMoveRequest) -> String {
         .as_ref()
         .map_or("", |(Destination::ToQueue(name) | Destination::ToTopic(name))| name);
 
-    format!("{}/{} to {to}", vhost_or_default(&request.vhost), request.queue)
+    format!("{} to {to}", audit_object(&request.vhost, &request.queue))
 }
 
 pub(super) async fn start(

@@ -5,7 +5,7 @@
 use super::calls;
 use crate::admin::topology::{changes, listing, queries, vhosts};
 use crate::auth::Requirement::{AnyInVhost, AnyOnName, OnName};
-use crate::auth::vhost_or_default;
+use crate::net::audit_object;
 use quorate_types::Permission::Configure;
 use quorate_wire::v1;
 
@@ -33,7 +33,7 @@ calls! {
 
     configure_topic(v1::ConfigureTopicRequest) -> v1::ConfigureTopicResponse {
         needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.topic),
+        audit: audit_name(&request.vhost, &request.topic).filter(|_| !request.dry_run),
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
@@ -63,7 +63,7 @@ calls! {
 
     configure_queue(v1::ConfigureQueueRequest) -> v1::ConfigureQueueResponse {
         needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.queue),
+        audit: audit_name(&request.vhost, &request.queue).filter(|_| !request.dry_run),
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
@@ -179,5 +179,5 @@ fn topic_binding_names(binding: Option<&v1::TopicBinding>) -> (&str, &str) {
 }
 
 pub(super) fn audit_name(vhost: &str, name: &str) -> Option<String> {
-    Some(format!("{}/{name}", vhost_or_default(vhost)))
+    Some(audit_object(vhost, name))
 }

@@ -8,7 +8,7 @@ use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::listing::search;
 use crate::admin::topology::vhosts::close_and_delete_vhost;
 use crate::auth::Requirement::{AnyInVhost, OnAllNames};
-use crate::auth::vhost_or_default;
+use crate::net::audit_object;
 use quorate_machine::ConfigureMode;
 use quorate_topology::{Policy, PolicyKind, QueueType, is_reserved, is_stream_reader, is_stream_topic};
 use quorate_types::Permission::{Administer, Observe};
@@ -59,7 +59,7 @@ calls! {
     edit_policy(v1::ChangePolicyRequest) -> v1::ChangePolicyResponse {
         needs: [AnyInVhost(&request.vhost)],
         audit: request.policy.as_ref().filter(|_| !request.dry_run)
-            .map(|policy| format!("{}/{}", vhost_or_default(&request.vhost), policy.name)),
+            .map(|policy| audit_object(&request.vhost, &policy.name)),
         handler: change_policy(admin, request),
     }
 }

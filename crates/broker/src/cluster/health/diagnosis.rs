@@ -2,6 +2,7 @@
 
 use super::Fault;
 use super::disk::DiskSpeed;
+use super::late_checks::LateChecks;
 use super::peer::Peer;
 use super::stalls::Stalls;
 use quorate_storage::StorageStats;
@@ -38,6 +39,7 @@ pub(super) struct Diagnosis {
     pub(super) symptoms: Symptoms,
     pub(super) disk: DiskSpeed,
     pub(super) stalls: Stalls,
+    pub(super) late_checks: LateChecks,
     /// The fault that the last check has found.
     pub(super) current: Option<Fault>,
     held: Option<HeldFault>,
@@ -53,10 +55,13 @@ impl Diagnosis {
     pub(super) fn update(&mut self, me: NodeId, symptoms: Symptoms, peers: &BTreeMap<NodeId, Peer>) {
         self.disk.measure(&symptoms.storage, median(peers, |report| report.sync_us), symptoms.task_delay);
         self.stalls.measure(&symptoms);
+        self.late_checks.measure(&symptoms);
         self.symptoms = symptoms;
 
         self.current = Fault::ALL.into_iter().find(|fault| self.has(*fault, me.get(), peers));
-        if let Some(fault @ (Fault::Slow | Fault::LosesLargePackets | Fault::CannotReplicate)) = self.current
+        if let Some(
+            fault @ (Fault::ShortOfCpu | Fault::Slow | Fault::LosesLargePackets | Fault::CannotReplicate),
+        ) = self.current
         {
             self.hold(fault);
         }
@@ -71,12 +76,17 @@ impl Diagnosis {
     /// Whether the reported fault has ended. A node that has handed over cannot know whether it could replicate again.
     pub(super) fn is_recovering(&self) -> bool {
         self.current.is_none_or(|fault| fault == Fault::CannotApply)
-            && matches!(self.fault(), Some(Fault::Slow | Fault::LosesLargePackets))
+            && matches!(self.fault(), Some(Fault::ShortOfCpu | Fault::Slow | Fault::LosesLargePackets))
     }
 
     fn has(&self, fault: Fault, me: u64, peers: &BTreeMap<NodeId, Peer>) -> bool {
         match fault {
             Fault::DiskHangs => self.disk.hangs(),
+            // Late timers can imitate all of the later faults. Alone, they only show that the node is busy.
+            Fault::ShortOfCpu => {
+                let mut later = Fault::ALL.into_iter().skip_while(|other| *other != fault).skip(1);
+                self.late_checks.are_frequent() && later.any(|other| self.has(other, me, peers))
+            }
             Fault::LosesLargePackets => {
                 holds_for_most(peers, |_, report| report.losing_large_packets.contains(&me))
             }
@@ -112,10 +122,11 @@ impl Diagnosis {
 }
 
 /// Whether a condition holds for most of the nodes that report, and for at least two. One bad link does not show which of its
-/// ends is at fault.
+/// ends is at fault. A node that is short of CPU time is no witness.
 fn holds_for_most(peers: &BTreeMap<NodeId, Peer>, condition: impl Fn(&Peer, &HealthReport) -> bool) -> bool {
-    let answers: Vec<bool> =
-        peers.values().filter_map(|peer| Some(condition(peer, peer.report()?))).collect();
+    let reports = peers.values().filter_map(|peer| Some((peer, peer.report()?)));
+    let answers =
+        Vec::from_iter(reports.map(|(peer, report)| !report.has_late_timers && condition(peer, report)));
     let count = answers.iter().filter(|holds| **holds).count();
 
     count >= 2 && 2 * count > answers.len()

@@ -4,6 +4,7 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     DiskHangs,
+    ShortOfCpu,
     LosesLargePackets,
     Unreachable,
     CannotConnect,
@@ -14,8 +15,9 @@ pub(crate) enum Fault {
 
 impl Fault {
     /// Causes come before their symptoms. A node that has several faults reports the first.
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::DiskHangs,
+        Self::ShortOfCpu,
         Self::LosesLargePackets,
         Self::Unreachable,
         Self::CannotConnect,
@@ -32,6 +34,7 @@ impl Fault {
     pub(crate) fn code(self) -> &'static str {
         match self {
             Self::DiskHangs => "DISK_HANGS",
+            Self::ShortOfCpu => "CPU_SHORTAGE",
             Self::LosesLargePackets => "LARGE_PACKETS_LOST",
             Self::Unreachable => "PEER_PORT_UNREACHABLE",
             Self::CannotConnect => "CANNOT_REACH_PEERS",
@@ -45,6 +48,7 @@ impl Fault {
     pub(crate) fn description(self) -> &'static str {
         match self {
             Self::DiskHangs => "has a disk that does not finish a sync",
+            Self::ShortOfCpu => "is short of CPU time: its timers run late, and it falls behind",
             Self::LosesLargePackets => "exchanges small messages with the other nodes, but no large ones",
             Self::Unreachable => "reaches the other nodes, but they cannot reach its peer port",
             Self::CannotConnect => "is reached by the other nodes, but cannot reach their peer ports",
@@ -61,6 +65,9 @@ impl Fault {
     pub(crate) fn advice(self) -> &'static str {
         match self {
             Self::Slow => "check the node's disk, and whether its machine swaps or is throttled",
+            Self::ShortOfCpu => {
+                "give the node more CPU, or less load. Check its CPU limit, other programs on its machine, and swapping"
+            }
             Self::DiskHangs => "check the node's disk, and other programs that use it",
             Self::LosesLargePackets => {
                 "check the MTU of the node's network interface, and of tunnels on the way"

@@ -6,6 +6,7 @@
 mod diagnosis;
 mod disk;
 mod fault;
+mod late_checks;
 mod peer;
 mod stalls;
 #[cfg(test)]
@@ -205,6 +206,7 @@ impl State {
             stalled_us: self.diagnosis.stalls.total_us(),
             is_waiting: self.diagnosis.symptoms.is_waiting,
             doubts_disk: self.diagnosis.disk.is_in_doubt(),
+            has_late_timers: self.diagnosis.late_checks.are_frequent(),
             is_recovering: self.diagnosis.is_recovering(),
         }
     }

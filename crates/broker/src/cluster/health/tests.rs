@@ -126,3 +126,33 @@ async fn only_repeated_stalls_that_others_do_not_share_make_a_node_slow() {
         assert_eq!(health.fault_of(ME), expected);
     }
 }
+
+/// The fault after checks with these delays, while both other nodes call this one unreachable.
+fn fault_with_unanswered_peers(delays_ms: &[u64], peers_are_late: bool) -> Option<Fault> {
+    let health = Health::new(ME);
+    for witness in [SECOND, THIRD] {
+        let report = HealthReport {
+            unreachable: vec![ME.get()],
+            has_late_timers: peers_are_late,
+            ..Default::default()
+        };
+        health.record_answer(witness, report);
+    }
+
+    for delay_ms in delays_ms {
+        health.diagnose(Symptoms { task_delay: Duration::from_millis(*delay_ms), ..Default::default() });
+    }
+    health.fault_of(ME)
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_timers_are_blamed_instead_of_the_network() {
+    assert_eq!(fault_with_unanswered_peers(&[400, 0, 900, 0, 200, 0], false), Some(Fault::ShortOfCpu));
+    assert_eq!(fault_with_unanswered_peers(&[5_000, 200, 0, 0, 0, 0], false), Some(Fault::Unreachable));
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_nodes_are_no_witnesses_and_late_timers_alone_are_no_fault() {
+    assert_eq!(fault_with_unanswered_peers(&[0; 6], true), None);
+    assert_eq!(fault_with_unanswered_peers(&[400; 6], true), None);
+}

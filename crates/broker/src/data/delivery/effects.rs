@@ -1,6 +1,6 @@
-//! Routes the effects of applied log entries from consensus to the `Delivery` of each group, and their events to the journal.
+//! Routes the effects of applied log entries from consensus to the `Delivery` of each group, and their events to the journal and to tails.
 
-use super::Delivery;
+use super::{Delivery, WatchedTopics};
 use parking_lot::Mutex;
 use quorate_consensus::{EffectSink, GroupEvent};
 use quorate_journal::Journal;
@@ -14,13 +14,19 @@ use tokio::sync::watch;
 /// delivery of each group.
 pub(crate) struct EffectRouter {
     pub(crate) journal: Arc<Journal>,
+    pub(crate) watched_topics: Arc<WatchedTopics>,
     deliveries: Mutex<BTreeMap<GroupId, Arc<Delivery>>>,
     placement: watch::Sender<u64>,
 }
 
 impl EffectRouter {
     pub(crate) fn new(journal: Arc<Journal>) -> Self {
-        Self { journal, deliveries: Mutex::default(), placement: watch::Sender::default() }
+        Self {
+            journal,
+            watched_topics: Arc::default(),
+            deliveries: Mutex::default(),
+            placement: watch::Sender::default(),
+        }
     }
 
     /// Returns a watch that is notified when the system group's state changes (not only the placement, but also nodes,
@@ -41,6 +47,7 @@ impl EffectRouter {
 impl EffectSink for EffectRouter {
     fn record(&self, group: GroupId, entry: &EntryEvents<'_>) {
         self.journal.record(group, entry);
+        self.watched_topics.record(group, entry.events);
     }
 
     fn emit(&self, group: GroupId, event: GroupEvent) {

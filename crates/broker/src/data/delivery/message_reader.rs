@@ -7,7 +7,7 @@ use super::{BlockReader, MessageSource, origin_headers};
 use crate::message::amqp_properties;
 use crate::net::Admission;
 use bytes::Bytes;
-use quorate_machine::{BlockSlice, Death, Provenance};
+use quorate_machine::{BlockSlice, Death, Provenance, block};
 use quorate_types::{QueueName, Reason, Refusal, TopicId, simulation};
 use quorate_wire::v1;
 use std::collections::VecDeque;
@@ -154,6 +154,30 @@ impl MessageReader {
         Ok(result)
     }
 
+    /// Reads the first messages of a slice, at least one, and removes them from it. The topic need not retain them. `None` if the log
+    /// no longer has them.
+    ///
+    /// # Errors
+    /// The replica's refusal if the block cannot be read.
+    pub(crate) async fn take_from(
+        &mut self,
+        topic: &str,
+        slice: &mut BlockSlice,
+        count_max: usize,
+        bytes_max: usize,
+    ) -> Result<Option<v1::Run>, Refusal> {
+        let Some(mut messages) = self.reader.bodies(slice).await? else { return Ok(None) };
+        messages.truncate(count_fitting(&messages, bytes_max, true).min(count_max));
+
+        let count = u32::try_from(messages.len()).unwrap_or(slice.count);
+        let bytes = block::fragment_bytes(messages.len(), messages.iter().map(Bytes::len).sum());
+        let run = self.convert(topic, slice, messages).run;
+
+        // The placeholder of a lost message can be larger than the message was.
+        slice.advance(count, u32::try_from(bytes).unwrap_or(u32::MAX).min(slice.bytes));
+        Ok(Some(run))
+    }
+
     /// Gives redriven messages the topic and routing key with which they first reached the consumer's queue.
     pub(crate) fn restore_address(&self, run: &mut MessageRun) {
         let newest = run.provenance.as_mut().and_then(|origin| origin.deaths.first_mut());
@@ -170,7 +194,13 @@ impl MessageReader {
     }
 
     async fn read_run(&mut self, topic: &str, slice: &BlockSlice) -> Result<Option<MessageRun>, Refusal> {
-        let Some(messages) = self.reader.bodies(slice).await? else { return Ok(None) };
+        let messages = self.reader.bodies(slice).await?;
+
+        Ok(messages.map(|messages| self.convert(topic, slice, messages)))
+    }
+
+    /// `messages` are the first of `slice`.
+    fn convert(&self, topic: &str, slice: &BlockSlice, messages: Vec<Bytes>) -> MessageRun {
         let mut run = v1::Run {
             topic: topic.to_owned(),
             first_offset: slice.offset,
@@ -186,7 +216,7 @@ impl MessageReader {
         }
 
         let bytes = run.messages.iter().map(Bytes::len).sum();
-        Ok(Some(MessageRun { first: slice.offset, run, bytes, provenance: slice.provenance.clone() }))
+        MessageRun { first: slice.offset, run, bytes, provenance: slice.provenance.clone() }
     }
 
     fn convert_for_grpc(&self, run: &mut v1::Run, slice: &BlockSlice) {

@@ -17,6 +17,7 @@ mod replica;
 mod task;
 #[cfg(test)]
 pub(crate) mod test_support;
+mod watched_topics;
 
 pub(crate) use block_cache::BlockCache;
 pub(crate) use block_reader::BlockReader;
@@ -29,3 +30,4 @@ pub(crate) use origin_headers::dead_letter_content;
 pub(crate) use replica::MessageLocations;
 pub(crate) use replica::{GroupReplica, MessageSource, Replica};
 pub(crate) use task::Delivery;
+pub(crate) use watched_topics::{Routing, WatchedTopics, Watcher};

@@ -3,7 +3,7 @@
 use crate::net::LastAck;
 use crate::observe::traces::{Spans, TracedMessages, Traces};
 use parking_lot::Mutex;
-use quorate_machine::{CommitSettle, ConsumerToken, Settlement, Verdict};
+use quorate_machine::{CommitSettle, ConsumerToken, Settlement};
 use quorate_types::QueueName;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,10 +57,7 @@ impl ActiveConsumers {
 impl ActiveConsumer {
     /// Records the time of an ack, and begins a span for each traced message.
     pub(crate) fn begin_settling(&self, settlements: &[Settlement], traces: &Traces, spans: &mut Spans) {
-        if settlements
-            .iter()
-            .any(|settlement| matches!(settlement.verdict, Verdict::Ack | Verdict::Skip | Verdict::Deny))
-        {
+        if settlements.iter().any(|settlement| settlement.verdict.completes_message()) {
             self.last_ack.record();
         }
         self.traced.lock().settle(traces, settlements, spans);

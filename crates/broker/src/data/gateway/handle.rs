@@ -11,7 +11,7 @@ use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::liveness::Liveness;
 use crate::cluster::peer_pool::PeerPool;
 use crate::cluster::relays::Relays;
-use crate::data::delivery::{BlockCache, EffectRouter};
+use crate::data::delivery::{BlockCache, EffectRouter, WatchedTopics};
 use crate::limits::pressure::Pressure;
 use crate::limits::quotas::Quotas;
 use crate::observe::metrics::DataMetrics;
@@ -337,6 +337,10 @@ impl Gateway {
 
     pub(crate) fn journal(&self) -> &Arc<Journal> {
         &self.inner.parts.effects.journal
+    }
+
+    pub(crate) fn watched_topics(&self) -> &Arc<WatchedTopics> {
+        &self.inner.parts.effects.watched_topics
     }
 
     pub(crate) fn limits(&self) -> &RequestLimits {

@@ -114,7 +114,7 @@ impl Consumer {
             _name_in_journal: vhost.gateway.journal().name_consumer(
                 details.group,
                 details.id,
-                &details.client_label(),
+                vhost.label.as_str(),
             ),
             listed: vhost.client.admission.details().list_consumer(details),
             _counted: vhost.gateway.metrics().consumer(),

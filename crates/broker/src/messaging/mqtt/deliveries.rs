@@ -155,7 +155,7 @@ impl MqttSession {
         };
 
         match delivery.message.qos {
-            Qos::AtMostOnce => batch.acknowledged.settle(leased, Verdict::Ack),
+            Qos::AtMostOnce => batch.acknowledged.settle(leased, Verdict::AutoAck),
             _ if self.in_flight.room() == 0 => return None,
             qos if is_own_queue => {
                 if qos == Qos::ExactlyOnce {

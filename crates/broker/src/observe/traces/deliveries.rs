@@ -60,7 +60,7 @@ impl TracedMessages {
 
 fn verdict_name(verdict: Verdict) -> &'static str {
     let verdict = match verdict {
-        Verdict::Ack => v1::Verdict::Ack,
+        Verdict::Ack | Verdict::AutoAck => v1::Verdict::Ack,
         Verdict::Nack | Verdict::Return | Verdict::NackAfter { .. } => v1::Verdict::Nack,
         Verdict::Reject | Verdict::Skip | Verdict::Deny => v1::Verdict::Reject,
         Verdict::Extend => v1::Verdict::Extend,

@@ -6,7 +6,7 @@ use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output};
 use clap::Subcommand;
-use quorate_client::syntax::format_address;
+use quorate_client::syntax::{format_address, format_block};
 use quorate_client::{CallError, Client, Reason, v1};
 use quorate_types::mqtt::ClientId;
 use std::cmp::Reverse;
@@ -133,6 +133,7 @@ const COLUMNS: &[Column<v1::ClientConnection>] = &[
     ("PROTOCOL", |connection| format!("{}{}", connection.protocol, if connection.tls { "+tls" } else { "" })),
     ("VHOST", |connection| or_dash(&connection.virtual_host)),
     ("NAME", |connection| or_dash(&connection.name)),
+    ("STATE", |connection| format_block(connection).unwrap_or_else(|| "running".to_owned())),
     ("CONNECTED", |connection| time::format_seconds(connection.connected_at_ms)),
     ("CHANNELS", |connection| connection.channels_total.to_string()),
     ("PUBLISH/S", |connection| format!("{:.1}", publish_rate(connection))),

@@ -7,8 +7,9 @@ use clap::Subcommand;
 use serde::Serialize;
 
 const EXAMPLES: &str = "\
-A profile holds the settings for connecting to one cluster. Write your profiles to
-~/.config/quorate/profiles.toml, or to the file that QUORATE_PROFILES_FILE names:
+A profile holds the settings for connecting to one cluster. `quorate cluster init` writes one.
+Write further profiles to ~/.config/quorate/profiles.toml, or to the file that
+QUORATE_PROFILES_FILE names:
 
   [prod]
   nodes = [\"quorate-1.internal:7411\", \"quorate-2.internal:7411\"]
@@ -16,7 +17,7 @@ A profile holds the settings for connecting to one cluster. Write your profiles 
   user = \"ann\"
   password_file = \"prod/password\"
 
-Further keys are virtual host, token_file, cert, cert_key and insecure. Paths are relative to the file.
+Further keys are vhost, token_file, cert, cert_key and insecure. Paths are relative to the file.
 Passwords and tokens stay in their own files. Options on the command line override the profile.
 
 Examples:

@@ -8,4 +8,5 @@ pub(crate) mod producer;
 pub(crate) mod publish;
 pub(crate) mod read;
 pub(crate) mod request;
+pub(crate) mod tail;
 pub(crate) mod trace;

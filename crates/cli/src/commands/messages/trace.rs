@@ -8,8 +8,8 @@ use crate::output::failure::Failure;
 use crate::output::message_text::{MessageDocument, message_line};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use quorate_client::syntax::{parse_duration, parse_time};
-use quorate_client::trace::{NOT_FOUND_ADVICE, format_event, format_gaps, format_place, shown_events};
+use quorate_client::syntax::{parse_duration, parse_routing_key, parse_time};
+use quorate_client::trace::{MISSING_ID_ADVICE, NOT_FOUND_ADVICE, format_gaps, format_place, rows};
 use quorate_client::{Client, Millis, v1};
 use quorate_node::SystemClock;
 use quorate_types::Clock;
@@ -19,14 +19,23 @@ use std::sync::OnceLock;
 const EXAMPLES: &str = "\
 Examples:
   quorate trace order-17
-  quorate trace order-17 --vhost shop --since 2h";
+  quorate trace order-17 --vhost shop --since 2h
+  quorate trace --topic orders --routing-key order.paid --since 10m
+  quorate trace --topic amq.default --routing-key invoices       messages for one queue
+  quorate trace --topic amq.topic --routing-key sensors/7/temp   messages of MQTT clients";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct TraceArgs {
     /// Message ID, correlation ID or MQTT correlation data.
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
-    id: String,
+    #[arg(value_parser = NonEmptyStringValueParser::new(), required_unless_present = "topic")]
+    id: Option<String>,
+    /// Instead of an ID: the topic (exchange) of the publish.
+    #[arg(long, value_name = "TOPIC", requires = "routing_key", conflicts_with = "id")]
+    topic: Option<String>,
+    /// The exact routing key, or the MQTT topic name.
+    #[arg(long, value_name = "KEY", requires = "topic", conflicts_with = "id")]
+    routing_key: Option<String>,
     /// Only messages since this time, or of at most this age.
     #[arg(long, value_name = "TIME", value_parser = parse_time_or_age)]
     since: Option<Millis>,
@@ -53,9 +62,12 @@ struct WithMessage<'a> {
     message: Option<MessageDocument<'a>>,
 }
 
-pub(crate) async fn by_id(args: TraceArgs, output: Output) -> Result<(), Failure> {
+pub(crate) async fn run(args: TraceArgs, output: Output) -> Result<(), Failure> {
+    let topic = args.topic.clone().unwrap_or_default();
     let request = v1::TraceRequest {
-        id: args.id.clone().into(),
+        id: args.id.clone().unwrap_or_default().into(),
+        routing_key: args.routing_key.as_ref().map(|text| parse_routing_key(&topic, text)),
+        topic,
         since_ms: args.since.map_or(0, Millis::get),
         until_ms: args.until.map(Millis::get),
         ..Default::default()
@@ -66,15 +78,29 @@ pub(crate) async fn by_id(args: TraceArgs, output: Output) -> Result<(), Failure
         return output.document(&found);
     }
     if found.stories.is_empty() && !found.has_more {
-        let period = if args.since.or(args.until).is_some() { " in that period" } else { "" };
-        output.line(format!(
-            "The journal of virtual host {} has no message with the ID {:?} that you may see{period}.",
-            args.client.vhost(),
-            args.id
-        ))?;
-        output.line(NOT_FOUND_ADVICE)?;
+        explain_empty_result(&args, output)?;
     }
     print(&found, output)
+}
+
+fn explain_empty_result(args: &TraceArgs, output: Output) -> Result<(), Failure> {
+    let vhost = args.client.vhost();
+    let period = if args.since.or(args.until).is_some() { " in that period" } else { "" };
+
+    let Some(id) = &args.id else {
+        let topic = args.topic.as_deref().unwrap_or_default();
+        output.line(format!(
+            "The journal of virtual host {vhost} has no message that was published to {topic} with exactly this key{period}."
+        ))?;
+        return output.line(NOT_FOUND_ADVICE);
+    };
+
+    output.line(format!(
+        "The journal of virtual host {vhost} has no message with the ID {id:?} that you may see{period}."
+    ))?;
+    output.line(NOT_FOUND_ADVICE)?;
+    output.line(MISSING_ID_ADVICE)?;
+    output.line("    quorate trace --topic TOPIC --routing-key KEY --since 10m")
 }
 
 pub(crate) async fn by_offset(
@@ -117,19 +143,20 @@ async fn search(
 
 fn print(found: &v1::TraceResponse, output: Output) -> Result<(), Failure> {
     if found.has_more {
-        output.line("Only the newest messages with this ID were searched. Use --until for older ones.")?;
+        output.line("Only the newest of these messages are shown. Use --until for older ones.")?;
     }
 
     for story in &found.stories {
         let width =
             story.events.iter().map(|event| format_place(event).chars().count()).max().unwrap_or_default();
 
-        for event in shown_events(story) {
+        for row in rows(story) {
+            let event = row.last;
             let time = if event.at_ms == 0 { "now".to_owned() } else { format_millis(event.at_ms) };
             output.line(format!(
                 "{time:<24}  {:<width$}  {}",
                 format_place(event),
-                format_event(event, format_millis)
+                row.format(format_millis)
             ))?;
         }
         if story.omitted_events > 0 {

@@ -168,7 +168,9 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
         TopicCommand::Configure { topic, settings, confirmation } => {
             let deleted = client.configure_topic(&topic, &settings.0, confirmation.mode()).await;
             let deleted = deleted.map_err(suggest_yes)?;
-            note_effect(&client, &topic, &settings.0, output).await;
+            if !confirmation.is_dry_run() {
+                note_effect(&client, &topic, &settings.0, output).await;
+            }
             confirmation.report(("topic", &topic), deleted, output)
         }
         TopicCommand::Trace(args) => trace::by_offset(&client, args, output).await,

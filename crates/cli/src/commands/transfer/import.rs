@@ -29,7 +29,7 @@ const WINDOW_BYTES: usize = 64 << 20;
 
 const EXAMPLES: &str = "\
 Reads lines in the format of `quorate export`, such as {\"routing_key\": \"a.b\", \"payload\": \"text\"}. The
-fields are routing key, key, headers (a list of name and value), payload, message_id, ttl_ms, deliver_at_ms,
+fields are routing_key, key, headers (a list of name and value), payload, message_id, ttl_ms, deliver_at_ms,
 delay_ms, priority and amqp_properties_base64. Use key_base64, value_base64 and payload_base64 for binary
 data. The position of an exported message is ignored.
 

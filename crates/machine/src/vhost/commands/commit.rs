@@ -11,7 +11,7 @@ use crate::message::options::ShortKey;
 use crate::op::ConsumerMode;
 use crate::op::applied::{Answer, Effect, Reply};
 use crate::op::publishes::Publishes;
-use crate::op::settlement::{Settlement, Verdict};
+use crate::op::settlement::Settlement;
 use crate::op::{Commit, CommitSettle, ConsumerToken};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::vhost::NewIds;
@@ -95,7 +95,7 @@ impl VhostState {
 
     /// Whether a settlement follows the publishes of its commit, as a nack does in RabbitMQ. Only a length limit shows the order.
     fn settles_last(&self, pending: &PendingSettlement<'_>) -> bool {
-        pending.settlement.verdict != Verdict::Ack
+        !pending.settlement.verdict.is_ack()
             && self.queue_config(pending.queue).is_some_and(|config| config.backlog.is_set())
     }
 
@@ -109,7 +109,7 @@ impl VhostState {
 
     /// Emits one [`Effect::RecordAck`] for each consumer that acks a message.
     fn report_acks(&self, pending: &[PendingSettlement<'_>], ctx: &mut Context) {
-        let acks = pending.iter().filter(|one| one.settlement.verdict == Verdict::Ack);
+        let acks = pending.iter().filter(|one| one.settlement.verdict.is_ack());
         let ids: BTreeSet<ConsumerId> = acks.map(|one| one.consumer).collect();
         for consumer in ids.iter().filter_map(|id| self.consumers.get(id)) {
             ctx.effects.push(Effect::RecordAck { node: consumer.node, consumer: consumer.id });

@@ -4,6 +4,7 @@
 
 use crate::context::{Context, Receipt};
 use crate::expected::Expected;
+use crate::message::cause::Cause;
 use crate::message::provenance::Death;
 use crate::op::DeadLetterRun;
 use crate::op::applied::{Answer, Reply};
@@ -136,13 +137,14 @@ impl VhostState {
             if count == 1 { first } else { self.plan(&part, count, guarantee == Guarantee::Due, ctx)? };
         block.update_death(|death| death.needs_route = needs_route);
         ctx.receipt = Receipt::default();
+        let removals_before = ctx.removals;
         if simulation::bug_enabled("a dead letter is lost") {
             ctx.receipt.record_taken(count);
         } else {
             simulation::reached("dead letter stored");
             let runs = [run_of(&block, part.read)];
             self.append_and_forward(
-                Source::Topic(part.dead.run.first_message()),
+                Source::Stored(part.dead.run.first_message()),
                 Runs::Listed(&runs),
                 block.clone(),
                 &routing,
@@ -151,6 +153,13 @@ impl VhostState {
             );
         }
 
+        // The messages of a part share their ID. A destination that knows it has their original, so nothing is lost.
+        if ctx.removals.of(Cause::Duplicate) > removals_before.of(Cause::Duplicate) {
+            ctx.receipt.record_taken(count);
+        }
+
+        // A message that no destination has taken ends as `not_taken`, and must not count for its destination too.
+        ctx.removals.uncount_arrivals(&removals_before, count.saturating_sub(ctx.receipt.taken));
         self.finish(&part, count, ctx)
     }
 

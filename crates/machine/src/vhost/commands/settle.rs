@@ -32,9 +32,7 @@ impl VhostState {
 
         consumer.available_credit() > 0
             && is_unanswered
-            && settlements
-                .iter()
-                .all(|settlement| matches!(settlement.verdict, Verdict::Ack | Verdict::Skip | Verdict::Deny))
+            && settlements.iter().all(|settlement| settlement.verdict.completes_message())
     }
 
     pub(crate) fn settle(

@@ -6,11 +6,12 @@
 pub(super) mod sparse;
 
 use crate::context::Context;
+use crate::message::block_slice::BlockSlice;
 use crate::op::RunRef;
 use crate::paged::PagedMap;
 use crate::vhost::entries::RetainedEntry;
 use crate::vhost::sets::wrapping_after;
-use crate::vhost::{Block, BlockSlice, MessageRange, VhostState, union};
+use crate::vhost::{Block, MessageRange, VhostState, union};
 use quorate_types::{Millis, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 

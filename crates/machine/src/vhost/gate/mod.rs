@@ -46,7 +46,7 @@ impl Removed<'_> {
     pub(crate) fn attempt(&self) -> Attempt {
         let consumer = if let Self::Leased(_, lease) = self { Some(lease.consumer) } else { None };
 
-        Attempt { number: self.messages().attempts, consumer }
+        Attempt { number: self.messages().attempts, consumer, is_auto_acked: false }
     }
 
     /// The cause with which the messages end if they fail for this reason, and do not become dead letters.

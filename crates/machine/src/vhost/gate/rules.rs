@@ -31,7 +31,10 @@ pub(super) fn allows(cause: Cause, holder: Holder<'_>, ctx: &Context) -> bool {
     let request = ctx.request;
 
     match cause {
-        Cause::Acked => matches!(holder, In(_, _, Leased(..))) && request == Request::Settle(Verdict::Ack),
+        Cause::Acked => {
+            matches!(holder, In(_, _, Leased(..)))
+                && matches!(request, Request::Settle(verdict) if verdict.is_ack())
+        }
         Cause::Moved => match holder {
             In(_, _, Dead(dead)) => dead.destination.is_some() && dead.run.count <= ctx.receipt.taken,
             In(_, _, Unleased(_, run)) => request == Request::Redrive && run.count <= ctx.receipt.taken,

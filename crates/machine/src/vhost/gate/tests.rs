@@ -169,6 +169,7 @@ fn request_allows_only_the_messages_that_it_names() {
 
     for (verdict, allowed) in [
         (Verdict::Ack, vec![Cause::Acked]),
+        (Verdict::AutoAck, vec![Cause::Acked]),
         (Verdict::Nack, vec![]),
         (Verdict::Skip, vec![Cause::Rejected]),
         (Verdict::Deny, vec![Cause::Rejected]),

@@ -10,7 +10,7 @@ use crate::vhost::Queue;
 use crate::{NewMessage, PublishBatch, Publishes, VhostOp};
 use bytes::Bytes;
 use quorate_types::mqtt::{self, ClientId};
-use quorate_types::{Millis, TopicName};
+use quorate_types::{ClientLabel, Millis, TopicName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -217,7 +217,8 @@ impl DueWill {
             });
         }
 
-        let (publishes, fragment) = batch.encode();
+        let (mut publishes, fragment) = batch.encode();
+        publishes.publisher = ClientLabel::new(&format!("the will of {}", self.client_id));
         (MqttOp::PublishWill { number: self.number, publishes }.into(), fragment)
     }
 

@@ -1,7 +1,8 @@
 //! Queries on topics, and on the messages that they store.
 
+use crate::message::block_slice::BlockSlice;
 use crate::message::event::MessageRef;
-use crate::vhost::{BlockSlice, Queue, Topic, TopicView, TraceRoute, VhostState};
+use crate::vhost::{Queue, Topic, TopicView, TraceRoute, VhostState};
 use quorate_topology::TopicConfig;
 use quorate_types::{Millis, QueueName, TopicId, TopicName};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -18,6 +19,11 @@ impl VhostState {
     /// Looks up a topic by name.
     pub fn topic(&self, name: &TopicName) -> Option<TopicView> {
         self.find_topic(name.as_str()).map(|topic| self.view_topic(topic))
+    }
+
+    /// The place of the next message that a topic will receive.
+    pub fn topic_end(&self, name: &str) -> Option<MessageRef> {
+        self.find_topic(name).map(|topic| topic.message_at(topic.next_offset()))
     }
 
     /// The settings of a topic. Unlike [`Self::topic`], it takes no time for the topic's bindings.

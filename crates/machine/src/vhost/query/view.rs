@@ -1,6 +1,5 @@
 //! The point-in-time views of topics, queues and consumers that queries return.
 
-use crate::message::provenance::Provenance;
 use crate::op::ConsumerMode;
 use crate::vhost::{QueueActivity, QueueStats, UnroutedKey};
 use quorate_topology::{Declaration, QueueConfig, TopicConfig};
@@ -143,30 +142,4 @@ pub struct ConsumerView {
     pub priority: i32,
     /// Whether the consumer is exclusive or passive.
     pub mode: ConsumerMode,
-}
-
-/// The location of consecutive messages of a topic in the log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BlockSlice {
-    /// Index of the log entry.
-    pub index: u64,
-    /// Byte position of the first message in the entry's payloads.
-    pub start: u32,
-    /// The stored size of the messages.
-    pub bytes: u32,
-    /// Offset of the first message.
-    pub offset: u64,
-    /// Number of messages.
-    pub count: u32,
-    /// Log time at which the topic stored the messages.
-    pub timestamp: Millis,
-    /// For dead-lettered or forwarded messages: where they came from and why. Its offset is that of the first message.
-    pub provenance: Option<Box<Provenance>>,
-}
-
-impl BlockSlice {
-    /// The place of the messages in the entry's payloads.
-    pub fn byte_range(&self) -> Range<usize> {
-        self.start as usize..self.start as usize + self.bytes as usize
-    }
 }

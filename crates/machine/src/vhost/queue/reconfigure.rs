@@ -19,6 +19,9 @@ struct CountedPart {
     stored_size: u64,
 }
 
+/// The size of a whole queue is estimated from this many blocks.
+const ESTIMATED_BLOCKS_MAX: usize = 16;
+
 impl Queue {
     /// Replaces the settings. Existing delays keep their deadlines.
     pub(crate) fn reconfigure(&mut self, config: QueueConfig, ctx: &mut Context) {
@@ -59,7 +62,8 @@ impl Queue {
         // A shorter expiry removes no message at once, but later deletes a queue that has no consumer.
         let expiry = |config: &QueueConfig| config.lifetime.expires_after.unwrap_or(Duration::MAX);
         if self.consumers.is_empty() && expiry(config) < expiry(&self.config) {
-            deletion.messages = self.backlog() + self.counters.dead;
+            let bytes = self.bytes(ESTIMATED_BLOCKS_MAX, topics).total;
+            deletion = Deletion { messages: self.backlog() + self.counters.dead, bytes };
         }
 
         deletion

@@ -2,7 +2,9 @@
 
 use crate::context::Context;
 use crate::message::cause::Cause;
-use crate::message::event::EventKind;
+use crate::message::event::{Attempt, EventKind};
+use crate::op::request::Request;
+use crate::op::settlement::Verdict;
 use crate::vhost::gate::Permit;
 use crate::vhost::{Loss, Queue, Removed};
 use quorate_types::simulation;
@@ -28,7 +30,8 @@ impl Queue {
         *self.counter_of(cause, removed) += run.count;
 
         if cause == Cause::Acked || !simulation::bug_enabled("a removal is not reported") {
-            self.report(&run, EventKind::Removed(cause, removed.attempt()), ctx);
+            let is_auto_acked = cause == Cause::Acked && ctx.request == Request::Settle(Verdict::AutoAck);
+            self.report(&run, EventKind::Removed(cause, Attempt { is_auto_acked, ..removed.attempt() }), ctx);
         }
     }
 

@@ -40,7 +40,7 @@ impl VhostState {
         let Some((first, others)) = routing.topics.split_first() else { return Appended::default() };
         let Some(state) = self.topics.get(&first.topic).expected() else { return Appended::default() };
         let arrivals = Arrivals::new(runs, routing, ctx.now);
-        source.report_arrival(state, block.count.into(), ctx);
+        source.report_arrival(state, &block, ctx);
 
         if others.is_empty() && routing.duplicates.is_empty() && routing.returned.is_empty() {
             let (appended, routes) =
@@ -172,7 +172,7 @@ impl VhostState {
             };
             let Some(reference) = part.reference(from, ctx.now) else { continue };
             let Some(receiver) = self.topics.get(topic).expected() else { continue };
-            Source::Topic(first.after(range.start)).report_arrival(receiver, range.count, ctx);
+            Source::Routing(first.after(range.start)).report_arrival(receiver, &reference, ctx);
 
             // The range becomes a block of its own, whose messages are numbered from 0.
             let runs: Vec<RunView<'_>> = runs.in_range(range).map(|(_, run)| run).collect();

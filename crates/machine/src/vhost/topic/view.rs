@@ -2,8 +2,9 @@
 
 use super::{BlockPart, Topic};
 use crate::Death;
+use crate::message::block_slice::BlockSlice;
 use crate::vhost::{
-    BackfillView, BindingView, BlockSlice, Queue, Queues, TopicBindingView, TopicStats, TopicView, Topics,
+    BackfillView, BindingView, Queue, Queues, TopicBindingView, TopicStats, TopicView, Topics,
 };
 use quorate_topology::QueueType;
 use quorate_types::{Millis, Selector, TopicId};

@@ -330,7 +330,8 @@ impl Host {
         if consumer.mode.only_forwards() {
             self.publish(Some((consumer, ack)));
         } else if self.driver.state().queue_config(consumer.queue).unwrap().queue_type.is_mqtt() {
-            let verdict = self.pick(&[Verdict::Ack, Verdict::Skip, Verdict::Deny, Verdict::Release]);
+            let verdict =
+                self.pick(&[Verdict::Ack, Verdict::AutoAck, Verdict::Skip, Verdict::Deny, Verdict::Release]);
             assert!(self.settle(&consumer, Settlement { verdict, ..ack }), "a device cannot settle");
         } else {
             let verdict = self.pick(&[

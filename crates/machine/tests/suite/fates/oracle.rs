@@ -230,8 +230,10 @@ impl Change<'_> {
 
         let origin =
             copy.stored.deaths.first().and_then(|death| self.after.queue_named(death.queue.as_str()));
-        matches!(self.verdict_on(id, copy), Some(Verdict::Ack | Verdict::Skip | Verdict::Deny))
-            || sought == Some(id)
+        matches!(
+            self.verdict_on(id, copy),
+            Some(Verdict::Ack | Verdict::AutoAck | Verdict::Skip | Verdict::Deny)
+        ) || sought == Some(id)
             || cancelled == Some(copy.stored.place())
             || self.ledger.purges.get(&id).is_some_and(|end| copy.position < *end)
             || (discarded == Some(id) && !copy.stored.deaths.is_empty())

@@ -253,6 +253,17 @@ fn due_messages_and_dead_letters_reach_more_queues_than_one_operation_allows() {
 }
 
 #[test]
+fn due_message_without_a_route_ends_once() {
+    let mut host = Host::new(TopicConfig { has_delays: true, ..Default::default() });
+    host.publish(3, MessageOptions::default(), DELAYED_BODY);
+
+    host.wait(5_000);
+
+    let removals = host.driver.state().stats(0).removals;
+    assert_eq!([Cause::NotTaken, Cause::Unrouted].map(|cause| removals.of(cause)), [3, 0]);
+}
+
+#[test]
 fn delayed_message_follows_the_bindings_at_its_due_time() {
     let mut host = Host::new(TopicConfig { has_delays: true, ..Default::default() });
     host.publish(3, MessageOptions::default(), DELAYED_BODY);
@@ -464,7 +475,8 @@ fn delayed_duplicate_does_not_pass_a_topic_that_deduplicates() {
     host.wait(0);
 
     let removals = host.driver.state().stats(0).removals;
-    assert_eq!([host.routed("q"), removals.of(Cause::Moved), removals.of(Cause::Duplicate)], [1, 1, 2]);
+    assert_eq!(host.routed("q"), 1);
+    assert_eq!([Cause::Moved, Cause::Duplicate, Cause::NotTaken].map(|cause| removals.of(cause)), [3, 2, 0]);
 }
 
 #[test]

@@ -92,7 +92,7 @@ impl Model {
             self.queues.get_mut(queue).unwrap().pulled += u64::from(is_pulled);
 
             match s.verdict {
-                Verdict::Ack => self.set_state(queue, position, MessageState::Acked),
+                Verdict::Ack | Verdict::AutoAck => self.set_state(queue, position, MessageState::Acked),
                 Verdict::Reject | Verdict::Skip | Verdict::Deny => {
                     self.dead_letter_or_drop(queue, position, s.attempt, DeathReason::Rejected)
                 }

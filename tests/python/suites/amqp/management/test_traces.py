@@ -8,6 +8,7 @@ import pika
 import pytest
 
 from suites.amqp.clients import next_message
+from support.cluster import CommandFailed
 from support.user import User
 from support.waiting import eventually
 
@@ -170,3 +171,30 @@ def test_node_without_a_majority_answers_and_admits_a_gap(cluster, admin, open_c
     with second.frozen(), third.frozen():
         trace = cluster.run("trace before-outage", via=[alone])
     assert events_of(trace) and json.loads(trace)["gaps"]
+
+
+def test_message_without_an_id_is_found_by_its_key_only_with_the_right_to_read_the_exchange(cluster, admin, open_channel):
+    amqp = open_channel(admin)
+    amqp.exchange_declare("sales", "topic")
+    amqp.queue_declare("sales-audit")
+    amqp.queue_bind("sales-audit", "sales", "#")
+    amqp.basic_publish("sales", "order.payed", b"")
+    publish(amqp, "sales", "order.paid", "with-id")
+    amqp.basic_get("sales-audit", auto_ack=True)
+
+    by_key = "trace --topic=sales --routing-key=order.payed --since=10m"
+
+    def check():
+        events = events_of(cluster.run(by_key))
+        assert [event["is_auto_acked"] for event in events] == [False, False, True]
+        return events[0]
+
+    published = eventually(check)
+    assert published["routing_key"] == "order.payed" and "admin" in published["publisher"]
+
+    cluster.run("role put auditor consume@/:sales-audit observe@/")
+    cluster.run(f"user add bob --role=auditor --new-password-file={cluster.password_file}")
+    seen = eventually(lambda: cluster.run("trace with-id", user="bob"))
+    assert "sales-audit" in seen and "order.paid" not in seen and "admin" not in seen
+    with pytest.raises(CommandFailed, match="PERMISSION_DENIED"):
+        cluster.run(by_key, user="bob")

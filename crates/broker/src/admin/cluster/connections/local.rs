@@ -4,12 +4,11 @@ use super::id::ConnectionId;
 use super::page::Page;
 use crate::admin::millis;
 use crate::net::{ConnectionDetails, ConnectionTable, ConsumerDetails};
-use quorate_types::{ConsumerId, GroupId, Millis, NodeId, QueueName, Refusal, VhostName};
+use quorate_types::{ConsumerId, GroupId, Millis, NodeId, QueueName, Reason, Refusal, VhostName};
 use quorate_wire::v1::ConnectionRanking;
 use quorate_wire::{self as wire, v1};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
 /// A list reads this many connections before it yields. The port cannot accept connections while its table is locked.
@@ -273,7 +272,7 @@ fn connection_to_proto(
             .pop()
             .filter(|_| query.queue.is_none() || query.reaches_queue.is_some()),
         last_unrouted: connection.last_unrouted().filter(|_| query.queue.is_none()),
-        is_blocked: host.is_some_and(|host| host.is_blocked.load(Ordering::Relaxed)),
+        blocked_by: host.and_then(|host| *host.blocked_by.lock()).map_or("", Reason::code).to_owned(),
         connected_at_ms: clock.ms_at(connection.opened_at),
         consumers: consumers.collect(),
         consumers_total: held.len() as u64,

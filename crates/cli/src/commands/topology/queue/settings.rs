@@ -50,7 +50,9 @@ pub(super) async fn configure(client: &Client, args: ConfigureArgs, output: Outp
     if let Some(topic) = topic {
         replace_filters(client, &topic, &queue, &filter).await?;
     }
-    note_effect(client, &queue, &settings.0, output).await;
+    if !confirmation.is_dry_run() {
+        note_effect(client, &queue, &settings.0, output).await;
+    }
     confirmation.report(("queue", &queue), deleted, output)
 }
 

@@ -199,7 +199,7 @@ const COLUMNS: &[Column<v1::Queue>] = &[
     ("POLICY", |queue| policies_cell(&queue.policies)),
     ("READY", |queue| queue.counters().ready.to_string()),
     ("UNACKED", |queue| queue.counters().leased.to_string()),
-    ("DEAD", |queue| queue.stats().health.unwrap_or_default().dead_letters().to_string()),
+    ("DEAD", |queue| queue.counters().dead.to_string()),
     ("ACKED", |queue| queue.counters().acked.to_string()),
     ("REDELIVERED", |queue| queue.counters().redelivered.to_string()),
     ("CONSUMERS", |queue| queue.stats().consumers.to_string()),

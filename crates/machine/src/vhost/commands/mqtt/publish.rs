@@ -154,7 +154,7 @@ impl VhostState {
         let part = BlockPart { first: appended.first_offset, block, skipped: 0, count: 1 };
         let Some(topic) = self.find_topic(publish.topic) else { return };
         let reference = part.reference(topic.name(), ctx.now);
-        let source = Source::Topic(topic.message_at(appended.first_offset));
+        let source = Source::Stored(topic.message_at(appended.first_offset));
 
         let ttl_ms = publish.runs.into_iter().next().map_or(0, |run| run.options.ttl_ms);
         let expires_at = (ttl_ms > 0).then(|| ctx.now.after(Duration::from_millis(ttl_ms)));

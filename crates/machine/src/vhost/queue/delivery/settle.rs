@@ -30,7 +30,7 @@ impl Queue {
         }
         ctx.request = Request::None;
 
-        if is_passive && matches!(settlement.verdict, Verdict::Ack | Verdict::Reject) {
+        if is_passive && (settlement.verdict.is_ack() || settlement.verdict == Verdict::Reject) {
             self.usage.pulled += settled;
             ctx.touch_queue(self.id);
         }
@@ -98,7 +98,7 @@ impl Queue {
         let failure = settlement.failure.as_ref();
 
         match settlement.verdict {
-            Verdict::Ack => self.remove(removed, Cause::Acked, tables, ctx),
+            Verdict::Ack | Verdict::AutoAck => self.remove(removed, Cause::Acked, tables, ctx),
             Verdict::Skip if self.config.queue_type.is_mqtt() => {
                 self.remove(removed, Cause::Skipped, tables, ctx)
             }

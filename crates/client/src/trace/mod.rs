@@ -1,9 +1,14 @@
 //! Finds out what has happened to a message, and puts that into the words that the command line and the dashboard show.
 
+mod rows;
+
+pub use rows::{Row, rows};
+
 use crate::client::Client;
 use crate::error::CallError;
 use crate::syntax::format_routing_key;
 use quorate_topology::stream_name;
+use quorate_types::DELAY_PREFIX;
 use quorate_types::mqtt::ClientId;
 use quorate_wire::v1::{self, PeekState, TraceEventKind as Kind};
 use std::collections::BTreeMap;
@@ -14,6 +19,9 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(15);
 
 /// Explains a search without a result.
 pub const NOT_FOUND_ADVICE: &str = "A publish that failed with an error can leave no record.";
+
+/// Explains a search for an ID without a result.
+pub const MISSING_ID_ADVICE: &str = "Many libraries set no message ID, and MQTT 3.1.1 has none. Search for such a message by its routing key.";
 
 impl Client {
     /// Searches the journal of the virtual host. The client sets `vhost` and `cursor`. During a long search, `on_progress`
@@ -77,28 +85,46 @@ pub fn shown_events(story: &v1::MessageStory) -> impl DoubleEndedIterator<Item =
 
 /// The topic, stream, queue or MQTT client of an event.
 pub fn format_place(event: &v1::TraceEvent) -> String {
-    match ClientId::of_queue(&event.queue) {
-        Some(client) => format!("MQTT client {client}"),
-        None if event.queue.is_empty() => stream_name(&event.topic).unwrap_or(&event.topic).to_owned(),
-        None => event.queue.clone(),
+    if event.queue.is_empty() {
+        stream_name(&event.topic).unwrap_or(&event.topic).to_owned()
+    } else {
+        format_queue(&event.queue)
     }
+}
+
+/// The name of a queue. For an internal queue, the MQTT client or the delayed exchange to which it belongs.
+pub fn format_queue(name: &str) -> String {
+    if let Some(topic) = name.strip_prefix(DELAY_PREFIX) {
+        return format!("the delay of {topic}");
+    }
+
+    ClientId::of_queue(name).map_or_else(|| name.to_owned(), |client| format!("MQTT client {client}"))
 }
 
 /// Such as "acked in attempt 1 by billing-7". `format_time` receives milliseconds since 1970.
 pub fn format_event(event: &v1::TraceEvent, format_time: impl Fn(u64) -> String) -> String {
     let cause = format_cause(&event.cause);
     let delivery = format_delivery(event);
+    let key =
+        event.routing_key.as_ref().map(|key| format!("the key {}", format_routing_key(&event.topic, key)));
+    let with_key = key.as_ref().map(|key| format!(" with {key}")).unwrap_or_default();
 
     match event.kind() {
-        Kind::Published => "published".to_owned(),
-        Kind::Forwarded => "received".to_owned(),
+        Kind::Published if event.publisher.is_empty() => format!("published{with_key}"),
+        Kind::Published => format!("published by {}{with_key}", event.publisher),
+        Kind::Forwarded => format!("received{with_key}"),
         Kind::Enqueued => "queued".to_owned(),
-        Kind::Declined if event.cause == "unrouted" && !event.routing_key.is_empty() => {
-            format!("dropped: {cause} the key {}", format_routing_key(&event.topic, &event.routing_key))
-        }
+        Kind::Declined if event.cause == "duplicate" => "skipped as a duplicate".to_owned(),
+        Kind::Declined if let Some(key) = &key => format!("dropped: {cause} {key}"),
         Kind::Requeued => format!("not acked{delivery}, and queued again"),
         Kind::DeadLettered => format!("dead-lettered: {cause}{delivery}"),
         Kind::Redriven => "redriven by a user".to_owned(),
+        Kind::Removed if event.is_auto_acked => {
+            format!(
+                "sent to {}, which sends no acks, and then deleted",
+                format_consumer(event).unwrap_or_default()
+            )
+        }
         Kind::Removed if event.cause == "acked" => format!("acked{delivery}"),
         Kind::Declined | Kind::Removed => format!("dropped: {cause}{delivery}"),
         Kind::Due => "due after its delay".to_owned(),
@@ -154,10 +180,14 @@ pub fn format_gaps(gaps: &[v1::JournalGap], format_time: impl Fn(u64) -> String)
 }
 
 fn format_delivery(event: &v1::TraceEvent) -> String {
+    format_consumer(event).map(|name| format!(" in attempt {} by {name}", event.attempts)).unwrap_or_default()
+}
+
+fn format_consumer(event: &v1::TraceEvent) -> Option<String> {
     match (event.consumer.as_str(), event.client.as_str()) {
-        ("", _) => String::new(),
-        (id, "") => format!(" in attempt {} by consumer {id}", event.attempts),
-        (_, name) => format!(" in attempt {} by {name}", event.attempts),
+        ("", _) => None,
+        (id, "") => Some(format!("consumer {id}")),
+        (_, name) => Some(name.to_owned()),
     }
 }
 
