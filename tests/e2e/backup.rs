@@ -250,3 +250,24 @@ async fn refused_restore_leaves_the_existing_vhost_usable() -> Result<()> {
     shop.create_topic("invoices", Settings::new()).await.context("the virtual host must be open")?;
     cluster.finish().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restore_counts_the_messages_and_names_the_newer_policies_that_it_drops() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let file = format!("--file={}/backup", cluster.directory()?.display());
+    run_json(&cluster, &["queue", "create", "mails"]).await?;
+    for payload in ["first", "second"] {
+        run_json(&cluster, &["publish", "--queue", "mails", payload]).await?;
+    }
+    run_json(&cluster, &["backup", &file]).await?;
+    run_json(&cluster, &["queue", "purge", "mails", "--yes"]).await?;
+    run_json(&cluster, &["policy", "set", "short", "mails", "max-length=1", "overflow=drop-head"]).await?;
+
+    let report = run_json(&cluster, &["restore", &file]).await?;
+
+    let (source, policy) = (&report["vhosts"][0]["source"], &report["objects"][0]);
+    assert_eq!([&source["queues"], &source["queued_messages"]], [1, 2]);
+    assert_eq!([&policy["action"], &policy["kind"], &policy["name"]], ["skip", "policy", "short"]);
+    ensure!(cluster.nodes[0].log().contains(r#"act="edit_policy" on="/short""#));
+    cluster.finish().await
+}

@@ -2,7 +2,7 @@
 
 use super::backup::vhost_line;
 use super::definitions::format_report;
-use super::migrate::definitions::{Definitions, Selection, import, only_lists, only_new};
+use super::migrate::definitions::{Definitions, Selection, field, import, only_lists, only_new};
 use super::saved_access::SavedAccess;
 use crate::connect::clients::ClientArgs;
 use crate::output::Output;
@@ -14,6 +14,7 @@ use quorate_client::{
 };
 use quorate_node::BackupCheck;
 use serde::Serialize;
+use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use tokio::io::AsyncRead;
@@ -196,12 +197,29 @@ async fn declare_again(
     let all = declared.select(&Selection { virtual_hosts, has_all_users: false, own_user: "" });
     let topology = only_lists(&all, &["exchanges", "queues", "bindings"]);
 
+    let mut objects = import(client, &only_new(client, topology).await?, false).await?.objects;
+
     // A policy that would remove restored messages is refused, which must not hold the queues back.
-    let mut objects = Vec::new();
-    for file in [topology, only_lists(&all, &["policies", "parameters"])] {
-        objects.extend(import(client, &only_new(client, file).await?, false).await?.objects);
+    let settings = only_new(client, only_lists(&all, &["policies", "parameters"])).await?;
+    match import(client, &settings, false).await {
+        Ok(report) => objects.extend(report.objects),
+        Err(failure) => objects.extend(skipped_settings(&settings, &failure)),
     }
     Ok(objects)
+}
+
+/// Names each policy and parameter of a refused file, so that the user can set it again.
+fn skipped_settings(file: &Json, failure: &Failure) -> Vec<v1::ImportedObject> {
+    let items = ["policies", "parameters"].into_iter().filter_map(|list| file[list].as_array()).flatten();
+
+    let skipped = items.map(|item| v1::ImportedObject {
+        action: "skip".to_owned(),
+        kind: item["component"].as_str().unwrap_or("policy").replace('_', " "),
+        virtual_host: field(item, "vhost").to_owned(),
+        name: field(item, "name").to_owned(),
+        detail: format!("it is newer than the backup, so set it again: {failure}"),
+    });
+    skipped.collect()
 }
 
 /// Returns the virtual hosts of a backup that `names` lists, or all if it is empty.
