@@ -24,6 +24,9 @@ pub trait Adapter: Sized {
     /// A message that the client has received and not settled.
     type Delivery;
 
+    /// The topic that a published job enters.
+    const JOBS_TOPIC: &str = fixture::JOBS;
+
     /// Adds the permissions and the routing that the protocol needs to reach the topics of the fixture.
     async fn prepare(_node: &fixture::Fixture) -> Result<()> {
         Ok(())

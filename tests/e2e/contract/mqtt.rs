@@ -54,6 +54,8 @@ fn name_of(topic: &str) -> String {
 impl Adapter for Mqtt {
     type Delivery = Publish;
 
+    const JOBS_TOPIC: &str = TOPIC;
+
     async fn prepare(node: &Fixture) -> Result<()> {
         node.permit(r"^(app\.|amq\.topic$|mqtt-subscription-)").await?;
 

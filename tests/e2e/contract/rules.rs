@@ -72,17 +72,15 @@ pub async fn message_is_traced_from_publish_to_ack<A: Adapter>(node: &mut Fixtur
 pub async fn tail_shows_a_message_and_its_trace_names_the_publisher<A: Adapter>(
     node: &mut Fixture,
 ) -> Result<()> {
-    let mut tail = node.admin.tail(JOBS, None).await?;
+    let mut tail = node.admin.tail(A::JOBS_TOPIC, None).await?;
     node.publish_once::<A>().await?;
 
     let TailEvent::Message(tailed) = tail.next().await? else { bail!("the tail has skipped the message") };
     ensure!(tailed.stored.message.payload == super::PAYLOAD, "{tailed:?}");
     ensure!(tailed.routes.iter().any(|route| route.queue == JOBS), "{tailed:?}");
 
-    // MQTT reaches the topic only through its own.
-    let origin = tailed.stored.message.headers.iter().find(|(name, _)| name == "quorate-origin-topic");
     let request = v1::TraceRequest {
-        topic: origin.map_or(JOBS.into(), |(_, topic)| String::from_utf8_lossy(topic).into()),
+        topic: A::JOBS_TOPIC.to_owned(),
         routing_key: Some(tailed.stored.message.routing_key),
         ..Default::default()
     };
