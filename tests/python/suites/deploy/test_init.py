@@ -40,6 +40,14 @@ def test_secrets_are_private_and_no_node_gets_the_key_of_the_ca(directory, tmp_p
     assert [path.name for path, text in files(tmp_path).items() if key in text] == ["ca.key"]
 
 
+def test_profile_names_all_nodes(directory):
+    environment = {"QUORATE_PROFILES_FILE": str(directory / "profiles.toml")}
+    result = binary.run("profile", "list", environment=environment)
+
+    assert result.returncode == 0, result.stderr
+    assert all(f"{host}:" in result.stdout for host in HOSTS), result.stdout
+
+
 def test_added_node_joins_through_the_remaining_nodes(directory):
     shutil.rmtree(directory / "node-3")
     run_cluster(directory, "init-node", "4", "fd00::4")
