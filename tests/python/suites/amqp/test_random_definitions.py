@@ -136,6 +136,7 @@ def change_by_hand(admin, model, choices):
         print(f"the operator sets {key} to {value}")
         admin.import_text(json.dumps(as_definitions({key: value})))
         model.import_file({key: value})
+        model.history.append({key: value})
 
 
 def parents_of(key):
