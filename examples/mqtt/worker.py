@@ -1,10 +1,14 @@
 """Reads the temperatures from a queue over AMQP, and switches each room's heating. See docs/guides/mqtt.md."""
 
 import sys
+import warnings
 
 import pika
 
 COLD_CELSIUS = 19
+
+# pika recommends its newer connection, but that one has no transactions.
+warnings.filterwarnings("ignore", "BlockingConnection is deprecated", DeprecationWarning)
 
 
 def main(url="amqp://localhost"):
