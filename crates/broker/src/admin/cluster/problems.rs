@@ -6,6 +6,7 @@ use super::standby_problems::standby_problems;
 use crate::cluster::drain_wait::WAITING_TO_DRAIN;
 use crate::cluster::health::Fault;
 use crate::cluster::leader_clock::SLOWDOWN_DIVISOR;
+use crate::limits::pressure::reset_level_above;
 use quorate_types::units::{format_rounded_ms, format_rounded_size};
 use quorate_types::{LAG_MAX, Millis};
 use quorate_wire::v1::{Group, Node, Problem, Replica, Role, Severity, StatusResponse};
@@ -117,7 +118,11 @@ fn node_problems(node: &Node, step: &str) -> Vec<Problem> {
         let text = format!(
             "node {id} is low on disk space: {free} are free, and its limit (disk_free_bytes_min) is {min}"
         );
-        let advice = "consume or purge messages, shorten retention, or give the node a larger disk; until then, publishes through this node and to groups that need it are refused";
+        let enough = format_rounded_size(reset_level_above(node.free_bytes_min));
+        let advice = format!(
+            "consume or purge messages, shorten retention, or give the node a larger disk; until {enough} are free, \
+             publishes through this node and to groups that need it are refused"
+        );
         problems.push(problem(Severity::Critical, "DISK_LOW", text, advice));
     }
     if node.memory_high {

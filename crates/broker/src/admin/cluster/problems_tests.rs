@@ -67,6 +67,16 @@ fn planned_operations_are_only_notices() {
 }
 
 #[test]
+fn low_disk_names_the_space_that_ends_the_shortage() {
+    let mut status = healthy();
+    status.nodes[0].disk_low = true;
+    status.nodes[0].free_bytes_min = 1_600_000_000;
+
+    let advice = &problems(&status, NOW)[0].advice;
+    assert!(advice.contains("until 1.7 GB are free"), "{advice}");
+}
+
+#[test]
 fn each_problem_has_its_code() {
     assert_eq!(codes(|s| s.nodes[0].disk_low = true), ["DISK_LOW"]);
     assert_eq!(codes(|s| s.nodes[0].memory_high = true), ["MEMORY_HIGH"]);

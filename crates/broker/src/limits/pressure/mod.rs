@@ -16,6 +16,7 @@ mod shares;
 mod watermark;
 
 pub(crate) use devices::BudgetReservation;
+pub(crate) use watermark::reset_level_above;
 
 use crate::config::Config;
 use disk_room::DiskRoom;

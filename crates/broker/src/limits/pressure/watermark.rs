@@ -3,6 +3,11 @@
 /// The two levels differ by the threshold divided by this number.
 const HYSTERESIS_DIVISOR: u64 = 16;
 
+/// The level at which a watermark resets that has tripped below `min`.
+pub(crate) fn reset_level_above(min: u64) -> u64 {
+    min.saturating_add(min / HYSTERESIS_DIVISOR)
+}
+
 /// Tracks whether a level has crossed its threshold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Watermark {
@@ -16,7 +21,7 @@ impl Watermark {
 
     /// Trips if `level` is below `min`. Once tripped, it resets only at a sixteenth above `min`.
     pub(super) fn check_min(&mut self, level: u64, min: u64) {
-        let threshold = if self.is_tripped { min.saturating_add(min / HYSTERESIS_DIVISOR) } else { min };
+        let threshold = if self.is_tripped { reset_level_above(min) } else { min };
         self.is_tripped = level < threshold;
     }
 
