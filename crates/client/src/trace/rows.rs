@@ -36,6 +36,13 @@ impl<'a> Row<'a> {
         self.earlier.iter().copied().chain([self.last])
     }
 
+    /// When the message reached a topic, or got its result in a queue, in milliseconds since 1970. `None` for the present state.
+    pub fn time_ms(&self) -> Option<u64> {
+        let event = self.earlier.first().filter(|_| self.last.queue.is_empty()).unwrap_or(&self.last);
+
+        (event.at_ms > 0).then_some(event.at_ms)
+    }
+
     /// Such as "3 attempts failed, the last by billing-7; acked in attempt 4 by billing-7". Of events that repeat, it names the
     /// last, with their number. `format_time` receives milliseconds since 1970.
     pub fn format(&self, format_time: impl Fn(u64) -> String) -> String {
@@ -141,6 +148,19 @@ mod tests {
             "mail: queued",
         ];
         assert_eq!(lines(events), expected);
+    }
+
+    #[test]
+    fn retained_message_keeps_the_time_of_its_publish() {
+        let events = vec![
+            v1::TraceEvent { at_ms: 7, ..event(Kind::Published, "", "", 0) },
+            v1::TraceEvent { at_ms: 7, ..event(Kind::Enqueued, "audit", "", 0) },
+            event(Kind::Retained, "", "", 0),
+            event(Kind::Waiting, "audit", "", 0),
+        ];
+        let story = v1::MessageStory { events, omitted_events: 0 };
+
+        assert_eq!(Vec::from_iter(rows(&story).iter().map(Row::time_ms)), [Some(7), None]);
     }
 
     #[test]

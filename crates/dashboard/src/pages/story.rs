@@ -49,7 +49,7 @@ impl Story {
             let has_failed =
                 |event| is_dropped(event) || matches!(event.kind(), Kind::DeadLettered | Kind::Requeued);
             let level = Level::Warning.when(event.cause != "acked" && row.events().any(has_failed));
-            Line { time: (event.at_ms > 0).then(|| visit.now().time(event.at_ms)), level, text }
+            Line { time: row.time_ms().map(|at| visit.now().time(at)), level, text }
         });
 
         Self { lines: lines.collect(), omitted_events: story.omitted_events }

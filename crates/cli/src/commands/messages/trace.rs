@@ -151,11 +151,10 @@ fn print(found: &v1::TraceResponse, output: Output) -> Result<(), Failure> {
             story.events.iter().map(|event| format_place(event).chars().count()).max().unwrap_or_default();
 
         for row in rows(story) {
-            let event = row.last;
-            let time = if event.at_ms == 0 { "now".to_owned() } else { format_millis(event.at_ms) };
+            let time = row.time_ms().map_or("now".to_owned(), format_millis);
             output.line(format!(
                 "{time:<24}  {:<width$}  {}",
-                format_place(event),
+                format_place(row.last),
                 row.format(format_millis)
             ))?;
         }
