@@ -211,7 +211,7 @@ test("setting that would delete messages asks first", async (t) => {
   assert.equal((await shop.run("read logs --linearizable")).length, 3);
 
   await tab.confirm("logs", "Save, and delete 3 messages");
-  await tab.notice(/deleted 3 messages/);
+  await tab.notice(/They delete 3 messages/);
   await eventually(async () => assert.deepEqual(await shop.run("read logs"), []));
 });
 
@@ -315,5 +315,5 @@ test("discard counts only the dead letters that still exist, and the history sho
 
   await shop.consume("ocr", 1);
   await tab.open("/message?name=scans&offset=1");
-  assert.match(await tab.text("#history"), /ocr: dead-lettered: rejected.*ocr: redriven by a user.*ocr: acked/s);
+  assert.match(await tab.text("#history"), /ocr: dead-lettered: rejected.*; redriven by a user; acked/);
 });

@@ -118,9 +118,9 @@ test("dashboard, top, describe and the metrics report the unhealthy queues, and 
   assert.deepEqual(reported.split("\n").sort(), Object.keys(UNHEALTHY).sort());
 
   await tab.page.goto(new URL("/?vhost=/", tab.node.url).href);
-  await tab.waitFor("h1", /Queues are behind in shop/);
-  await tab.open("/", { heading: /4 queues are behind/ });
-  await tab.waitFor("#problems", /billing is behind.*more queues need attention/s);
+  await tab.waitFor("h1", /Messages are dropped in shop/);
+  await tab.open("/", { heading: /invoices.delay drops messages/ });
+  await tab.waitFor("#problems", /invoices.delay.*billing is behind/s);
   assert.match(await tab.text("main"), /Dead letters\s+3/);
 
   await tab.open("/queue?name=billing");
