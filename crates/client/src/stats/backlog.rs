@@ -133,8 +133,8 @@ impl Backlog {
         }
     }
 
-    /// A key that is lowest for the worst incident. A loss comes before a delay: first come queues that drop messages, then those that
-    /// fall further behind, then others that are behind, and then those at risk.
+    /// A key that is lowest for the worst incident. A loss comes before a delay. So the order is: drops messages, falls further
+    /// behind, is behind, is at risk.
     ///
     /// The key is the same for all healthy queues whose messages are new, so that their rows do not change places at every update.
     pub fn sort_key(stats: &v1::QueueStats, now_ms: u64) -> impl Ord + use<> {

@@ -166,7 +166,7 @@ impl Tail {
         !routings.is_empty()
     }
 
-    /// Reads the first messages of the oldest pending arrival, and returns those that match the filter.
+    /// Reads the first messages of the oldest pending arrival. Returns them if they match the filter.
     async fn read_pending(&mut self) -> Result<Vec<v1::TailedMessage>, Refusal> {
         let Some(mut arrival) = self.pending.pop_front() else { return Ok(Vec::new()) };
         let first = MessageRef { topic: arrival.topic, offset: arrival.slice.offset };

@@ -88,7 +88,7 @@ impl Buffer {
 }
 
 impl Watcher {
-    /// The next few routings, which can also belong to other topics. Silently skips those that have left the buffer.
+    /// The next few routings, which can also belong to other topics. An entry that has left the buffer is skipped silently.
     pub(crate) fn take(&mut self) -> Vec<Routing> {
         let buffer = self.buffer.lock();
         let start = self.next.saturating_sub(buffer.evicted);
