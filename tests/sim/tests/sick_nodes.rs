@@ -367,7 +367,7 @@ fn stuttering_leader_hands_over_and_does_not_get_its_vhost_back_at_once() {
         assert!(
             problems(scenario, sick)
                 .iter()
-                .any(|problem| problem.starts_with(&format!("NODE_SLOW node {sick}")))
+                .any(|problem| problem.starts_with(&format!("CPU_SHORTAGE node {sick}")))
         );
 
         scenario.wait_until(|scenario| scenario.leader(GROUP) == Some(sick));
