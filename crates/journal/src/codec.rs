@@ -90,6 +90,11 @@ pub(crate) fn hash_id(id: &[u8]) -> Key {
     xxh3_64(id).to_le_bytes()
 }
 
+/// The hash of a text that no search looks for. It differs from the hash of an ID with the same bytes.
+pub(crate) fn hash_text(text: &[u8]) -> Key {
+    xxh3_64_with_seed(text, 1).to_le_bytes()
+}
+
 /// The same key has another hash in each topic, so that a search skips the frames of other topics.
 pub(crate) fn hash_routing_key(topic: &str, routing_key: &[u8]) -> Key {
     xxh3_64_with_seed(routing_key, xxh3_64(topic.as_bytes())).to_le_bytes()

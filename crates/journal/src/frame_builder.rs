@@ -2,6 +2,7 @@
 
 use crate::codec::{
     self, BUCKET_OFFSETS, EVERY_BUCKET, Frame, Key, PlaceId, Record, bucket_of, hash_id, hash_routing_key,
+    hash_text,
 };
 use crate::journal::ConsumerNames;
 use crate::search::Position;
@@ -167,13 +168,13 @@ impl FrameBuilder {
     fn add_arrival(&mut self, arrival: &TopicArrival) {
         let publisher = arrival.publisher.as_str().as_bytes();
         if !publisher.is_empty() {
-            let text = self.add_text(hash_id(publisher), publisher);
+            let text = self.add_text(hash_text(publisher), publisher);
             self.push(&Record::Publisher(text));
         }
 
         if let Some(key) = arrival.slice.provenance.as_ref().and_then(|origin| origin.replaced_routing_key())
         {
-            let text = self.add_text(hash_id(key.as_str().as_bytes()), key.as_str().as_bytes());
+            let text = self.add_text(hash_text(key.as_str().as_bytes()), key.as_str().as_bytes());
             self.push(&Record::RoutingKey { from: 0, text });
         }
     }

@@ -277,6 +277,19 @@ async fn routing_key_finds_the_messages_of_its_topic_with_their_publishers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn name_of_a_publisher_is_no_id() {
+    let node = Node::start(&SimDisk::new(1), 1 << 20).await;
+    for index in 1..=200 {
+        record_publish(&node, index, "orders", &["paid"]);
+        node.journal.flush().await;
+    }
+
+    let search = find(&[&node], "client-1", 200).await;
+
+    assert!(search.stories.is_empty() && !search.has_more, "{search:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn common_routing_key_finds_its_newest_messages_and_is_stored_once_per_frame() {
     let disk = SimDisk::new(1);
     let node = Node::start(&disk, 1 << 20).await;
