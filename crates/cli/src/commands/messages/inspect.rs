@@ -7,6 +7,7 @@ use crate::connect::peeker::Peeker;
 use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::output::message_text::{MessageDocument, message_line};
+use crate::output::terminal::escape_line;
 use clap::Args;
 use quorate_client::{
     Client, ClientNames, Message, PeekOptions, PeekedMessage, PeekedState, ReadFrom, ReadOptions, v1,
@@ -187,7 +188,7 @@ fn amqp_lines(message: &Message) -> Vec<String> {
     });
 
     let lines = lists.into_iter().chain(deaths).filter(|(_, items)| !items.is_empty());
-    lines.map(|(label, items)| format!("{label:<14} {}", items.join(" "))).collect()
+    lines.map(|(label, items)| format!("{label:<14} {}", escape_line(&items.join(" ")))).collect()
 }
 
 /// Says that a peek found no messages, and names the options that restricted the search.

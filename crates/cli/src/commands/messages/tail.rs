@@ -6,6 +6,7 @@ use crate::connect::clients::ClientArgs;
 use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::output::message_text::{MessageDocument, readable_payload};
+use crate::output::terminal::escape_line;
 use crate::process::signals::Signals;
 use clap::Args;
 use quorate_client::syntax::{format_routing_key, parse_key_filter};
@@ -114,7 +115,7 @@ fn print(topic: &str, tailed: &TailedMessage, output: Output) -> Result<(), Fail
 
     print_amqp_lines(message, output)?;
     for (label, text) in own_fields(message).into_iter().filter(|(_, text)| !text.is_empty()) {
-        output.line(format!("    {label:<14} {text}"))?;
+        output.line(format!("    {label:<14} {}", escape_line(&text)))?;
     }
     Ok(())
 }

@@ -135,3 +135,12 @@ def test_default_exchange_and_stream_show_a_message_for_a_stream(amqp, start_tai
     amqp.basic_publish("", "tail-log", b"")
 
     assert [routes_of(output()) for output in outputs] == [[["tail-log"]]] * 2
+
+
+def test_name_of_a_header_cannot_forge_a_line(amqp, start_tail):
+    amqp.exchange_declare("tail-hostile", "fanout")
+    output = start_tail("tail-hostile", 1)
+
+    amqp.basic_publish("tail-hostile", "", b"", pika.BasicProperties(headers={"\x1b[2J\nforged": 1}))
+
+    assert "\\u001b[2J\\nforged=1" in output()
