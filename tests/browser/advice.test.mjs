@@ -42,7 +42,7 @@ test("poison message is set aside as a dead letter, also from its trace", async 
   const { cli, shop, send, tab } = await start(t, "poison");
   await shop.consume("jobs", requeuePoison);
   for (const text of ["poison", "good"]) await send(text);
-  await openRemedy(tab, "Set aside", /becomes a dead letter, which you can retry/);
+  await openRemedy(tab, "Set aside", /becomes a dead letter, which you can retry.*100,000 dead letters or 1.07 GB/s);
 
   await eventually(async () => {
     await tab.open("/trace?find=poison");
@@ -61,17 +61,15 @@ test("poison message is set aside as a dead letter, also from its trace", async 
   await tab.waitFor("main", /poison/);
 });
 
-test("limit that can delete a message needs consent", async (t) => {
-  const { cli, shop, send, tab } = await start(t, "consent", { "x-dead-letter-exchange": "missing" });
+test("queue with a dead-letter exchange is not offered a limit, which could delete the message", async (t) => {
+  const { shop, send, tab } = await start(t, "exchange", { "x-dead-letter-exchange": "missing" });
   await shop.consume("jobs", requeuePoison);
   await send("poison");
-  await openRemedy(tab, "Set aside", /goes to the exchange missing. If no queue takes it there, it is deleted/);
 
-  await tab.confirm("another name", "Save, although it can delete messages", { status: 422 });
-  assert.deepEqual(await cli.peek("jobs"), ["poison"]);
-
-  await tab.confirm("jobs", "Save, although it can delete messages");
-  await eventually(async () => assert.deepEqual(await cli.peek("jobs"), []));
+  await tab.open("/queue?name=jobs");
+  await tab.waitFor("#remedies", /let the consumer give up/);
+  assert.doesNotMatch(await tab.text("#remedies"), /Set aside/);
+  await tab.open("/actions/remedy?name=jobs&setting=delivery-limit", { status: 422 });
 });
 
 test("rejected messages are kept from then on", async (t) => {
@@ -86,17 +84,6 @@ test("rejected messages are kept from then on", async (t) => {
   await eventually(async () => assert.deepEqual(await cli.peek("jobs --state dead"), ["kept"]));
   assert.equal((await cli.counters("jobs")).dropped, 1);
   assert.doesNotMatch(await tab.text("#remedies"), /Keep them/);
-});
-
-test("full queue refuses new messages instead of dropping confirmed ones", async (t) => {
-  const { cli, send, tab } = await start(t, "overflow", { "x-max-length": 2 });
-  for (const text of numbered("job", 3)) await send(text);
-
-  await openRemedy(tab, "Refuse instead", /keeps the messages that it has/);
-  await tab.press("Refuse instead", { within: "form.confirm" });
-
-  assert.equal(await send("job 4"), false);
-  assert.deepEqual(await cli.peek("jobs"), ["job 2", "job 3"]);
 });
 
 test("paused queue and paused link continue", async (t) => {
@@ -145,6 +132,39 @@ test("every queue that drops messages is named on the overview, also in another 
   const other = await newTab(t, await cluster.vhost("calm"));
   await other.open("/", { heading: /Messages are dropped in/ });
   assert.match(await other.text("#problems"), /losses/);
+});
+
+test("every topic that discards messages is named on the overview", async (t) => {
+  const { channel, tab } = await start(t, "typos");
+  const topics = numbered("misspelt", 3);
+  for (const topic of topics) await channel.assertExchange(topic, "direct");
+  const timer = setInterval(() => topics.forEach((topic) => channel.publish(topic, "payed", Buffer.alloc(0))), 200);
+
+  try {
+    await tab.open("/");
+    await tab.waitFor("#problems", /3 topics drop messages.*misspelt 1, misspelt 2, misspelt 3/s);
+
+    const other = await newTab(t, await cluster.vhost("far"));
+    await other.open("/");
+    await other.waitFor("#problems", /typos/);
+  } finally {
+    clearInterval(timer);
+  }
+});
+
+test("full MQTT session is in the headline until it is deleted", async (t) => {
+  const { cli, channel, tab } = await start(t, "devices");
+  await cli.as("admin").run("policy set short ^mqtt-subscription- max-length=1");
+  const device = await cluster.connectMqtt("devices", "old-phone");
+  await device.subscribeAsync("news", { qos: 1 });
+  await device.endAsync();
+  for (const text of numbered("news", 3)) channel.publish("amq.topic", "news", Buffer.from(text));
+
+  await tab.open("/", { heading: /The MQTT session old-phone drops messages/ });
+  await tab.audit();
+
+  await cli.run("mqtt delete-session old-phone");
+  await eventually(async () => assert.doesNotMatch(await tab.text("main"), /old-phone/));
 });
 
 test("skipped duplicate is no incident", async (t) => {

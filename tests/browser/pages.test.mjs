@@ -64,7 +64,7 @@ const ACTIONS = {
   purge: ["name=billing", "confirm=billing&before=3&counted=3"],
   "delete-queue": ["name=billing", "confirm=billing"],
   "configure-queue": ["name=billing", "delivery-limit=2"],
-  remedy: ["name=billing&setting=delivery-limit", "value=2"],
+  remedy: ["name=paused&setting=delivery-limit", "value=2"],
   retry: ["name=mailer&range=0-0"],
   discard: ["name=mailer&range=0-0", "confirm=mailer"],
   "create-queue": ["", "name=added&topic=orders"],

@@ -1,16 +1,23 @@
 //! Applies a [`SettingRemedy`] to a queue. Its form has one field, which is filled in.
 
 use super::dialog::{Dialog, Field};
-use super::{Done, queue_to_change, require_typed_name};
+use super::{Done, queue_to_change};
 use crate::pages::SettingRemedy;
 use crate::view::{Command, shorten};
 use crate::visit::{Failure, Visit};
 use quorate_client::ConfigureMode;
-use quorate_topology::Settings;
+use quorate_topology::{QueueConfig, Settings};
 
-fn remedy_of(visit: &Visit) -> Result<SettingRemedy, Failure> {
-    SettingRemedy::for_key(visit.params.get("setting"))
-        .ok_or_else(|| Failure::invalid("no remedy has this setting"))
+/// The remedy that the request names, and the settings of its queue.
+async fn remedy_of(visit: &Visit) -> Result<(SettingRemedy, QueueConfig), Failure> {
+    let remedy = SettingRemedy::for_key(visit.params.get("setting"))
+        .ok_or_else(|| Failure::invalid("no remedy has this setting"))?;
+    let config = queue_to_change(visit).await?.config();
+
+    if !remedy.helps(&config) {
+        return Err(Failure::invalid("this remedy does not fit the present settings of the queue"));
+    }
+    Ok((remedy, config))
 }
 
 /// A crafted link must not fill in the value.
@@ -25,30 +32,22 @@ fn command(visit: &Visit, remedy: SettingRemedy) -> Command {
 }
 
 pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let remedy = remedy_of(visit)?;
-    let config = queue_to_change(visit).await?.config();
+    let (remedy, config) = remedy_of(visit).await?;
     let key = remedy.setting().key;
 
     let dialog = Dialog::of_queue(visit, remedy.label())
-        .asking(remedy.question(&shorten(visit.name())), remedy.consequence(visit, &config))
+        .asking(remedy.question(&shorten(visit.name())), remedy.consequence(&config))
         .fact("Undo", "Change the setting on the page of the queue.")
         .command(command(visit, remedy));
-    let dialog = match remedy.hint() {
+
+    Ok(match remedy.hint() {
         Some(hint) => dialog.field(Field::with_value("value", key, value_of(visit, remedy)).hint(hint)),
         None => dialog.fact(key, remedy.value()),
-    };
-
-    if remedy.can_delete_messages(&config) {
-        return Ok(dialog.dangerous(visit, "name of the queue", "Save, although it can delete messages"));
-    }
-    Ok(dialog)
+    })
 }
 
 pub(super) async fn apply(visit: &Visit) -> Result<Done, Failure> {
-    let remedy = remedy_of(visit)?;
-    if remedy.can_delete_messages(&queue_to_change(visit).await?.config()) {
-        require_typed_name(visit)?;
-    }
+    let (remedy, _) = remedy_of(visit).await?;
 
     let setting = remedy.setting();
     let value = setting.parse(value_of(visit, remedy));

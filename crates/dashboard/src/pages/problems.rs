@@ -14,6 +14,8 @@ use std::collections::BTreeMap;
 const QUEUES_NAMED_MAX: usize = 3;
 /// The sentence about dead letters names at most this many queues.
 const DEAD_LETTERS_NAMED_MAX: usize = 3;
+/// The problems for which [`over_share`] and the [losses](super::losses) have their own rows.
+const SHOWN_ELSEWHERE: [&str; 2] = ["SHARE_USED_UP", "SESSIONS_FULL"];
 
 /// The problems that the nodes report, most severe first. Of several with the same code, only the first is listed.
 /// `button_for` receives the code of a problem.
@@ -29,11 +31,9 @@ pub(super) fn of_cluster(
         |code: &str| symptoms.contains(&code) || (code == "NODE_UNREADY" && has("NO_LEADER"));
 
     let mut problems: Vec<(&v1::Problem, u64)> = Vec::new();
-    for problem in status
-        .problems
-        .iter()
-        .filter(|problem| problem.code != "SHARE_USED_UP" && !follows_from_other(&problem.code))
-    {
+    for problem in status.problems.iter().filter(|problem| {
+        !SHOWN_ELSEWHERE.contains(&problem.code.as_str()) && !follows_from_other(&problem.code)
+    }) {
         match problems.iter_mut().find(|(first, _)| first.code == problem.code) {
             Some((_, others)) => *others += 1,
             None => problems.push((problem, 0)),
@@ -108,14 +108,12 @@ fn text_for<'a>(viewer: &Viewer, problem: &'a v1::Problem, status: &v1::StatusRe
             .iter()
             .chain(&group.paused_links)
             .map(|backlog| &backlog.queue)
-            .chain(&group.full_sessions)
             .chain(&group.absent_subscribers);
         queues.map(move |queue| viewer.sees(&group.vhost, queue))
     });
     let sees_backlogs = backlogs.all(|is_visible| is_visible);
 
     match problem.code.as_str() {
-        "SESSIONS_FULL" if !sees_backlogs => "an MQTT session is full or far behind, and misses messages",
         "SUBSCRIBERS_ABSENT" if !sees_backlogs => {
             "an MQTT session or shared subscription has no client, and is far behind"
         }
@@ -141,9 +139,9 @@ fn button_for(visit: &Visit, code: &str) -> Button {
     };
 
     match code {
-        "SUBSCRIBERS_ABSENT" | "SESSIONS_FULL" | "DEVICES_HELD" => {
+        "SUBSCRIBERS_ABSENT" | "DEVICES_HELD" => {
             in_vhost_with("See the sessions", "/mqtt-sessions", |group| {
-                group.holds_devices || !group.absent_subscribers.is_empty() || !group.full_sessions.is_empty()
+                group.holds_devices || !group.absent_subscribers.is_empty()
             })
         }
         "DEAD_LETTERS_FULL" | "DEAD_LETTERS_WAITING" | "MESSAGES_WITHHELD" => {

@@ -1,7 +1,7 @@
 //! The evidence for the condition of a queue, and what an operator can do about it.
 
-use super::setting_remedy::{SettingRemedy, describe_last_failure};
-use crate::view::{Advice, Button, Count, Now, Sentence, format_duration, format_rough_duration};
+use super::setting_remedy::SettingRemedy;
+use crate::view::{Advice, Button, Count, Now, format_duration, format_rough_duration};
 use crate::visit::Visit;
 use quorate_client::stats::{Backlog, Condition};
 use quorate_client::trace::format_cause;
@@ -130,22 +130,13 @@ fn for_failed_messages(visit: &Visit, backlog: &Backlog, config: &QueueConfig) -
 
 /// `cause` is the code of a cause for which the queue has recently dropped messages.
 fn for_dropped_messages(visit: &Visit, name: &str, config: &QueueConfig, cause: &str) -> Advice {
-    let with_button = |remedy: SettingRemedy, fact: &str, explanation: &str| {
-        Advice::new(fact, explanation).button(remedy.button(visit, name, config))
-    };
-
     match cause {
-        "rejected" if SettingRemedy::KeepRejected.helps(config) => with_button(
-            SettingRemedy::KeepRejected,
+        "rejected" if SettingRemedy::KeepRejected.helps(config) => Advice::new(
             "Keep the messages that its consumers reject.",
             "They then become dead letters, which you can look at and retry.",
-        ),
-        "over_limit" if SettingRemedy::RefuseWhenFull.helps(config) => with_button(
-            SettingRemedy::RefuseWhenFull,
-            "Refuse new messages while it is full.",
-            "It now drops the oldest, and their publishers never learn of it.",
-        ),
-        "refused" => {
+        )
+        .button(SettingRemedy::KeepRejected.button(visit, name, config)),
+        "over_limit" | "refused" => {
             Advice::new("Make room for new messages.", "Start more consumers, or raise its length limit.")
         }
         "expired" => Advice::new(
@@ -153,8 +144,8 @@ fn for_dropped_messages(visit: &Visit, name: &str, config: &QueueConfig, cause: 
             "Raise their time to live, or give the queue a dead-letter exchange to which another queue is bound.",
         ),
         "not_taken" | "cycle" => Advice::new(
-            "Check its dead-letter exchange and routing key.",
-            "A dead letter is deleted unless another queue is bound there and has room.",
+            "Check the bindings of the exchange to which it sends messages.",
+            "A dead letter or a due message is deleted unless another queue is bound there and has room.",
         ),
         "dead_letter_limit" => Advice::new(
             "Retry or discard its dead letters sooner.",
@@ -246,22 +237,18 @@ fn for_failing_messages(visit: &Visit, name: &str, config: &QueueConfig) -> Vec<
         "Look at the messages below.",
         "Messages with many attempts are failing. The consumer's log should say why.",
     );
-    let limit = if SettingRemedy::SetAside.helps(config) {
-        let outcome = Sentence::from("With a delivery limit, a message that keeps failing ");
+    let end = if SettingRemedy::SetAside.helps(config) {
+        let outcome =
+            "With a delivery limit, a message that keeps failing becomes a dead letter, which you can retry.";
 
-        Some(
-            Advice::new("Or set them aside.", outcome.then(describe_last_failure(visit, config)))
-                .button(SettingRemedy::SetAside.button(visit, name, config)),
-        )
+        Advice::new("Or set them aside.", outcome).button(SettingRemedy::SetAside.button(visit, name, config))
     } else {
-        config.retry_type.map(|_| {
-            Advice::new(
-                "Or let the consumer give up.",
-                "With a delayed-retry-type, only basic.reject counts towards a delivery limit, and basic.nack does not.",
-            )
-        })
+        Advice::new(
+            "Or let the consumer give up.",
+            "It can reject a message without requeueing it. The facts below say what happens to a rejected message.",
+        )
     };
-    [Some(look), limit].into_iter().flatten().collect()
+    vec![look, end]
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ pub(super) fn topic_label(topic: &str) -> &str {
 }
 
 /// Where a queue sends its dead letters, such as "the exchange work, with the routing key retry".
-pub(super) fn dead_letter_destination(visit: &Visit, config: &QueueConfig) -> Sentence {
+fn dead_letter_destination(visit: &Visit, config: &QueueConfig) -> Sentence {
     let topic = config.dead_letter_topic.as_ref().map_or("", |topic| topic.as_str());
     let exchange = Sentence::from("the exchange ").link(topic, visit.link_to("/topic", topic));
 

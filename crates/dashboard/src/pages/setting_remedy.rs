@@ -1,10 +1,13 @@
-//! The remedies that change one setting of a queue, and their effects on its messages.
+//! The remedies that change one setting of a queue, so that it keeps failed messages as dead letters.
+//!
+//! They are offered only for a queue that keeps its own dead letters. Behind a dead-letter exchange, the fate of a message depends
+//! on other queues, and no form could promise it.
 
-use super::routes::dead_letter_destination;
-use crate::view::{Button, Count, Sentence, format_duration};
+use crate::view::{Button, Count, format_duration};
 use crate::visit::Visit;
 use quorate_topology::{QueueConfig, Setting, table};
 use quorate_types::Permission::Configure;
+use quorate_types::units::format_rounded_size;
 
 /// A change that a piece of advice proposes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,22 +15,17 @@ pub(crate) enum SettingRemedy {
     /// Makes dead letters of the messages that keep failing.
     SetAside,
     KeepRejected,
-    /// A full queue refuses new messages instead of dropping its oldest.
-    RefuseWhenFull,
 }
 
 impl SettingRemedy {
     pub(crate) fn for_key(key: &str) -> Option<Self> {
-        [Self::SetAside, Self::KeepRejected, Self::RefuseWhenFull]
-            .into_iter()
-            .find(|one| one.setting().key == key)
+        [Self::SetAside, Self::KeepRejected].into_iter().find(|one| one.setting().key == key)
     }
 
     pub(crate) fn setting(self) -> &'static Setting {
         match self {
             Self::SetAside => &table::DELIVERY_LIMIT,
             Self::KeepRejected => &table::KEEP_REJECTED,
-            Self::RefuseWhenFull => &table::OVERFLOW,
         }
     }
 
@@ -37,7 +35,6 @@ impl SettingRemedy {
             // The default of a quorum queue.
             Self::SetAside => "20",
             Self::KeepRejected => "true",
-            Self::RefuseWhenFull => "reject-publish",
         }
     }
 
@@ -51,7 +48,6 @@ impl SettingRemedy {
         match self {
             Self::SetAside => "Set aside",
             Self::KeepRejected => "Keep them",
-            Self::RefuseWhenFull => "Refuse instead",
         }
     }
 
@@ -59,45 +55,39 @@ impl SettingRemedy {
         match self {
             Self::SetAside => format!("Set aside the messages that keep failing in {queue}?"),
             Self::KeepRejected => format!("Keep the messages that the consumers of {queue} reject?"),
-            Self::RefuseWhenFull => format!("Refuse new messages while {queue} is full?"),
         }
     }
 
     /// Says what will happen to the messages.
-    pub(crate) fn consequence(self, visit: &Visit, config: &QueueConfig) -> Sentence {
+    pub(crate) fn consequence(self, config: &QueueConfig) -> String {
+        let limits = &config.dead_letters;
+        let keeping = format!(
+            "becomes a dead letter, which you can retry. The queue keeps it for {}. Beyond {} or {}, it deletes the oldest.",
+            format_duration(limits.age),
+            limits.messages_max.counted_exactly("dead letter"),
+            format_rounded_size(limits.bytes_max)
+        );
+
         match self {
-            Self::SetAside => Sentence::from("A message that fails beyond the limit ")
-                .then(describe_last_failure(visit, config))
-                .text(" If the consumers fail for another reason, such as an outage, this happens to every message."),
+            Self::SetAside => format!(
+                "A message that fails beyond the limit {keeping} If the consumers fail for another reason, such as an outage, \
+                 this happens to every message."
+            ),
             Self::KeepRejected => {
-                format!("From now on, a rejected message {} The dropped ones do not return.", describe_keeping(config)).into()
+                format!("From now on, a rejected message {keeping} The dropped ones do not return.")
             }
-            Self::RefuseWhenFull => "The queue then keeps the messages that it has. A publisher that uses confirms learns of \
-                the refusal, and can try again. Without confirms, the new message is lost."
-                .into(),
         }
     }
 
-    /// Whether a message that the queue keeps now could end without being processed or kept.
-    pub(crate) fn can_delete_messages(self, config: &QueueConfig) -> bool {
-        let is_kept = match config.dead_letter_topic {
-            Some(_) => config.dead_letter_at_least_once,
-            None => config.keeps_dead_letters(),
-        };
-
-        self == Self::SetAside && !is_kept
-    }
-
-    /// Whether the change would have its effect in this queue.
-    pub(super) fn helps(self, config: &QueueConfig) -> bool {
-        match self {
+    /// Whether the change would have its [consequence](Self::consequence) in this queue.
+    pub(crate) fn helps(self, config: &QueueConfig) -> bool {
+        let is_needed = match self {
             // With a retry type, `basic.nack` does not count towards the limit.
             Self::SetAside => config.max_attempts.is_none() && config.retry_type.is_none(),
-            Self::KeepRejected => {
-                !config.keep_rejected && config.keeps_dead_letters() && config.dead_letter_topic.is_none()
-            }
-            Self::RefuseWhenFull => config.backlog.evicts_oldest(),
-        }
+            Self::KeepRejected => !config.keep_rejected,
+        };
+
+        is_needed && config.keeps_dead_letters() && config.dead_letter_topic.is_none()
     }
 
     /// Opens the form, if the viewer may configure the queue. Only a policy can change the queues of the broker.
@@ -107,31 +97,4 @@ impl SettingRemedy {
         (visit.may(Configure, queue) && !config.queue_type.is_internal())
             .then(|| Button::link(self.label(), url))
     }
-}
-
-/// The rest of a sentence about a message whose last attempt has failed.
-pub(super) fn describe_last_failure(visit: &Visit, config: &QueueConfig) -> Sentence {
-    if config.dead_letter_topic.is_some() {
-        let without_route = if config.dead_letter_at_least_once { "waits" } else { "is deleted" };
-
-        return Sentence::from("goes to ")
-            .then(dead_letter_destination(visit, config))
-            .text(format!(". If no queue takes it there, it {without_route}."));
-    }
-
-    if config.keeps_dead_letters() {
-        describe_keeping(config).into()
-    } else {
-        "is deleted, because dead-letter-messages-max is 0.".into()
-    }
-}
-
-fn describe_keeping(config: &QueueConfig) -> String {
-    let limits = &config.dead_letters;
-
-    format!(
-        "becomes a dead letter, which you can retry. The queue keeps it for {}, among at most {}.",
-        format_duration(limits.age),
-        limits.messages_max.counted_exactly("dead letter")
-    )
 }

@@ -127,7 +127,7 @@ async fn bound_queues(visit: &Visit, details: &v1::DescribeTopicResponse) -> Vec
 fn verdict(visit: &Visit, topic: &v1::Topic, config: &TopicConfig) -> Verdict {
     let name = shorten(topic_label(&topic.name));
     let answer = match publish_rate(visit, &topic.name) {
-        _ if is_discarding(visit, &topic.name) => {
+        _ if is_discarding(visit, &visit.vhost, &topic.name) => {
             format!("{name} discards messages because no binding matches them.")
         }
         Some(rate) if rate > 0.0 => format!(
@@ -184,7 +184,7 @@ fn figures(visit: &Visit, topic: &v1::Topic) -> Vec<Figure> {
             value: topic.unrouted.shortened(),
             note: "discarded so far, because no binding matched".to_owned(),
             history: Some(Sparkline::of_rate(&series(Counter::Unrouted), visit.now())),
-            alert: is_discarding(visit, &topic.name).then_some((Level::Warning, remedy)),
+            alert: is_discarding(visit, &visit.vhost, &topic.name).then_some((Level::Warning, remedy)),
             unit: "",
         },
         Figure {

@@ -54,12 +54,13 @@ fn verdict(visit: &Visit, is_empty: bool) -> Verdict {
             "Publishers send messages to a topic, and its queues receive them.",
         );
     }
-    if let Some(topic) = discarding(visit).next() {
+    if let Some(topic) = discarding(visit, &visit.vhost).next() {
         let answer = link(topic).text(" discards messages because no binding matches them.");
         return Verdict::new(question, answer, "Bind a queue to it, or let it retain its messages.");
     }
-    let rates: Vec<_> =
-        tracked(visit).filter_map(|topic| Some((publish_rate(visit, &topic.name)?, topic))).collect();
+    let rates: Vec<_> = tracked(visit, &visit.vhost)
+        .filter_map(|topic| Some((publish_rate(visit, &topic.name)?, topic)))
+        .collect();
     let total: f64 = rates.iter().map(|(rate, _)| rate).sum();
     let none_discarded = "No topic has discarded a message in the last minute.";
     match rates.into_iter().max_by(|a, b| a.0.total_cmp(&b.0)) {
@@ -82,18 +83,18 @@ fn verdict(visit: &Visit, is_empty: bool) -> Verdict {
 }
 
 /// The tracked topics that the viewer may see.
-fn tracked(visit: &Visit) -> impl Iterator<Item = &v1::TopicStats> {
-    let all = visit.vhost_sample().into_iter().flat_map(|vhost| &vhost.topics);
-    all.filter(|topic| visit.viewer.sees(&visit.vhost, &topic.name))
+fn tracked<'a>(visit: &'a Visit, vhost: &'a str) -> impl Iterator<Item = &'a v1::TopicStats> {
+    let all = visit.sample.vhosts.get(vhost).into_iter().flat_map(|sample| &sample.topics);
+    all.filter(|topic| visit.viewer.sees(vhost, &topic.name))
 }
 
 /// The topics that have recently discarded a message because no binding matched it.
-pub(super) fn discarding(visit: &Visit) -> impl Iterator<Item = &v1::TopicStats> {
-    tracked(visit).filter(|topic| topic.unrouted > 0 && is_discarding(visit, &topic.name))
+pub(super) fn discarding<'a>(visit: &'a Visit, vhost: &'a str) -> impl Iterator<Item = &'a v1::TopicStats> {
+    tracked(visit, vhost).filter(|topic| topic.unrouted > 0 && is_discarding(visit, vhost, &topic.name))
 }
 
-pub(super) fn is_discarding(visit: &Visit, topic: &str) -> bool {
-    let rates = visit.sample.history.rates_over(Key::Topic(&visit.vhost, topic), DISCARDING_WINDOW);
+pub(super) fn is_discarding(visit: &Visit, vhost: &str, topic: &str) -> bool {
+    let rates = visit.sample.history.rates_over(Key::Topic(vhost, topic), DISCARDING_WINDOW);
     rates.is_some_and(|rates| rates[Counter::Unrouted] > 0.0)
 }
 
@@ -127,6 +128,6 @@ impl Topics<'_> {
     }
 
     fn unrouted_level(&self, topic: &v1::Topic) -> Level {
-        Level::Warning.when(is_discarding(self.visit, &topic.name))
+        Level::Warning.when(is_discarding(self.visit, &self.visit.vhost, &topic.name))
     }
 }
