@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
 /// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "de1e15e307af98fbc03f35c0b6c78632f29109a3";
+pub(crate) const OLDER_COMMIT: &str = "317a2ebf64f736ae367c3380925074b9685cc6cf";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]
