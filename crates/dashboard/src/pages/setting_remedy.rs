@@ -24,8 +24,8 @@ impl SettingRemedy {
 
     pub(crate) fn setting(self) -> &'static Setting {
         match self {
-            Self::SetAside => &table::DELIVERY_LIMIT,
-            Self::KeepRejected => &table::KEEP_REJECTED,
+            Self::SetAside => table::DELIVERY_LIMIT,
+            Self::KeepRejected => table::KEEP_REJECTED,
         }
     }
 
