@@ -68,7 +68,7 @@ def test_connection_ends_with_its_token_unless_the_same_user_renews_it(cluster, 
         idle(expiring)
 
     publish_as("ann", renewed)
-    eventually(lambda: assert_line_with(node.log.read_text(), "create_queue", "//from-ann"))
+    eventually(lambda: assert_line_with(node.log.read_text(), "create_queue", "/from-ann"))
 
     with pytest.raises(AMQPConnectionError):
         renewed.update_secret(token(cluster, "bob", "1h"), "takeover")
