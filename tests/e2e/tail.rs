@@ -121,7 +121,7 @@ async fn tail_sees_the_first_mqtt_message_of_a_virtual_host() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tail_that_is_not_read_delays_no_publish_and_counts_what_it_has_skipped() -> Result<()> {
+async fn slow_tail_delays_no_publish_and_counts_skipped_messages() -> Result<()> {
     const TOTAL: u64 = 40_000;
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?;

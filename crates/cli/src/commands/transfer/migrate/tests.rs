@@ -323,7 +323,7 @@ async fn slow_server_is_tried_again() {
 }
 
 #[test]
-fn plan_names_existing_users_and_the_queues_whose_nacks_will_count() {
+fn plan_warns_of_existing_users_and_counted_nacks() {
     let has_free_nacks = |version| Definitions(json!({ "rabbit_version": version })).has_free_nacks();
     assert_eq!(
         ["3.13.7", "4.2.9", "4.3.0", "5.0.0", ""].map(has_free_nacks),
