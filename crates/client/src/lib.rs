@@ -68,6 +68,7 @@ mod reader;
 #[cfg(doctest)]
 mod readme;
 mod requester;
+mod resumable_stream;
 mod routing;
 mod settings;
 mod streams;

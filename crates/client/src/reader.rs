@@ -3,14 +3,13 @@
 use crate::client::Client;
 use crate::error::CallError;
 use crate::message::{Message, numbered};
-use crate::nodes::{Route, answer_within, is_final};
+use crate::nodes::Route;
+use crate::resumable_stream::ResumableStream;
 use bytes::Bytes;
 use quorate_types::{Millis, Refusal};
 use quorate_wire::v1;
 use quorate_wire::v1::read_request::From;
 use std::collections::VecDeque;
-use tokio::time::Instant;
-use tonic::Streaming;
 
 /// Where a [`Reader`] starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,14 +55,10 @@ pub struct StoredMessage {
 /// topic had at the failover, so it can also return newer messages. A read of a compacted topic also returns newer messages
 /// if older ones are removed during the read.
 pub struct Reader {
-    client: Client,
     /// The request that resumes the read. Its limit is the number of messages that remain, or 0 for no limit.
     request: v1::ReadRequest,
-    route: Route,
-    stream: Option<Streaming<v1::ReadResponse>>,
+    stream: ResumableStream<v1::ReadResponse>,
     buffered: VecDeque<Result<StoredMessage, Refusal>>,
-    /// Time of the first failure since the last response.
-    failing_since: Option<Instant>,
     /// No further message will be added to `buffered`.
     has_ended: bool,
 }
@@ -98,12 +93,9 @@ impl Client {
         };
 
         Reader {
-            client: self.clone(),
             request,
-            route: self.nodes.route(),
-            stream: None,
+            stream: ResumableStream::new(self, self.options.attempt_timeout),
             buffered: VecDeque::new(),
-            failing_since: None,
             has_ended: options.limit == Some(0),
         }
     }
@@ -123,7 +115,7 @@ impl Reader {
     async fn fetch(&mut self) -> Result<Option<StoredMessage>, CallError> {
         while self.buffered.is_empty() && !self.has_ended {
             if let Err(failure) = self.fill().await {
-                self.recover(failure).await?;
+                self.stream.recover(failure).await?;
             }
         }
         Ok(self.buffered.pop_front().transpose()?)
@@ -131,16 +123,13 @@ impl Reader {
 
     /// Receives the next response, opening the stream first if necessary.
     async fn fill(&mut self) -> Result<(), Refusal> {
-        let (limit, timed_out) = (self.client.options.attempt_timeout, "the node did not answer in time");
-        let stream = match &mut self.stream {
-            Some(stream) => stream,
-            none => {
-                let mut reader = self.route.current().1.reader();
-                let opened = answer_within(limit, reader.read(self.request.clone()), timed_out).await?;
-                none.insert(opened.into_inner())
-            }
+        let open = |route: &mut Route| {
+            let mut reader = route.current().1.reader();
+            let request = self.request.clone();
+            async move { reader.read(request).await }
         };
-        match answer_within(limit, stream.message(), timed_out).await? {
+
+        match self.stream.receive(open).await? {
             Some(response) => self.handle_response(response),
             None => self.has_ended = true,
         }
@@ -148,8 +137,6 @@ impl Reader {
     }
 
     fn handle_response(&mut self, response: v1::ReadResponse) {
-        self.failing_since = None;
-        self.route.backoff.reset();
         self.buffered.extend(response.runs.into_iter().flat_map(decode_run));
         // If the stream breaks, the next one resumes here.
         self.request.from = Some(From::Offset(response.next_offset));
@@ -157,14 +144,5 @@ impl Reader {
             self.request.limit = self.request.limit.saturating_sub(self.buffered.len() as u64);
             self.has_ended = self.request.limit == 0;
         }
-    }
-
-    async fn recover(&mut self, failure: Refusal) -> Result<(), CallError> {
-        self.stream = None;
-        if is_final(&failure) {
-            return Err(failure.into());
-        }
-        let since = *self.failing_since.get_or_insert_with(Instant::now);
-        self.route.retry(failure, since, self.client.options.call_timeout).await
     }
 }

@@ -3,28 +3,23 @@
 use crate::client::Client;
 use crate::error::CallError;
 use crate::message::Message;
-use crate::nodes::{Route, answer_within, is_final};
+use crate::nodes::Route;
 use crate::reader::StoredMessage;
+use crate::resumable_stream::ResumableStream;
 use quorate_types::{Millis, Refusal};
 use quorate_wire::v1;
 use std::collections::VecDeque;
 use std::time::Duration;
-use tokio::time::Instant;
-use tonic::Streaming;
 
 /// A node responds at least once per second, so only a longer silence is a failure.
 const SILENCE_MIN: Duration = Duration::from_secs(3);
 
 /// Follows a topic until it is dropped, and fails over to another node if necessary. It changes nothing in the cluster.
 pub struct Tail {
-    client: Client,
     /// The request that resumes the tail.
     request: v1::TailRequest,
-    route: Route,
-    stream: Option<Streaming<v1::TailResponse>>,
+    stream: ResumableStream<v1::TailResponse>,
     buffered: VecDeque<TailEvent>,
-    /// Time of the first failure since the last response.
-    failing_since: Option<Instant>,
 }
 
 /// The result of [`Tail::next`].
@@ -61,12 +56,9 @@ impl Client {
             cursor: None,
         };
         let mut tail = Tail {
-            client: self.clone(),
             request,
-            route: self.nodes.route(),
-            stream: None,
+            stream: ResumableStream::new(self, self.options.attempt_timeout.max(SILENCE_MIN)),
             buffered: VecDeque::new(),
-            failing_since: None,
         };
 
         while tail.request.cursor.is_none() {
@@ -91,35 +83,24 @@ impl Tail {
     }
 
     async fn receive_or_recover(&mut self) -> Result<(), CallError> {
-        let Err(failure) = self.receive().await else { return Ok(()) };
-
-        self.stream = None;
-        if is_final(&failure) {
-            return Err(failure.into());
+        match self.receive().await {
+            Ok(()) => Ok(()),
+            Err(failure) => self.stream.recover(failure).await,
         }
-        let since = *self.failing_since.get_or_insert_with(Instant::now);
-        self.route.retry(failure, since, self.client.options.call_timeout).await
     }
 
     /// Receives the next response, and first opens the stream if necessary.
     async fn receive(&mut self) -> Result<(), Refusal> {
-        let limit = self.client.options.attempt_timeout.max(SILENCE_MIN);
-        let timed_out = "the node did not answer in time";
-
-        let stream = match &mut self.stream {
-            Some(stream) => stream,
-            none => {
-                let mut reader = self.route.current().1.reader();
-                let opened = answer_within(limit, reader.tail(self.request.clone()), timed_out).await?;
-                none.insert(opened.into_inner())
-            }
+        let open = |route: &mut Route| {
+            let mut reader = route.current().1.reader();
+            let request = self.request.clone();
+            async move { reader.tail(request).await }
         };
-        let response = answer_within(limit, stream.message(), timed_out).await?;
+
+        let response = self.stream.receive(open).await?;
         let v1::TailResponse { skipped, messages, next } = response
             .ok_or_else(|| Refusal::new(quorate_types::Reason::Unavailable, "the node has ended the tail"))?;
 
-        self.failing_since = None;
-        self.route.backoff.reset();
         self.request.cursor = Some(next.unwrap_or_default());
 
         self.buffered.extend((skipped > 0).then_some(TailEvent::Skipped(skipped)));
