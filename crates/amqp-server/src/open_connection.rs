@@ -25,8 +25,8 @@ pub(crate) struct OpenConnection {
     answers: VecDeque<PendingAnswer>,
     /// Ends when the permissions must be checked again.
     access_change: Wait,
-    /// The value of [`VhostClient::bindings_added`] for which the protocol sizes its batches.
-    known_bindings: u64,
+    /// The value of [`VhostClient::routing_revision`] for which the protocol has looked its exchanges up.
+    known_routing_revision: u64,
 }
 
 impl OpenConnection {
@@ -50,7 +50,7 @@ impl OpenConnection {
             submitting: None,
             answers: VecDeque::new(),
             access_change,
-            known_bindings: 0,
+            known_routing_revision: 0,
         }
     }
 
@@ -108,12 +108,15 @@ impl OpenConnection {
         protocol.set_blocked(block);
     }
 
-    /// Makes the protocol size its batches again if routing may have become more expensive.
-    pub(crate) fn check_new_bindings(&mut self, protocol: &mut Connection) {
-        let added = self.vhost().bindings_added();
+    /// Makes the protocol look its exchanges up again if one may be gone, or routing may have become more expensive.
+    ///
+    /// A publish to a deleted exchange must close its channel before the next frame. Otherwise a worker's ack would remove the
+    /// input whose result is refused.
+    pub(crate) fn check_routing(&mut self, protocol: &mut Connection) {
+        let revision = self.vhost().routing_revision();
 
-        if added != self.known_bindings {
-            self.known_bindings = added;
+        if revision != self.known_routing_revision {
+            self.known_routing_revision = revision;
             protocol.forget_publish_targets();
         }
     }

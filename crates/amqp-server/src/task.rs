@@ -146,7 +146,7 @@ impl ConnectionTask {
         let mut has_progressed = self.poll_events(context);
         if let Some(open) = &mut self.open {
             has_progressed |= open.poll_answers(&mut self.protocol, context);
-            open.check_new_bindings(&mut self.protocol);
+            open.check_routing(&mut self.protocol);
             open.check_pressure(&mut self.protocol);
         }
         has_progressed |= self.poll_input(context);

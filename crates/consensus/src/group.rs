@@ -339,9 +339,9 @@ impl Group {
         self.inner.replica.needs_merge.subscribe()
     }
 
-    /// [`quorate_machine::VhostState::bindings_added`], without locking the state machine.
-    pub fn bindings_added(&self) -> u64 {
-        self.inner.replica.bindings_added.load(Ordering::Relaxed)
+    /// [`quorate_machine::VhostState::routing_revision`], without locking the state machine.
+    pub fn routing_revision(&self) -> u64 {
+        self.inner.replica.routing_revision.load(Ordering::Relaxed)
     }
 
     /// Returns the newest membership in this replica's log, which may not be committed yet.

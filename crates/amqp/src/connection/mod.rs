@@ -284,7 +284,7 @@ impl Connection {
         self.with_channel(channel, |_, _| Err(exception));
     }
 
-    /// Makes the next publish to each exchange look it up again. Call it when permissions or bindings have changed.
+    /// Makes the next publish to each exchange look it up again. Call it when permissions, exchanges or bindings have changed.
     pub fn forget_publish_targets(&mut self) {
         self.context.targets.clear();
     }

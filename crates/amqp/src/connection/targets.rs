@@ -4,7 +4,7 @@ use crate::request::PublishTarget;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a lookup is used. The virtual host still refuses a publish to an exchange that was deleted in this time.
+/// How long a lookup is used. A changed setting of an exchange reaches the connection within this time.
 const LIFETIME: Duration = Duration::from_secs(1);
 
 /// Bounds the memory of a client that keeps naming other exchanges.

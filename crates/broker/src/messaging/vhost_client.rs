@@ -174,9 +174,9 @@ impl VhostClient {
             .min(self.gateway.quotas().batch_messages_max(&self.quota_keys))
     }
 
-    /// [`VhostState::bindings_added`] of the local replica. It takes no lock.
-    pub fn bindings_added(&self) -> u64 {
-        self.local_group.group.bindings_added()
+    /// [`VhostState::routing_revision`] of the local replica. It takes no lock.
+    pub fn routing_revision(&self) -> u64 {
+        self.local_group.group.routing_revision()
     }
 
     /// Whether the node has stopped serving clients.

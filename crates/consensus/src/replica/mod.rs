@@ -79,8 +79,8 @@ pub(crate) struct Replica {
     log_guards: Mutex<Vec<Weak<LogRetentionGuard>>>,
     /// The highest index up to which openraft was asked to purge the log, or 0.
     pub(crate) purge_target: AtomicU64,
-    /// See [`VhostState::bindings_added`].
-    pub(crate) bindings_added: AtomicU64,
+    /// See [`VhostState::routing_revision`].
+    pub(crate) routing_revision: AtomicU64,
     /// The entry up to which the start applies the log. An earlier state lacks blocks, so no follower could get it as a snapshot.
     pub(crate) committed_at_start: Option<LogId>,
 }
@@ -193,7 +193,7 @@ impl Replica {
             is_disk_low: AtomicBool::new(false),
             log_guards: Mutex::default(),
             purge_target: AtomicU64::new(0),
-            bindings_added: AtomicU64::new(0),
+            routing_revision: AtomicU64::new(0),
             committed_at_start: findings.committed,
             options,
             state: Mutex::new(state),
@@ -218,7 +218,7 @@ impl Replica {
     /// leader's background tasks are woken only if their value changed, which is rare.
     fn publish_progress(&self, state: StateGuard<'_>, applied: u64) {
         let vhost = state.machine.vhost();
-        self.bindings_added.store(vhost.map_or(0, VhostState::bindings_added), Ordering::Relaxed);
+        self.routing_revision.store(vhost.map_or(0, VhostState::routing_revision), Ordering::Relaxed);
         let scan_pending = vhost.is_some_and(VhostState::has_scan);
         let reads_pending =
             vhost.is_some_and(|vhost| vhost.has_pending_dead_letters() || vhost.has_unmeasured());

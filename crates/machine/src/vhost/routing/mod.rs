@@ -228,9 +228,12 @@ impl VhostState {
             .map_or(0, |id| self.router().reachable_topics(id).map(Topic::steps_per_word_bound).sum())
     }
 
-    /// A number that grows by at least one with each new binding. Estimates of routing are outdated when it has grown.
-    pub fn bindings_added(&self) -> u64 {
-        self.last_binding
+    /// A number that grows with each new binding and each deleted topic. A publisher must look its topics up again
+    /// when it has changed.
+    pub fn routing_revision(&self) -> u64 {
+        let deleted_topics = self.last_topic_id.saturating_sub(self.topic_names.len() as u64);
+
+        self.last_binding + deleted_topics
     }
 }
 
