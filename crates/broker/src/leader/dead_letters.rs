@@ -141,7 +141,7 @@ impl Mover {
         for wanted in &pending.runs {
             for read in self.read(wanted).await? {
                 let provenance = match wanted.death.as_deref() {
-                    Some(death) => Some(provenance_after(death, &read)),
+                    Some(death) => Some(provenance_after(death, wanted.is_redriven, &read)),
                     None => read.provenance.as_deref().cloned(),
                 };
 
@@ -219,7 +219,7 @@ impl Mover {
 }
 
 /// The provenance that messages will have after their move.
-fn provenance_after(death: &Death, read: &MessageRun) -> Provenance {
+fn provenance_after(death: &Death, is_redriven: bool, read: &MessageRun) -> Provenance {
     let mut provenance = read.provenance.as_deref().cloned().unwrap_or_else(|| Provenance {
         topic: death.topic.clone(),
         offset: read.first,
@@ -228,6 +228,9 @@ fn provenance_after(death: &Death, read: &MessageRun) -> Provenance {
         is_after_delay: false,
     });
 
+    if is_redriven {
+        provenance.restore_address(&death.queue);
+    }
     provenance.add_death(death.clone());
     provenance
 }

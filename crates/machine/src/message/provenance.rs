@@ -120,6 +120,13 @@ impl Provenance {
         self.death()?.next_address.routing_key.as_ref()
     }
 
+    /// Gives messages that were redriven to `queue` the address with which they had reached it before.
+    pub fn restore_address(&mut self, queue: &QueueName) {
+        if let Some(death) = self.deaths.first_mut().filter(|death| death.queue == *queue) {
+            death.next_address = death.address.clone();
+        }
+    }
+
     /// Adds a death, which is newer than all others. Takes its addresses, except a new routing key, from the messages' history.
     pub fn add_death(&mut self, mut death: Death) {
         death.is_first = self.deaths.is_empty();

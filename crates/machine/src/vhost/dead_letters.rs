@@ -87,6 +87,7 @@ impl VhostState {
                 offset: dead.run.offset,
                 count: dead.run.count,
                 death: death.map(Box::new),
+                is_redriven: dead.run.label.redriven.is_some(),
             }
         }));
 

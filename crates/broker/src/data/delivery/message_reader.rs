@@ -180,10 +180,8 @@ impl MessageReader {
 
     /// Gives redriven messages the topic and routing key with which they first reached the consumer's queue.
     pub(crate) fn restore_address(&self, run: &mut MessageRun) {
-        let newest = run.provenance.as_mut().and_then(|origin| origin.deaths.first_mut());
-
-        if let Some(death) = newest.filter(|death| Some(&death.queue) == self.queue.as_ref()) {
-            death.next_address = death.address.clone();
+        if let Some((provenance, queue)) = run.provenance.as_mut().zip(self.queue.as_ref()) {
+            provenance.restore_address(queue);
         }
     }
 

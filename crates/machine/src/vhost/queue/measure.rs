@@ -51,7 +51,7 @@ impl Queue {
             }
 
             if label.payload_bytes.is_none() {
-                runs.push(PendingRun { number, topic, offset, count, death: None });
+                runs.push(PendingRun { number, topic, offset, count, death: None, is_redriven: false });
             }
             messages_left -= count;
         }

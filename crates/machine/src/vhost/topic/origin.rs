@@ -113,6 +113,10 @@ impl Block {
     /// Turns a reference block into dead letters, which had this label in their queue.
     pub(crate) fn add_death(&mut self, death: Death, label: Label) {
         let Some(origin) = self.origin.as_deref_mut().expected() else { return };
+
+        if label.redriven.is_some() {
+            origin.provenance.restore_address(&death.queue);
+        }
         origin.provenance.add_death(death);
         origin.key = label.key;
         origin.priority = label.priority;

@@ -41,6 +41,8 @@ pub struct PendingRun {
     pub count: u64,
     /// The death whose headers belong to the content, if the move needs that.
     pub death: Option<Box<Death>>,
+    /// Whether a redrive had returned the messages to the queue before that death.
+    pub is_redriven: bool,
 }
 
 impl Queue {
