@@ -60,10 +60,13 @@ impl Values {
 }
 
 impl Settings {
-    /// The topic that a setting names. An empty name stands for the default exchange.
+    /// The topic that a setting names. As in RabbitMQ, an empty dead-letter exchange is the default exchange, and an empty
+    /// alternate exchange is none.
     pub fn topic(&self, setting: &Setting) -> Option<TopicName> {
         let name = self.text(setting)?;
-        TopicName::parse(if name.is_empty() { DEFAULT_EXCHANGE } else { name }).ok()
+        let is_default = name.is_empty() && setting.key == table::DEAD_LETTER_EXCHANGE.key;
+
+        TopicName::parse(if is_default { DEFAULT_EXCHANGE } else { name }).ok()
     }
 
     /// The dead-letter or alternate topic to which these settings send messages.

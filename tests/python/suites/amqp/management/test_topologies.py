@@ -4,6 +4,7 @@ import json
 
 import pytest
 from pika import BasicProperties
+from pika.exceptions import ChannelClosedByBroker
 
 from suites.amqp.clients import drain, next_message, publish_numbers, wait_for_lengths
 from support.user import User
@@ -123,12 +124,15 @@ def test_redrive_restores_the_exchange_and_the_key(admin, open_channel):
     channel.queue_declare("orders", arguments=dead_letters_to("failed"))
     channel.queue_bind("orders", "amq.topic", "order.*")
     channel.basic_publish("amq.topic", "order.paid", "order")
-    reject_next(channel, "orders")
-    wait_for_lengths(channel, {"failed": 1})
-
-    admin.command("redrive failed --to-origin --yes")
     method, _, _ = next_message(channel, "orders")
-    assert [method.exchange, method.routing_key] == ["amq.topic", "order.paid"]
+
+    for _ in range(2):
+        channel.basic_reject(method.delivery_tag, requeue=False)
+        wait_for_lengths(channel, {"failed": 1})
+
+        admin.command("redrive failed --to-origin --yes")
+        method, _, _ = next_message(channel, "orders")
+        assert [method.exchange, method.routing_key] == ["amq.topic", "order.paid"]
 
 
 def test_incomplete_import_fails_but_creates_the_valid_objects(admin):
@@ -181,3 +185,32 @@ def fill(channel):
     channel.queue_declare("once", arguments={"x-deduplication-window": 600_000})
     channel.basic_publish("", "once", "first", ONCE)
     channel.basic_publish("sorter", "", "held", BasicProperties(headers={"n": 1, "x-delay": 3_600_000}))
+
+
+def test_empty_alternate_exchange_is_none(admin, open_channel):
+    channel = open_channel(admin)
+    channel.queue_declare("unbound")
+    channel.exchange_declare("without-alternate", "direct", arguments={"alternate-exchange": ""})
+
+    channel.basic_publish("without-alternate", "unbound", "lost")
+    channel.basic_publish("", "unbound", "direct")
+    assert drain(channel, "unbound") == ["direct"]
+
+
+def test_ack_after_a_publish_to_a_deleted_exchange_has_no_effect(admin, open_channel):
+    operator = open_channel(admin)
+    operator.exchange_declare("results", "fanout")
+    operator.queue_declare("inputs")
+    publish_numbers(operator, "", "inputs", 1)
+
+    # Without confirms, the worker sends its ack before it learns of the error.
+    worker = operator.connection.channel()
+    method, _, _ = next_message(worker, "inputs")
+    worker.basic_publish("results", "", "earlier result")
+    admin.command("topic delete results --yes")
+
+    with pytest.raises(ChannelClosedByBroker):
+        worker.basic_publish("results", "", "result")
+        worker.basic_ack(method.delivery_tag)
+        worker.basic_qos(prefetch_count=1)
+    wait_for_lengths(operator, {"inputs": 1})
