@@ -261,6 +261,33 @@ fn small_disk_blocks_publishers_before_it_is_full_and_recovers_when_drained() ->
     })
 }
 
+#[test]
+#[ignore = "run by `cargo xtask check e2e`"]
+fn copy_that_does_not_fit_waits_instead_of_filling_the_disk() -> Result<()> {
+    const DISK_MIB: u32 = 128;
+
+    run_scenario(3, async |mut cluster| {
+        start_nodes(&mut cluster).await?;
+        cluster.create_subscribed_topic("orders").await?;
+        cluster.nodes[2].kill().await?;
+
+        let client = cluster.client(0)?;
+        let publisher = client.publisher(PublisherOptions::default());
+        for _ in 0..3 * DISK_MIB {
+            publisher.publish("orders", Message::new(vec![7; 1 << 20])).await?;
+        }
+
+        cluster.nodes[2].wipe()?;
+        cluster.small_disk = Some(SmallDisk::mount(&cluster.nodes[2].directory, DISK_MIB)?);
+        cluster.nodes[2].start()?;
+        cluster.nodes[2].wait_for_log("more than this disk has room for").await?;
+
+        client.purge_queue("orders").await?;
+        cluster.nodes[2].wait_ready().await?;
+        cluster.finish().await
+    })
+}
+
 /// Checks that the node with the full disk has logged the error and that the other nodes keep confirming publishes. The
 /// node may exit, refuse writes, or continue in space that it has already allocated.
 async fn check_others_continue_despite_full_disk(cluster: &Cluster, full: &Node) -> Result<()> {

@@ -52,6 +52,9 @@ pub struct ConsensusOptions {
     /// Maximum bytes of one group's log retained for a follower that is catching up, by entries or by a snapshot. It is less if
     /// the disk has little room ([`crate::Registry::divide_log_budget`]). Default 1 GiB.
     pub catch_up_bytes: u64,
+    /// The free disk space that a snapshot for a replica without a vote must leave, in bytes. Otherwise the replica refuses the
+    /// snapshot, and the leader tries again. Default 0.
+    pub copy_free_bytes_min: u64,
     /// The leader moves the payloads of small log entries into large ones while a group retains at least this many
     /// ([`quorate_machine::VhostState::movable_entries`]). Default 16,384, which takes about 4 MB of memory.
     pub merge_entries_min: u64,
@@ -78,6 +81,7 @@ impl Default for ConsensusOptions {
             transfer_idle_timeout: Duration::from_secs(20),
             transfer_timeout: Duration::from_secs(600),
             catch_up_bytes: 1 << 30,
+            copy_free_bytes_min: 0,
             merge_entries_min: 1 << 14,
             channel: ChannelOptions::peer(),
         }

@@ -288,7 +288,11 @@ impl Config {
         /// A smaller segment would save nothing, because a file is filled with this many zeros in advance.
         const SEGMENT_BYTES_MIN: u64 = 4 << 20;
 
-        self.disk_free_bytes_min.get_or_insert(DISK_FREE_BYTES_DEFAULT.min(disk_bytes / 4));
+        let free_bytes_min =
+            *self.disk_free_bytes_min.get_or_insert(DISK_FREE_BYTES_DEFAULT.min(disk_bytes / 4));
+
+        // Less than the threshold of a shortage, so that a node can replace one with the same disk during that shortage.
+        self.consensus.copy_free_bytes_min = free_bytes_min / 2;
 
         // Spare segments and the log for slow followers stay on the disk even if no message does.
         let segment_bytes = (disk_bytes / 64).max(SEGMENT_BYTES_MIN);

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_storage::{GroupStorage, Row, StorageError};
 use quorate_types::LogId;
+use quorate_types::units::format_rounded_size;
 use quorate_wire::peer::snapshot_frame::Frame;
 use quorate_wire::peer::snapshot_reply::Reply;
 use quorate_wire::peer::{HeldBlock, HeldBlocks, SnapshotEnd, SnapshotFrame, SnapshotHeader, SnapshotReply};
@@ -44,6 +45,11 @@ pub(super) enum ReceiveError {
     Incomplete(&'static str),
     #[error("the snapshot is not newer than the state of this replica")]
     Outdated,
+    #[error(
+        "the copy needs {} more than this disk has room for: consume or purge messages, delete any aside-N in the data directory, or enlarge the disk",
+        format_rounded_size(*.missing_bytes)
+    )]
+    NoRoom { missing_bytes: u64 },
     #[error("a block cannot be stored: {0}")]
     Storage(#[from] StorageError),
     #[error("the replica is stopping")]
@@ -62,6 +68,7 @@ impl From<ReceiveError> for Status {
             ReceiveError::Stalled
             | ReceiveError::Ended
             | ReceiveError::Outdated
+            | ReceiveError::NoRoom { .. }
             | ReceiveError::Storage(_)
             | ReceiveError::Stopped => Self::unavailable(error.to_string()),
         }
@@ -98,6 +105,22 @@ impl InstallTarget {
                 (None, storage.held_blocks(applied.map_or(0, |applied| applied.index)))
             }
         }
+    }
+
+    /// Refuses blocks of this total size if they would fill the disk, which would stop all groups of the node. A voter takes them
+    /// anyway, because its group may need it in order to free space.
+    async fn check_room(&self, bytes: u64) -> Result<(), ReceiveError> {
+        let Self::Running(group) = self else { return Ok(()) };
+        let replica = group.replica();
+        if group.members().voters.contains(&replica.me) {
+            return Ok(());
+        }
+
+        let room = replica.storage.free_bytes().await?.saturating_sub(replica.options.copy_free_bytes_min);
+        if bytes > room {
+            return Err(ReceiveError::NoRoom { missing_bytes: bytes - room });
+        }
+        Ok(())
     }
 
     /// Installs the snapshot and returns this replica's vote, or the sender's `vote` if this replica has none.
@@ -194,6 +217,11 @@ async fn receive_and_install(
                 );
             }
             Frame::Block(block) => {
+                // Checked again after each sync, because other groups write to the disk too.
+                if unsynced_bytes == 0 {
+                    target.check_room(block.bytes_left).await?;
+                }
+
                 let id = LogId { term: block.term, index: block.index };
                 unsynced_bytes += block.data.len();
                 storage.receive_block(id, block.data)?;

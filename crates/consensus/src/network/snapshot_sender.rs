@@ -16,7 +16,7 @@ use quorate_wire::peer::{
     HeldBlock, Row, SnapshotBlock, SnapshotEnd, SnapshotFrame, SnapshotHeader, SnapshotPiece, SnapshotReply,
     SnapshotRows,
 };
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -255,15 +255,15 @@ impl FrameSender<'_> {
     ) -> Result<u64, SendError> {
         let storage = &self.replica.storage;
         let local_blocks: BTreeMap<u64, u32> = storage.held_blocks(u64::MAX).into_iter().collect();
+        let is_held =
+            |index: &u64| local_blocks.get(index).is_some_and(|crc| Some(crc) == peer_blocks.get(index));
+        let missing: BTreeSet<u64> =
+            image.live_blocks.iter().copied().filter(|index| !is_held(index)).collect();
+
+        let mut bytes_left = storage.block_bytes(|index| missing.contains(&index));
         let started_at = Instant::now();
 
-        let mut sent = 0;
-        for &index in &image.live_blocks {
-            let crc = local_blocks.get(&index);
-            if crc.is_some() && crc == peer_blocks.get(&index) {
-                continue;
-            }
-
+        for &index in &missing {
             let is_long = started_at.elapsed() > self.replica.options.transfer_idle_timeout;
             if is_long && self.replica.is_disk_low.load(Ordering::Relaxed) {
                 self.replica.forget_transfer_image();
@@ -272,10 +272,10 @@ impl FrameSender<'_> {
 
             let released_error = || SendError::BlockReleased { group: self.replica.group, index };
             let record = storage.entry_record(index).await?.ok_or_else(released_error)?;
-            let block = SnapshotBlock { term: record.id.term, index, data: record.bytes };
+            let block = SnapshotBlock { term: record.id.term, index, data: record.bytes, bytes_left };
+            bytes_left = bytes_left.saturating_sub(block.data.len() as u64);
             self.send(Frame::Block(block)).await?;
-            sent += 1;
         }
-        Ok(sent)
+        Ok(missing.len() as u64)
     }
 }

@@ -4,7 +4,7 @@
 //! replica receives the ones that it lacks before the install.
 
 use super::{GroupStorage, Recovered};
-use crate::error::{Result, StorageError};
+use crate::error::{Result, StorageError, io};
 use crate::group_rows::{self, GroupRows};
 use crate::log::GroupLog;
 use crate::log::record::Kind;
@@ -66,6 +66,23 @@ impl GroupStorage {
             checksums.into_iter().collect()
         };
         self.inspect(list_blocks).unwrap_or_default()
+    }
+
+    /// Returns the total size of the live blocks that `is_selected` accepts by their index, in bytes.
+    pub fn block_bytes(&self, is_selected: impl Fn(u64) -> bool) -> u64 {
+        let add_up = |group: &GroupLog| {
+            let blocks = group.blocks_between(None, u64::MAX).filter(|(index, _)| is_selected(*index));
+            blocks.map(|(_, slot)| u64::from(slot.len)).sum()
+        };
+        self.inspect(add_up).unwrap_or_default()
+    }
+
+    /// Returns the free space on the disk, in bytes.
+    ///
+    /// # Errors
+    /// The disk cannot be measured.
+    pub async fn free_bytes(&self) -> Result<u64> {
+        self.shared.disk.free_bytes().await.map_err(io("measuring", "the free space"))
     }
 
     /// Queues a block that was received with a snapshot. It is durable after the next [`GroupStorage::sync`] or

@@ -228,10 +228,7 @@ fn group_problems(status: &StatusResponse, group: &Group, nodes: &BTreeMap<u64, 
             problems.push(problem(severity, "UNDER_REPLICATED", text, advice));
         }
     }
-    if group.moving {
-        let text = format!("{name} is moving to nodes {}", join_ids(&group.target_voters));
-        problems.push(problem(Severity::Notice, "MOVING", text, "no action is needed"));
-    }
+    problems.extend(group.moving.then(|| moving(group, &name)));
     for replica in group.replicas.iter().filter(is_voting_target).filter(|r| r.lag > LAG_MAX) {
         let text = format!("{name} on node {} is {} entries behind", replica.node, replica.lag);
         let advice = "wait if the replica is catching up; otherwise check that node's disk and network";
@@ -281,6 +278,14 @@ fn paused_link(link: &quorate_wire::v1::Backlog, name: &str) -> Problem {
         text,
         "its queue grows until you run `quorate link resume` or `quorate link delete`",
     )
+}
+
+fn moving(group: &Group, name: &str) -> Problem {
+    let text = format!("{name} is moving to nodes {}", join_ids(&group.target_voters));
+    let advice =
+        "wait. If the copy does not end, the log of the new node says why, such as too little disk space";
+
+    problem(Severity::Notice, "MOVING", text, advice)
 }
 
 fn stalled(stall: &Stall, group: &str) -> Problem {

@@ -191,7 +191,7 @@ impl Display for Pending {
             ),
             Self::Repair => f.write_str("the nodes are looking for intact copies of damaged entries. Then check the disk"),
             Self::Stop(nodes) => write!(f, "a drain or a removal has planned the stop of {}", named(nodes)),
-            Self::Copy(nodes) => write!(f, "the groups are replacing their replicas on {}", named(nodes)),
+            Self::Copy(nodes) => write!(f, "the groups are replacing their replicas on {}. If that does not end, the log there says why, such as too little disk space", named(nodes)),
             Self::Voters(nodes) => write!(
                 f,
                 "a rebuild of {} needs more voters on other nodes. If the cluster has fewer than three nodes, add one with `quorate serve --join`",
