@@ -168,10 +168,10 @@ impl Dialler {
         let caller = hello::read(&mut connection).await?;
         let admitted = self.admit_caller(&caller).await;
 
-        // A refused caller learns only whom it has reached.
+        // A refused caller learns only whom it has reached. One that was left behind needs the addresses too, or its status
+        // would take the newer nodes for lost.
         let answer = match &admitted {
-            Ok(Some(_)) => self.hello_to(NodeId::new(caller.node)),
-            Ok(None) => self.own(),
+            Ok(_) => self.hello_to(NodeId::new(caller.node)),
             Err(error) => Hello { refusal: error.to_string(), ..self.own() },
         };
         hello::write(&mut connection, &answer).await?;

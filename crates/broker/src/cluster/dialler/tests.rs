@@ -153,6 +153,17 @@ async fn node_that_was_left_behind_does_not_block_its_successor() {
 }
 
 #[tokio::test]
+async fn node_that_was_left_behind_reaches_the_nodes_that_have_joined_since() {
+    let promoted = Process::start(11, &[8, CLUSTER], &[]).await;
+    let joined = Process::start(12, &[8, CLUSTER], &[(11, &promoted)]).await;
+    joined.open(11).await.unwrap();
+
+    let returned = Process::start(1, &[CLUSTER], &[(11, &promoted)]).await;
+    returned.open(11).await.unwrap();
+    assert!(works(&mut returned.open(12).await.unwrap()).await);
+}
+
+#[tokio::test]
 async fn nodes_that_are_not_listed_find_each_other_through_a_listed_one() {
     let listed = Process::start(1, &[CLUSTER], &[]).await;
     let fourth = Process::start(4, &[CLUSTER], &[(1, &listed)]).await;
