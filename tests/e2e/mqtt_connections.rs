@@ -317,6 +317,28 @@ async fn amqp_message_with_any_delivery_mode_waits_for_the_ack_of_a_sleeping_dev
     cluster.finish().await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn abandoned_connection_to_a_stalled_node_does_not_discard_the_session() -> Result<()> {
+    let cluster = Cluster::start(3).await?;
+    cluster.wait_converged().await?;
+    let lamp = ConnectOptions { client_id: "lamp", session_expiry_s: 600, ..Default::default() };
+
+    // The kernel accepts the connection, but the device gives up and continues on another node.
+    cluster.nodes[2].pause().await?;
+    ensure!(timeout(Duration::from_millis(300), connect(&cluster, 2, lamp.clone())).await.is_err());
+    let mut device = wait_until("another node", async || connect(&cluster, 0, lamp.clone()).await).await?;
+    device.subscribe("lamp/set", Qos::AtLeastOnce).await?;
+
+    // The node accepts this connection after the abandoned one.
+    cluster.nodes[2].resume()?;
+    let mut switch = wait_until("the node", async || connect(&cluster, 2, Default::default()).await).await?;
+    cluster.wait_converged().await?;
+
+    publish(&mut switch, Publish::new("lamp/set", "on", Qos::AtLeastOnce)).await?;
+    ensure!(next_message(&mut device).await?.payload == "on");
+    cluster.finish().await
+}
+
 async fn closing_code(client: &mut Connection) -> Result<ReasonCode> {
     match timeout(WAIT_TIMEOUT, client.next_event()).await? {
         Err(ClientError::Disconnected(code)) => Ok(code),

@@ -180,13 +180,9 @@ impl ConnectionTask {
             return false;
         }
 
-        let protocol = &mut self.protocol;
-        let read = self.socket.poll_read(context, |input| match input {
-            [] => protocol.end_input(),
-            input => protocol.receive(input),
-        });
+        let read = self.read(context);
 
-        protocol.check_silence(now - self.started_at);
+        self.protocol.check_silence(now - self.started_at);
         if read.is_ready() {
             self.socket.record_progress();
         }
@@ -204,12 +200,32 @@ impl ConnectionTask {
                 break;
             };
 
+            if matches!(result, Ok(Done::Opened(Opened::Local(_)))) {
+                self.check_client_still_waits(context);
+            }
             if let Err(refusal) = result.and_then(|done| self.finish_call(done)) {
                 self.protocol.abort(refusal);
             }
             has_progressed = true;
         }
         has_progressed
+    }
+
+    /// Looks for the end of the input before the session is opened. After a stall, the node finds connections whose clients have
+    /// left long ago.
+    fn check_client_still_waits(&mut self, context: &mut Context<'_>) {
+        // The first read can return the packets that precede the end.
+        let _ = self.read(context);
+        let _ = self.read(context);
+    }
+
+    fn read(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let protocol = &mut self.protocol;
+
+        self.socket.poll_read(context, |input| match input {
+            [] => protocol.end_input(),
+            input => protocol.receive(input),
+        })
     }
 
     fn next_call(&mut self) -> Option<Call> {

@@ -37,7 +37,7 @@ impl PacketType {
     pub(super) const UNSUBACK: Self = Self(11);
     pub(super) const PINGREQ: Self = Self(12);
     pub(super) const PINGRESP: Self = Self(13);
-    pub(super) const DISCONNECT: Self = Self(14);
+    pub(crate) const DISCONNECT: Self = Self(14);
     const AUTH: Self = Self(15);
 
     /// The lower four bits of the first byte. Only `PUBLISH` can choose them.

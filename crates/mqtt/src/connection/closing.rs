@@ -44,7 +44,10 @@ pub(super) struct Ending {
 impl Connection {
     /// Reports that no more bytes can be read from the socket.
     pub fn end_input(&mut self) {
-        self.finish(Ending::default());
+        match self.state {
+            State::Connecting(_) => self.end_input_while_connecting(),
+            _ => self.finish(Ending::default()),
+        }
     }
 
     /// Stops accepting input, sends the outstanding answers, and then closes the connection with this code and text.

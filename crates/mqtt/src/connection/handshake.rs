@@ -40,6 +40,8 @@ pub(super) struct Handshake {
     connect: mqtt::Connect,
     /// The properties of a successful `CONNACK`.
     answer: Properties,
+    /// Whether the client has already closed its socket.
+    has_input_ended: bool,
 }
 
 impl Connection {
@@ -59,12 +61,29 @@ impl Connection {
     pub fn connected(&mut self, session_present: bool) {
         let State::Connecting(handshake) = &mut self.state else { return };
         let properties = std::mem::take(&mut handshake.answer);
+        let has_input_ended = handshake.has_input_ended;
 
         self.requests.finish_oldest();
         // MQTT 3.1 reserves that flag.
         self.output.send(&acceptance(session_present && !self.variant.is_legacy, properties));
         self.state = State::Open;
         self.receive(&[]);
+
+        if has_input_ended {
+            self.end_input();
+        }
+    }
+
+    /// Handles the end of the input before `CONNACK`.
+    ///
+    /// A client that has given up may have continued on another node. Its old `CONNECT` must not take its lasting session over or
+    /// discard it, and the packets behind it must not repeat a message with QoS 2. But a script may publish and leave without waiting.
+    pub(super) fn end_input_while_connecting(&mut self) {
+        if self.has_lasting_session && !contains_disconnect(&self.input, self.output.version()) {
+            self.close(None);
+        } else if let State::Connecting(handshake) = &mut self.state {
+            handshake.has_input_ended = true;
+        }
     }
 
     /// Answers [`Request::Login`] if another node takes the connection over, and closes this state machine. Returns all input
@@ -142,7 +161,8 @@ impl Connection {
 
         let login = take_login(&mut packet, connect.client_id.clone())?;
         self.requests.push(Request::Login(Box::new(login)), 0);
-        self.state = State::Connecting(Box::new(Handshake { packet, connect, answer }));
+        self.state =
+            State::Connecting(Box::new(Handshake { packet, connect, answer, has_input_ended: false }));
         Ok(())
     }
 
@@ -261,4 +281,14 @@ fn will_of(will: &Will) -> Result<mqtt::Will, Farewell> {
         properties: mqtt::Properties::default(),
     };
     Ok(mqtt::Will { message, delay_secs: delay_secs.unwrap_or(0) })
+}
+
+fn contains_disconnect(mut packets: &[u8], version: Version) -> bool {
+    while let Ok(Some(header)) = FixedHeader::decode(packets, version) {
+        if header.packet_type == PacketType::DISCONNECT {
+            return true;
+        }
+        packets = packets.get(header.packet_bytes..).unwrap_or_default();
+    }
+    false
 }

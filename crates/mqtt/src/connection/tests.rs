@@ -341,3 +341,22 @@ fn takeover_has_its_own_code() {
     let Some(Packet::Disconnect(disconnect)) = client.output().pop() else { panic!("no DISCONNECT") };
     assert_eq!(disconnect.code, ReasonCode::SESSION_TAKEN_OVER);
 }
+
+#[test]
+fn client_that_leaves_before_connack_is_dropped_only_if_it_has_abandoned_a_lasting_session() {
+    for (session_expiry_s, says_goodbye, is_served) in
+        [(0, false, true), (60, true, true), (60, false, false)]
+    {
+        let mut harness = Harness::connecting(ConnectOptions { session_expiry_s, ..Default::default() });
+        harness.send([Packet::Publish(Publish::new("a", "on", Qos::AtMostOnce))]);
+        harness.send(says_goodbye.then(|| Packet::Disconnect(Disconnect::default())));
+        harness.connection.end_input();
+
+        assert_eq!(harness.connection.is_closed(), !is_served);
+        if is_served {
+            harness.accept();
+            assert!(harness.request_lines()[0].starts_with("publish"));
+            assert!(!harness.connection.is_open());
+        }
+    }
+}
