@@ -147,8 +147,8 @@ pub(crate) fn check_replacement(gateway: &Gateway, stored: &LinkList, new: &NewL
     }
 
     Err(Refusal::invalid(format_args!(
-        "{} has a queue of its own at its source, which the new definition would leave behind: delete it first, \
-         or keep one of its URIs in the list if the new ones name the same cluster",
+        "{} has a queue of its own at its source, which the new definition would leave behind, or whose arguments it would \
+         change: let the link empty that queue, and delete it first. If new URIs name the same cluster, keep an old one in the list",
         new.key
     )))
 }

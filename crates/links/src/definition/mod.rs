@@ -13,13 +13,15 @@ pub(crate) mod webhook;
 pub(crate) use redact::{redact, redact_json};
 
 use crate::context::{Ending, LinkContext};
-use crate::federation::{FederatedExchange, OWN_HOST, summarize_set, summarize_upstream};
+use crate::federation::{
+    FederatedExchange, OWN_HOST, parse_queue_arguments, summarize_set, summarize_upstream,
+};
 use crate::moves::Move;
 use fields::Fields;
 use quorate_broker::LinkSummary;
 use quorate_machine::LinkKind;
 use quorate_types::Refusal;
-use serde_json::Value as Json;
+use serde_json::{Map, Value as Json};
 use shovel::{Shovel, Source, SourceKind};
 use uri::AmqpUri;
 use webhook::Webhook;
@@ -49,20 +51,34 @@ pub(crate) fn summarize(kind: LinkKind, json: &Json) -> Result<LinkSummary, Refu
     }
 }
 
-/// Whether the definition `new` reaches the queues that `old` has declared for itself at its source.
+/// Whether the definition `new` reaches the queues that `old` has declared for itself at its source, and gives them the same
+/// arguments. An existing queue cannot get others.
 pub(crate) fn keeps_own_queues(kind: LinkKind, old: &Json, new: &Json) -> bool {
-    let Some(old) = place_of_own_queues(kind, old) else { return true };
+    let Some(old) = OwnQueues::of(kind, old) else { return true };
 
-    place_of_own_queues(kind, new).is_some_and(|new| AmqpUri::is_same_place(&old, &new))
+    OwnQueues::of(kind, new)
+        .is_some_and(|new| AmqpUri::is_same_place(&old.place, &new.place) && old.arguments == new.arguments)
 }
 
-fn place_of_own_queues(kind: LinkKind, json: &Json) -> Option<Vec<AmqpUri>> {
-    if kind == LinkKind::FederationUpstream {
-        return AmqpUri::parse_list_in(&mut Fields::new(json).ok()?, "uri", OWN_HOST).ok();
-    }
+/// The queues that a link declares for itself.
+struct OwnQueues {
+    place: Vec<AmqpUri>,
+    arguments: Map<String, Json>,
+}
 
-    let Definition::Shovel(shovel) = Definition::parse(kind, json).ok()? else { return None };
-    matches!(shovel.source.kind, SourceKind::Exchange { .. }).then_some(shovel.source.uris)
+impl OwnQueues {
+    fn of(kind: LinkKind, json: &Json) -> Option<Self> {
+        if kind == LinkKind::FederationUpstream {
+            let mut fields = Fields::new(json).ok()?;
+            let place = AmqpUri::parse_list_in(&mut fields, "uri", OWN_HOST).ok()?;
+            return Some(Self { place, arguments: parse_queue_arguments(&mut fields).ok()? });
+        }
+
+        let Definition::Shovel(shovel) = Definition::parse(kind, json).ok()? else { return None };
+        let Source { kind, uris, queue_arguments, .. } = shovel.source;
+        matches!(kind, SourceKind::Exchange { .. })
+            .then_some(Self { place: uris, arguments: queue_arguments })
+    }
 }
 
 impl Definition {

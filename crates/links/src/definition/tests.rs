@@ -133,3 +133,16 @@ fn own_queue_is_kept_by_an_exchange_in_the_same_virtual_host() {
     }
     assert!(keeps_own_queues(LinkKind::Shovel, &shovel(json!("amqp://"), "src-queue", "a"), &old));
 }
+
+#[test]
+fn own_queue_cannot_get_other_arguments() {
+    let upstream = |expires: u64, delay: u64| json!({ "uri": "amqp://one", "expires": expires, "reconnect-delay": delay });
+    assert!(keeps_own_queues(LinkKind::FederationUpstream, &upstream(4_000, 1), &upstream(4_000, 5)));
+    assert!(!keeps_own_queues(LinkKind::FederationUpstream, &upstream(4_000, 1), &upstream(9_000, 1)));
+
+    let old =
+        json!({ "src-uri": "amqp://one", "src-exchange": "a", "dest-uri": "amqp://", "dest-queue": "to" });
+    let mut limited = old.clone();
+    limited["src-queue-args"] = json!({ "x-max-length": 5 });
+    assert!(!keeps_own_queues(LinkKind::Shovel, &old, &limited));
+}

@@ -15,7 +15,7 @@ mod upstream;
 pub(crate) use exchange::FederatedExchange;
 pub(crate) use objects::{FederatedObject, create_standard_exchanges};
 pub(crate) use plans::{plans, retiring_plan};
-pub(crate) use upstream::{OWN_HOST, summarize_set, summarize_upstream};
+pub(crate) use upstream::{OWN_HOST, parse_queue_arguments, summarize_set, summarize_upstream};
 
 /// Begins the names of the queues and exchanges that a link declares at its upstream, as in RabbitMQ. They are never federated.
 const NAME_PREFIX: &str = "federation: ";

@@ -156,7 +156,7 @@ impl Member {
     }
 }
 
-fn parse_queue_arguments(fields: &mut Fields) -> Result<Map<String, Json>, Refusal> {
+pub(crate) fn parse_queue_arguments(fields: &mut Fields) -> Result<Map<String, Json>, Refusal> {
     let mut arguments = Map::new();
 
     for (key, min) in [("expires", 1), ("message-ttl", 0)] {
