@@ -31,6 +31,8 @@ pub(super) struct Source {
     pub(super) forced: BTreeSet<String>,
     /// Whether the user has said with `--finish` that all applications have moved.
     pub(super) is_finishing: bool,
+    /// Whether RabbitMQ has a port for MQTT.
+    pub(super) serves_mqtt: bool,
 }
 
 pub(super) struct Host {

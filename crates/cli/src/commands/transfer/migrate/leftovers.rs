@@ -61,14 +61,7 @@ pub(super) fn of_host(vhost: &str, snapshot: &HostSnapshot, links: &[v1::Link]) 
     let stopped =
         links.iter().filter(|link| matches!(link.state(), v1::LinkState::Paused | v1::LinkState::Blocked));
 
-    let retained = snapshot
-        .queues
-        .iter()
-        .any(|queue| queue.is_mqtt_session())
-        .then(|| line("messages", "retained", "publish the retained MQTT messages again".to_owned()));
-
     queues
-        .chain(retained)
         .chain(stopped.map(|link| {
             line(
                 &link.kind,

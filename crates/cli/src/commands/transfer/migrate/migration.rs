@@ -173,8 +173,8 @@ impl Migration {
     pub(super) async fn move_messages(&mut self) -> Result<(), Failure> {
         if !self.source.is_finishing {
             self.output.note(
-                "Now move the consumers to Quorate, and then the publishers. When all have moved, interrupt this command, and run it \
-                 with --finish. The links keep running without it.\n",
+                "Now move the consumers to Quorate, and then the publishers. Keep this command running, because it gives the \
+                 queues their links. When all have moved, interrupt it, and run it with --finish.\n",
             );
         }
 

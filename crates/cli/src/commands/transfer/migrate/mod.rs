@@ -148,7 +148,11 @@ async fn connect(args: &MigrateArgs) -> Result<(Source, Json), Failure> {
         None => AmqpAddress::discover(&address, &overview, &login)?,
     };
     let forced = args.force.iter().cloned().collect();
-    Ok((Source { api, amqp, forced, is_finishing: args.finish }, overview))
+    let mut listeners = overview["listeners"].as_array().into_iter().flatten();
+    let serves_mqtt =
+        listeners.any(|listener| listener["protocol"].as_str().is_some_and(|name| name.contains("mqtt")));
+
+    Ok((Source { api, amqp, forced, is_finishing: args.finish, serves_mqtt }, overview))
 }
 
 fn ask_for_consent() -> Result<(), Failure> {

@@ -50,7 +50,12 @@ const LEFT_COLUMNS: &[Column<LeftQueue>] = &[
 
 impl Plan {
     pub(super) fn new(source: &Source) -> Self {
-        Self { source: source.amqp.public(), finishes: source.is_finishing, ..Self::default() }
+        const MQTT_WARNING: &str = "MQTT sessions and retained messages are not moved, so move each device together with its \
+             publishers. A dot in an MQTT name becomes a slash in Quorate's routing key, so correct the bindings and permissions \
+             for names such as spBv1.0";
+
+        let warnings = Vec::from_iter(source.serves_mqtt.then(|| MQTT_WARNING.to_owned()));
+        Self { source: source.amqp.public(), finishes: source.is_finishing, warnings, ..Self::default() }
     }
 
     pub(super) fn add_host(&mut self, source: &Source, vhost: &str, snapshot: &HostSnapshot) {
@@ -77,9 +82,6 @@ impl Plan {
             }
         }
 
-        if snapshot.queues.iter().any(|queue| queue.is_mqtt_session()) {
-            self.warnings.push(format!("the retained MQTT messages of {vhost} are not moved"));
-        }
         if snapshot.delayed > 0 {
             let messages = counted(snapshot.delayed, "message");
             self.warnings.push(format!(
