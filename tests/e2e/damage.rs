@@ -72,7 +72,7 @@ async fn recover_without_one_message(mut cluster: Cluster, mut payloads: Vec<Str
 
     let cluster_id = client.status().await?.cluster_id;
     let plan = cluster.nodes[0].plan_recovery(&[]).await?;
-    ensure!(plan.contains("1 log entries are damaged"), "{plan}");
+    ensure!(plan.contains("damaged log entries: 1."), "{plan}");
 
     // The plan alone changes nothing.
     wait_for_problem(&client, "ENTRIES_LOST").await?;
@@ -128,7 +128,7 @@ async fn recovery_cuts_the_log_at_lost_headers_that_decided_a_route() -> Result<
     let preview = run(&["cluster", "recover", "--nodes", &cluster.nodes[0].address()]).await?;
     ensure!(preview.stdout.contains("all later entries can be lost too"), "{preview:?}");
     let recovered = cluster.nodes[0].run_command(&["cluster", "recover", "--yes"]).await?;
-    ensure!(recovered.contains("log entries are discarded"), "{recovered}");
+    ensure!(recovered.contains("discarded log entries"), "{recovered}");
 
     cluster.wait_ready().await?;
     let topic = cluster.client(0)?.describe_topic("orders").await?.topic.unwrap_or_default();

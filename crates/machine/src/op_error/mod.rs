@@ -104,7 +104,9 @@ pub enum OpError {
         "the deletion of the virtual host began (revision {deleted}) after its creation (revision {created}): create it again"
     )]
     DeletedDuringCreation { created: u64, deleted: u64 },
-    #[error("the virtual host is being restored from a backup: try again when the restore is complete")]
+    #[error(
+        "the virtual host is being restored from a backup: try again when the restore is complete. If it was interrupted, run `quorate vhost delete` first"
+    )]
     VhostRestoring,
     #[error(
         "the backup cannot be restored, because virtual host {0} already exists or was just created again: choose another name"

@@ -152,7 +152,7 @@ fn warnings(group: &RecoveredGroup, is_done: bool) -> Vec<String> {
     }
     if *damaged_entries > 0 {
         warnings.push(format!(
-            "{damaged_entries} log entries are damaged. Their messages are delivered without content, with the header quorate-content-lost"
+            "damaged log entries: {damaged_entries}. Their messages are delivered without content, with the header quorate-content-lost"
         ));
     }
     // Only a halted node reads its log far enough to know.
@@ -162,7 +162,7 @@ fn warnings(group: &RecoveredGroup, is_done: bool) -> Vec<String> {
     }
     if *cut_entries > 0 {
         warnings.push(format!(
-            "the last {cut_entries} log entries are discarded, because the first of them is destroyed"
+            "discarded log entries: the last {cut_entries}, because the first of them is destroyed"
         ));
     }
     if group.has_lost_writes {
