@@ -43,18 +43,18 @@ them into a separate directory.
 
 Examples:
   compare --rounds 1 --brokers quorate,floor
-  compare --rounds 3 --peers-root /opt/peers --out docs/reference
+  compare --rounds 5 --peers-root /opt/peers --out docs/reference --commit 1a2b3c4d
   compare --workloads w64,w4096 --seconds 10
   compare --against /tmp/before/quorate --workloads w1,e2e
   compare --rounds 2 amqp
   compare --rounds 2 everyday
   compare --rounds 1 links
   compare --rounds 2 mqtt
-  compare --rounds 1 --brokers quorate,floor --out docs/reference backlog --bytes 5GB
+  compare --rounds 1 --brokers quorate,floor backlog --bytes 5GB
   compare --rounds 1 --brokers quorate backlog --messages 5000000
-  compare --brokers quorate --out docs/reference memory
-  compare --brokers quorate,jetstream-always --peers-root /opt/peers --out docs/reference failover
-  compare --rounds 0 --out docs/reference    (regenerates the pages from benchmarks.json)";
+  compare --brokers quorate memory
+  compare --brokers quorate,jetstream-always --peers-root /opt/peers failover
+  compare --rounds 0 --out docs/reference --commit 1a2b3c4d    (regenerates the pages from benchmarks.json)";
 
 #[derive(Parser, Debug)]
 #[command(name = "compare", about = "Run the same workloads against several brokers", after_help = EXAMPLES)]
@@ -67,7 +67,7 @@ struct Args {
         default_value_if("against", ArgPredicate::IsPresent, "6")
     )]
     rounds: u32,
-    /// Brokers to measure.
+    /// Brokers to measure. With --against, quorate-amqp runs every workload over AMQP.
     #[arg(long, global = true, value_enum, value_delimiter = ',', default_values_t = Broker::defaults())]
     brokers: Vec<Broker>,
     /// Names of the workloads to run. Default: all.
@@ -84,9 +84,12 @@ struct Args {
     paths: Paths,
     /// Directory for the Markdown pages, the charts and benchmarks.json.
     ///
-    /// Earlier results in benchmarks.json are retained unless this run measures the same workloads again.
-    #[arg(long, global = true, value_name = "DIRECTORY")]
+    /// Earlier results of the same commit are retained unless this run measures the same workloads again.
+    #[arg(long, global = true, value_name = "DIRECTORY", requires = "commit")]
     out: Option<PathBuf>,
+    /// The commit from which Quorate was built. Each table names it.
+    #[arg(long, global = true)]
+    commit: Option<String>,
     #[command(subcommand)]
     mode: Option<Mode>,
 }
@@ -178,6 +181,7 @@ impl Args {
     /// Writes the results to `--out`, if given.
     fn write(&self, mut results: Results) -> Result<()> {
         let Some(out) = &self.out else { return Ok(()) };
+        results.commit = self.commit.clone().unwrap_or_default();
         results.about = vec![report::describe_machine()];
         results.about.extend(peers::versions(self.paths.peers_root.as_deref()));
         report::write(results, out)
@@ -200,8 +204,9 @@ async fn compare(args: &Args) -> Result<()> {
 /// Compares Quorate with the binary given by `--against`. Fails if a workload is slower or a measurement failed.
 async fn compare_binaries(args: &Args) -> Result<()> {
     let mut workloads = workloads::select(&args.workloads, Duration::from_secs(args.seconds))?;
+    let only_amqp = args.brokers == [Broker::QuorateAmqp];
     for workload in &mut workloads {
-        workload.forces_amqp = against::AMQP_WORKLOADS.contains(&workload.name);
+        workload.forces_amqp = only_amqp || against::AMQP_WORKLOADS.contains(&workload.name);
     }
 
     let comparison = against::compare(args.rounds, &args.paths, &workloads).await?;

@@ -81,7 +81,7 @@ pub(crate) fn tables(results: &Results) -> String {
                 cell(results.spread(broker, workload.name, metric), decimals)
             })
         });
-        text += &table(heading, &brokers, rows);
+        text += &table(results, heading, &brokers, rows);
     }
     text + &scenario_tables::backlogs(results)
         + &scenario_tables::memory(results)
@@ -108,15 +108,25 @@ pub(crate) fn row(title: &str, brokers: &[Broker], cell: impl Fn(Broker) -> Stri
     format!("| {title} | {} |\n", cells.join(" | "))
 }
 
-/// Renders a heading and a table with one column per broker. Returns an empty string if all rows are empty.
-pub(crate) fn table(heading: &str, brokers: &[Broker], rows: impl IntoIterator<Item = String>) -> String {
+/// Renders a heading, the commit, and a table with one column per broker. Returns an empty string if all rows are empty.
+pub(crate) fn table(
+    results: &Results,
+    heading: &str,
+    brokers: &[Broker],
+    rows: impl IntoIterator<Item = String>,
+) -> String {
     let rows = String::from_iter(rows);
     if rows.is_empty() {
         return rows;
     }
     let titles: Vec<_> = brokers.iter().map(|b| b.title()).collect();
     let alignments = "---:|".repeat(brokers.len());
-    format!("### {heading}\n\n| | {} |\n|---|{alignments}\n{rows}\n", titles.join(" | "))
+    let source = match results.commit.as_str() {
+        "" => String::new(),
+        commit => format!("Measured at commit {commit}.\n\n"),
+    };
+
+    format!("### {heading}\n\n{source}| | {} |\n|---|{alignments}\n{rows}\n", titles.join(" | "))
 }
 
 /// The text of a cell without a value.
@@ -186,6 +196,7 @@ fn summary_page(results: &Results, charts: &str) -> String {
     let hardware: String = results.about.iter().map(|description| format!("- {description}\n")).collect();
     include_str!("head.txt")
         .replace("@SUMMARY@", &summary_table(results))
+        .replace("@COMMIT@", &results.commit)
         .replace("@LOSSES@", &losses(results))
         .replace("@CHARTS@", charts)
         .replace("@HARDWARE@", &hardware)
@@ -202,7 +213,7 @@ fn summary_table(results: &Results) -> String {
         number_cell(results.perf_test_spread(broker).map(|spread| spread.median), 0)
     });
 
-    table("Summary", &brokers, rows.into_iter().chain([perf_test]))
+    table(results, "Summary", &brokers, [perf_test].into_iter().chain(rows))
 }
 
 /// Renders a table row for each of [`SUMMARY_ROWS`] and each of Quorate's protocols, if another broker is better.

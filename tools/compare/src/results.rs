@@ -101,6 +101,8 @@ pub(crate) const RESULTS_FILE: &str = "benchmarks.json";
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Results {
+    /// The commit from which the measured Quorate was built.
+    pub(crate) commit: String,
     /// Descriptions of the machines, and the versions of the third-party brokers.
     pub(crate) about: Vec<String>,
     pub(crate) measurements: Vec<Measurement>,
@@ -127,8 +129,20 @@ impl Results {
 
     /// Formats the results with one measurement per line, so that a diff shows which ones were repeated.
     pub(crate) fn to_json(&self) -> Result<String> {
-        let Self { about, measurements, backlogs, memory, failovers, amqp, everyday, perf_test, mqtt } = self;
+        let Self {
+            commit,
+            about,
+            measurements,
+            backlogs,
+            memory,
+            failovers,
+            amqp,
+            everyday,
+            perf_test,
+            mqtt,
+        } = self;
         let fields = [
+            format!("  \"commit\": {}", serde_json::to_string(commit)?),
             json_list("about", about)?,
             json_list("measurements", measurements)?,
             json_list("backlogs", backlogs)?,
@@ -144,8 +158,12 @@ impl Results {
 
     /// Merges in the results of a later run. A workload or backlog size that was measured again replaces the old
     /// results of all brokers, because only numbers from the same run are comparable. Failover and memory results are replaced per
-    /// broker.
+    /// broker. Results of another commit replace all old ones.
     pub(crate) fn merge(mut self, mut later: Self) -> Self {
+        if self.commit != later.commit {
+            return later;
+        }
+
         self.measurements.retain(|old| later.measurements.iter().all(|new| new.workload != old.workload));
         self.backlogs.retain(|old| later.backlogs.iter().all(|new| new.size() != old.size()));
         self.failovers.retain(|old| later.failovers.iter().all(|new| new.broker != old.broker));
@@ -234,6 +252,18 @@ mod tests {
 
         assert!(text.contains("\n    \"a\",\n    \"b\"\n"), "{text}");
         assert_eq!(serde_json::from_str::<Results>(&text).unwrap().about, results.about);
+    }
+
+    #[test]
+    fn results_of_another_commit_replace_the_old_ones() {
+        let results = |commit: &str, about: &str| Results {
+            commit: commit.to_owned(),
+            about: vec![about.to_owned()],
+            ..Results::default()
+        };
+
+        assert_eq!(results("a1", "old").merge(results("a1", "new")).about, ["old", "new"]);
+        assert_eq!(results("a1", "old").merge(results("b2", "new")).about, ["new"]);
     }
 
     #[test]

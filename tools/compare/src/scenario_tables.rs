@@ -64,7 +64,7 @@ pub(crate) fn backlogs(results: &Results) -> String {
         let heading = format!(
             "Backlog: {total:.2} GB in {messages} messages of {bytes} bytes, published without a consumer, then drained"
         );
-        text += &table(&heading, &brokers, rows);
+        text += &table(results, &heading, &brokers, rows);
     }
     text
 }
@@ -109,7 +109,7 @@ pub(crate) fn memory(results: &Results) -> String {
         0,
     ));
 
-    table("Memory of waiting messages of 256 bytes", &brokers, rows)
+    table(results, "Memory of waiting messages of 256 bytes", &brokers, rows)
 }
 
 const FAILOVER_ROWS: [FailoverRow; 7] = [
@@ -141,7 +141,7 @@ pub(crate) fn failovers(results: &Results) -> String {
     for (title, metric) in FAILOVER_ROWS {
         rows.push(row(title, &brokers, |broker| number_cell(result_of(broker).and_then(metric), 0)));
     }
-    table("Failover under a steady load", &brokers, rows)
+    table(results, "Failover under a steady load", &brokers, rows)
 }
 
 /// Renders the table of the AMQP benchmark.
@@ -164,7 +164,7 @@ pub(crate) fn amqp(results: &Results) -> String {
         cell(amqp_spread(results, broker, |result| result.cycles_per_second), 0)
     }));
 
-    table("AMQP 0-9-1", &brokers, rows)
+    table(results, "AMQP 0-9-1", &brokers, rows)
 }
 
 fn amqp_spread(results: &Results, broker: Broker, metric: fn(&AmqpResult) -> Option<f64>) -> Option<Spread> {
@@ -199,7 +199,7 @@ fn everyday_table(results: &Results, title: &str, metric: fn(&EverydayResult) ->
             cell(Spread::of(matching.map(metric).collect()), 0)
         })
     });
-    table(title, &brokers, rows)
+    table(results, title, &brokers, rows)
 }
 
 /// Renders the results of RabbitMQ's load generator.
@@ -207,7 +207,7 @@ pub(crate) fn perf_test(results: &Results) -> String {
     let brokers = distinct(results.perf_test.iter().map(|result| result.broker));
     let received = row("received messages/s", &brokers, |broker| cell(results.perf_test_spread(broker), 0));
 
-    table("PerfTest", &brokers, [received])
+    table(results, "PerfTest", &brokers, [received])
 }
 
 /// Renders the results of `compare mqtt`.
@@ -224,5 +224,5 @@ pub(crate) fn mqtt(results: &Results) -> String {
         rate("received messages/s", |result| result.received_per_second),
     ];
 
-    table("MQTT with QoS 1, from 100 publishers to a persistent session", &brokers, rows)
+    table(results, "MQTT with QoS 1, from 100 publishers to a persistent session", &brokers, rows)
 }
