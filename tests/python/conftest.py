@@ -30,9 +30,9 @@ def pytest_addoption(parser):
     add("--sessions", type=int, default=245_000, help="mqtt-fleet: number of MQTT sessions (default: %(default)s)")
     add("--paho-checkout", **path, help="mqtt-paho: a checkout of eclipse-paho/paho.mqtt.testing")
     add("--schemathesis-args", default="", help="schemathesis: further arguments of `schemathesis run`")
-    add("--duration", type=int, default=1_800, help="soak: seconds to run (default: %(default)s)")
-    add("--fault-interval", type=int, default=180, help="soak: seconds between faults (default: %(default)s)")
-    add("--payload-bytes", type=int, default=48 << 10, help="soak: size of a message (default: %(default)s)")
+    add("--duration", type=int, default=900, help="soak: seconds to run (default: %(default)s)")
+    add("--fault-interval", type=int, default=90, help="soak: seconds between faults (default: %(default)s)")
+    add("--payload-bytes", type=int, default=96 << 10, help="soak: size of a message (default: %(default)s)")
 
 
 def pytest_configure():

@@ -154,9 +154,9 @@ fn set_effort(tests: &mut Command, due: Due) {
     /// The value in `.cargo/config.toml`.
     const SEED_DEFAULT: &str = "1";
 
-    tests.env("TEST_EFFORT", if due == Due::Merge { "merge" } else { "release" });
+    tests.env("TEST_EFFORT", if due == Due::Release { "release" } else { "merge" });
 
-    if due != Due::Merge && env::var(SEED_VARIABLE).is_ok_and(|seed| seed == SEED_DEFAULT) {
+    if due == Due::Release && env::var(SEED_VARIABLE).is_ok_and(|seed| seed == SEED_DEFAULT) {
         let seed = RandomState::new().hash_one(());
         println!("To repeat the random cases of the next suite, set {SEED_VARIABLE}={seed}");
         tests.env(SEED_VARIABLE, seed.to_string());

@@ -16,7 +16,7 @@ use workspace::Build;
 const USAGE: &str = "\
 Usage:
   cargo xtask check                    Run the suites that are due before a merge
-  cargo xtask check --all              Also run those that are due before a release
+  cargo xtask check --all              Run those that are due before a release
   cargo xtask check SUITE...           Run these suites
   cargo xtask check SUITE -- ARGS...   Pass arguments to one suite, such as the name of a test
   cargo xtask check --list             Show all suites, with their times and tools

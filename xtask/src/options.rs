@@ -18,7 +18,7 @@ impl<'a> Options<'a> {
         let mut parts = words.splitn(2, |word| *word == "--");
         let own_words = parts.next().unwrap_or_default();
         let mut options = Self { arguments: parts.next().unwrap_or_default(), ..Self::default() };
-        let mut due = Due::Merge;
+        let mut due = Due::Sample;
 
         for word in own_words {
             match *word {
@@ -33,7 +33,7 @@ impl<'a> Options<'a> {
         }
 
         if options.suites.is_empty() {
-            options.suites.extend(SUITES.iter().filter(|suite| suite.due <= due));
+            options.suites.extend(SUITES.iter().filter(|suite| [Due::Merge, due].contains(&suite.due)));
         } else if due == Due::Release {
             return Err("--all selects the suites itself: name none".to_owned());
         }
@@ -58,7 +58,8 @@ mod tests {
             let suites = Options::parse(words).unwrap().suites;
 
             assert!(suites.iter().any(|suite| matches!(suite.program, Program::Cargo("test --workspace"))));
-            assert_eq!(suites.iter().any(|suite| suite.name == "soak"), !words.is_empty());
+            assert_eq!(suites.iter().any(|suite| suite.name == "e2e"), !words.is_empty());
+            assert_eq!(suites.iter().any(|suite| suite.name == "e2e-sample"), words.is_empty());
         }
     }
 

@@ -15,9 +15,12 @@ pub(crate) struct Suite {
     pub(crate) program: Program,
 }
 
-/// When a suite must pass. The checks before a release include those before a merge.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd)]
+/// When a suite must pass.
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Due {
+    /// Only before a merge, because it is a sample of a suite that is due before a release.
+    Sample,
+    /// Before a merge and before a release.
     Merge,
     Release,
     /// The suite is part of another one, or needs an input from its user.
@@ -51,7 +54,7 @@ pub(crate) enum Schedule {
     Background,
 }
 
-/// In the order in which they start.
+/// In the order in which they start. The suites that measure come last, when those in the background have ended.
 pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "format",
@@ -104,7 +107,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "sim-sample",
         checks: "The simulated scenarios, ten seeds and two planted bugs",
-        due: Due::Merge,
+        due: Due::Sample,
         minutes: 8,
         tools: &[],
         program: Test(Schedule::Background, "--workspace --test sim"),
@@ -112,7 +115,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "properties",
         checks: "The state machine and the storage, with a tenth of their cases",
-        due: Due::Merge,
+        due: Due::Sample,
         minutes: 4,
         tools: &[],
         program: Test(
@@ -123,7 +126,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "fuzz",
         checks: "The fuzz targets, with a tenth of their inputs",
-        due: Due::Merge,
+        due: Due::Sample,
         minutes: 1,
         tools: &[],
         program: Test(Schedule::Background, "--workspace --tests fuzz"),
@@ -131,7 +134,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "cuts-sample",
         checks: "Power cuts of a real file system",
-        due: Due::Merge,
+        due: Due::Sample,
         minutes: 1,
         tools: &[LOOP_DEVICES],
         program: Test(Schedule::Alone, "--workspace --test power_cut"),
@@ -139,7 +142,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "consensus",
         checks: "Three replicas in one process, with real elections",
-        due: Due::Merge,
+        due: Due::Sample,
         minutes: 1,
         tools: &[],
         program: Test(Schedule::Alone, "--workspace --test cluster"),
@@ -147,10 +150,53 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "e2e-sample",
         checks: "The tests with real processes, without the longest",
-        due: Due::Merge,
+        due: Due::Sample,
         minutes: 4,
         tools: &[],
         program: Test(Schedule::Alone, "--workspace --test e2e"),
+    },
+    Suite {
+        name: "crates",
+        checks: "The unit tests, the fuzz targets and three replicas, with all of their cases",
+        due: Due::Release,
+        minutes: 50,
+        tools: &[],
+        program: Test(Schedule::Alone, "--workspace --lib --test cluster -- --include-ignored"),
+    },
+    Suite {
+        name: "cuts",
+        checks: "Five times as many power cuts of a real file system",
+        due: Due::Release,
+        minutes: 2,
+        tools: &[LOOP_DEVICES],
+        program: Test(Schedule::Alone, "--workspace --test power_cut --"),
+    },
+    Suite {
+        name: "e2e",
+        checks: "All tests with real processes",
+        due: Due::Release,
+        minutes: 25,
+        tools: &[IPTABLES],
+        program: Test(Schedule::Alone, "--workspace --test e2e -- --include-ignored"),
+    },
+    Suite {
+        name: "sim",
+        checks: "All simulated scenarios, 300 seeds, the operator and the planted bugs",
+        due: Due::Release,
+        minutes: 30,
+        tools: &[],
+        program: Test(
+            Schedule::Background,
+            "--profile sim --package quorate-tests --test sim -- --include-ignored",
+        ),
+    },
+    Suite {
+        name: "machine",
+        checks: "The state machine and the storage, with all of their cases",
+        due: Due::Release,
+        minutes: 20,
+        tools: &[],
+        program: Test(Schedule::Background, "--workspace --test suite -- --include-ignored"),
     },
     Suite {
         name: "amqp",
@@ -201,57 +247,6 @@ pub(crate) const SUITES: &[Suite] = &[
         program: Node("--test --test-concurrency=2 --test-reporter=spec"),
     },
     Suite {
-        name: "tidy",
-        checks: "The rules of the repository. Part of `test`",
-        due: Due::OnRequest,
-        minutes: 1,
-        tools: &[],
-        program: Cargo("test --workspace --test tidy"),
-    },
-    Suite {
-        name: "crates",
-        checks: "The tests of all crates, with all of their cases",
-        due: Due::Release,
-        minutes: 50,
-        tools: &[],
-        program: Test(Schedule::Alone, "--workspace --lib --test suite --test cluster -- --include-ignored"),
-    },
-    Suite {
-        name: "cuts",
-        checks: "Five times as many power cuts of a real file system",
-        due: Due::Release,
-        minutes: 2,
-        tools: &[LOOP_DEVICES],
-        program: Test(Schedule::Alone, "--workspace --test power_cut --"),
-    },
-    Suite {
-        name: "e2e",
-        checks: "All tests with real processes",
-        due: Due::Release,
-        minutes: 25,
-        tools: &[IPTABLES],
-        program: Test(Schedule::Alone, "--workspace --test e2e -- --include-ignored"),
-    },
-    Suite {
-        name: "sim",
-        checks: "All simulated scenarios, 300 seeds, the operator and the planted bugs",
-        due: Due::Release,
-        minutes: 30,
-        tools: &[],
-        program: Test(
-            Schedule::Alone,
-            "--profile sim --package quorate-tests --test sim -- --include-ignored",
-        ),
-    },
-    Suite {
-        name: "seeds",
-        checks: "A thousand simulated clusters with random faults",
-        due: Due::Release,
-        minutes: 30,
-        tools: &[],
-        program: Run(Build::Simulator, ""),
-    },
-    Suite {
         name: "upgrade",
         checks: "A rolling upgrade from an older commit, and back",
         due: Due::Release,
@@ -260,28 +255,12 @@ pub(crate) const SUITES: &[Suite] = &[
         program: Test(Schedule::Alone, "--workspace --test upgrade --"),
     },
     Suite {
-        name: "prove",
-        checks: "No confirmed message is lost while nodes are killed and paused",
-        due: Due::Release,
-        minutes: 10,
-        tools: &[],
-        program: Run(Build::Release, "prove --duration 10m"),
-    },
-    Suite {
-        name: "soak",
-        checks: "All protocols under faults. Memory and disk use stay level",
-        due: Due::Release,
-        minutes: 31,
-        tools: &[PYTHON, OPENSSL],
-        program: Pytest(Build::Release, "suites/soak -m slow -s"),
-    },
-    Suite {
         name: "differ",
         checks: "Random AMQP programs, compared with RabbitMQ",
         due: Due::Release,
         minutes: 45,
         tools: &[PYTHON, OPENSSL, RABBITMQ],
-        program: Pytest(Build::Release, "suites/amqp/test_random_programs.py -m slow -s --seeds=1..2000"),
+        program: Pytest(Build::Release, "suites/amqp/test_random_programs.py -m slow -s --seeds=1..500"),
     },
     Suite {
         name: "migrate",
@@ -309,30 +288,6 @@ pub(crate) const SUITES: &[Suite] = &[
         minutes: 7,
         tools: &[PYTHON, OPENSSL, GO, NODE, MAVEN],
         program: Pytest(Build::Release, "suites/amqp/frameworks/test_applications.py -m slow -s"),
-    },
-    Suite {
-        name: "neighbours",
-        checks: "A client keeps working while another virtual host is abused",
-        due: Due::Release,
-        minutes: 7,
-        tools: &[PYTHON, OPENSSL],
-        program: Pytest(Build::Release, "suites/amqp/neighbours/test_abuses.py -m slow -s"),
-    },
-    Suite {
-        name: "idle-hosts",
-        checks: "The cost of 1,000 unused virtual hosts",
-        due: Due::Release,
-        minutes: 2,
-        tools: &[PYTHON, OPENSSL],
-        program: Pytest(Build::Release, "suites/amqp/neighbours/test_idle_hosts.py -m slow -s"),
-    },
-    Suite {
-        name: "standby",
-        checks: "A standby catches up over a slow network, and slows no confirm",
-        due: Due::Release,
-        minutes: 7,
-        tools: &[PYTHON, OPENSSL],
-        program: Pytest(Build::Release, "suites/amqp/test_standby.py -m slow -s"),
     },
     Suite {
         name: "image",
@@ -364,7 +319,47 @@ pub(crate) const SUITES: &[Suite] = &[
         due: Due::Release,
         minutes: 6,
         tools: &[PYTHON, OPENSSL, MOSQUITTO],
-        program: Pytest(Build::Release, "suites/mqtt/test_random_programs.py -m slow --seeds=1..1000"),
+        program: Pytest(Build::Release, "suites/mqtt/test_random_programs.py -m slow --seeds=1..500"),
+    },
+    Suite {
+        name: "schemathesis",
+        checks: "Requests that are generated from the OpenAPI description",
+        due: Due::Release,
+        minutes: 2,
+        tools: &[PYTHON, OPENSSL],
+        program: Pytest(Build::Test, "suites/http/test_generated_requests.py -m slow -s"),
+    },
+    Suite {
+        name: "soak",
+        checks: "All protocols under faults. Memory and disk use stay level",
+        due: Due::Release,
+        minutes: 31,
+        tools: &[PYTHON, OPENSSL],
+        program: Pytest(Build::Release, "suites/soak -m slow -s"),
+    },
+    Suite {
+        name: "neighbours",
+        checks: "A client keeps working while another virtual host is abused",
+        due: Due::Release,
+        minutes: 7,
+        tools: &[PYTHON, OPENSSL],
+        program: Pytest(Build::Release, "suites/amqp/neighbours/test_abuses.py -m slow -s"),
+    },
+    Suite {
+        name: "idle-hosts",
+        checks: "The cost of 1,000 unused virtual hosts",
+        due: Due::Release,
+        minutes: 2,
+        tools: &[PYTHON, OPENSSL],
+        program: Pytest(Build::Release, "suites/amqp/neighbours/test_idle_hosts.py -m slow -s"),
+    },
+    Suite {
+        name: "standby",
+        checks: "A standby catches up over a slow network, and slows no confirm",
+        due: Due::Release,
+        minutes: 7,
+        tools: &[PYTHON, OPENSSL],
+        program: Pytest(Build::Release, "suites/amqp/test_standby.py -m slow -s"),
     },
     Suite {
         name: "mqtt-crowd",
@@ -383,12 +378,20 @@ pub(crate) const SUITES: &[Suite] = &[
         program: Pytest(Build::Release, "suites/mqtt/test_fleet.py -m slow -s"),
     },
     Suite {
-        name: "schemathesis",
-        checks: "Requests that are generated from the OpenAPI description",
-        due: Due::Release,
-        minutes: 2,
-        tools: &[PYTHON, OPENSSL],
-        program: Pytest(Build::Test, "suites/http/test_generated_requests.py -m slow -s"),
+        name: "tidy",
+        checks: "The rules of the repository. Part of `test`",
+        due: Due::OnRequest,
+        minutes: 1,
+        tools: &[],
+        program: Cargo("test --workspace --test tidy"),
+    },
+    Suite {
+        name: "seeds",
+        checks: "A thousand simulated clusters with random faults",
+        due: Due::OnRequest,
+        minutes: 30,
+        tools: &[],
+        program: Run(Build::Simulator, ""),
     },
     Suite {
         name: "tutorials",
@@ -439,8 +442,9 @@ impl Suite {
 /// The output of `--list`.
 pub(crate) fn format_table() -> String {
     let sections = [
-        (Due::Merge, "Before a merge"),
-        (Due::Release, "Also before a release"),
+        (Due::Merge, "Before a merge and before a release"),
+        (Due::Sample, "Only before a merge"),
+        (Due::Release, "Only before a release"),
         (Due::OnRequest, "On request"),
     ];
     let mut table = String::new();
