@@ -1,4 +1,4 @@
-# Publishes the static binaries, the image and the chart of a tag such as v0.1.0. See "Release" in CONTRIBUTING.md.
+# Publishes the binaries, the image and the chart of a tag such as v0.1.0. See "Release" in CONTRIBUTING.md.
 name: Release
 
 on:
@@ -37,7 +37,7 @@ jobs:
     needs: version
     uses: ./.github/workflows/ci.yml
 
-  build:
+  linux:
     needs: version
     strategy:
       matrix:
@@ -70,19 +70,47 @@ jobs:
         run: ./quorate prove --duration 30s
 
       - name: Pack the binary
-        run: |
-          mkdir dist
-          tar --create --gzip --owner=0 --group=0 --file "dist/quorate-$VERSION-linux-$ARCH.tar.gz" quorate LICENSE
+        run: tar --create --gzip --owner=0 --group=0 --file "quorate-$VERSION-linux-$ARCH.tar.gz" quorate LICENSE
 
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.arch }}
           path: |
-            dist/
+            quorate-*.tar.gz
             image-*.tar
 
+  # For development only, so it is neither static nor signed.
+  macos:
+    needs: version
+    runs-on: macos-15
+    timeout-minutes: 90
+    env:
+      VERSION: ${{ needs.version.outputs.version }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+
+      - name: Build the binary with the oldest supported Rust
+        run: |
+          rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+          rustup toolchain install "$rust" --profile minimal
+          cargo "+$rust" build --profile dist --locked --package quorate-cli
+          cp target/dist/quorate .
+
+      - name: Check the guarantees with this binary
+        run: ./quorate prove --duration 30s
+
+      - name: Pack the binary
+        run: tar --create --gzip --file "quorate-$VERSION-macos-arm64.tar.gz" quorate LICENSE
+
+      - uses: actions/upload-artifact@v4
+        with:
+          name: macos
+          path: quorate-*.tar.gz
+
   publish:
-    needs: [version, check, build]
+    needs: [version, check, linux, macos]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
@@ -103,6 +131,7 @@ jobs:
         run: |
           sed -i "s|^  repository: .*|  repository: ghcr.io/${GITHUB_REPOSITORY,,}|" deploy/helm/quorate/values.yaml
           helm package deploy/helm/quorate --destination dist
+          mv quorate-*.tar.gz dist
           cd dist
           sha256sum quorate-* > SHA256SUMS
 
