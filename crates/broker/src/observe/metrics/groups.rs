@@ -55,7 +55,7 @@ pub(super) fn write(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     each("quorate_group_consumers", help, &|g| g.stats.consumers as u64)?;
     let help = "Topics in the group; only the first 1,000 on a node have per-topic metrics";
     each("quorate_group_topics", help, &|g| g.stats.topics_total as u64)?;
-    let help = "Queues in the group; only the first 1,000 on a node have per-queue metrics";
+    let help = "Queues in the group; only 1,000 on a node have per-queue metrics";
     each("quorate_group_queues", help, &|g| g.stats.queues_total as u64)?;
     let help = "Queues of the group whose message counters do not add up, or that withhold messages; any value but 0 is a bug";
     each("quorate_group_invariant_violations", help, &|g| g.stats.violations as u64)?;

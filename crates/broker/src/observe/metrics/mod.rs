@@ -1,8 +1,10 @@
 //! The `/metrics` page. It combines the data plane's counters with the node's stats, which are read at each scrape.
 //!
-//! Metric names are stable. A test checks that docs/reference/metrics.md lists each of them with its type and labels.
+//! Metric names are stable. docs/reference/metrics.md is generated from their help texts.
 
 mod data;
+#[cfg(test)]
+mod generated_docs;
 mod groups;
 mod links;
 mod node;

@@ -1,16 +1,15 @@
-//! Tests of the metrics page, and that it matches docs/reference/metrics.md.
+//! Tests of the metrics page.
 
+use super::rabbitmq::{Endpoint, QueueTable};
 use super::*;
 use crate::observe::queue_selection::{QueueSelection, SelectedQueues};
 use crate::observe::stats::GroupStats;
 use quorate_consensus::{GroupStatus, Leadership, Members, Role};
-use quorate_machine::{DeadLettersView, MessageCounters, QueueStats, TopicStats, VhostStats};
+use quorate_machine::{DeadLettersView, MessageCounters, QueueLength, QueueStats, TopicStats, VhostStats};
 use quorate_storage::StorageStats;
 use quorate_types::{GroupId, Incarnation, MemoryUse, Millis, NodeId, Reason, Voter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-const DOCUMENT: &str = include_str!("../../../../../docs/reference/metrics.md");
 
 /// Returns stats for which every metric has a sample.
 #[expect(clippy::too_many_lines, reason = "one field for each metric")]
@@ -90,60 +89,21 @@ fn full() -> NodeStats {
     }
 }
 
-fn page() -> String {
+pub(super) fn page_with_every_metric() -> String {
     let metrics = DataMetrics::default();
     // A labelled counter has samples only after it was incremented.
     metrics.client_connections.publish_refused(Reason::DiskLow);
     metrics.client_connections.request_refused(Reason::TopicNotFound);
     let links = vec![LinkStats { name: "relay".to_owned(), ..LinkStats::default() }];
 
-    Scrape { certificates: vec![("client", 1)], stats: Some(full()), rabbitmq: None, links }
+    let mut queues = QueueTable::new(&Endpoint::PerObject);
+    let length = QueueLength { oldest_stored: Some(Millis::new(1)), ..QueueLength::default() };
+    queues.add(&"shop".into(), "packing", length);
+    let rabbitmq = RabbitMqScrape { endpoint: Endpoint::PerObject, queues, ..RabbitMqScrape::default() };
+
+    Scrape { certificates: vec![("client", 1)], stats: Some(full()), rabbitmq: Some(rabbitmq), links }
         .render(&metrics)
         .unwrap()
-}
-
-/// The type and label names of each metric, keyed by the name of its samples.
-type Described = BTreeMap<String, (String, BTreeSet<String>)>;
-
-fn exposed(page: &str) -> Described {
-    let mut found = Described::new();
-    let mut name = String::new();
-    for line in page.lines() {
-        if let Some(typed) = line.strip_prefix("# TYPE ") {
-            let (base, kind) = typed.split_once(' ').unwrap();
-            name = if kind == "counter" { format!("{base}_total") } else { base.to_owned() };
-            found.insert(name.clone(), (kind.to_owned(), BTreeSet::new()));
-        } else if let Some((_, labels)) = line.split_once('{') {
-            let labels =
-                labels.rsplit_once('}').unwrap().0.split(',').map(|label| label.split_once('=').unwrap().0);
-            let labels = labels.filter(|label| *label != "le").map(str::to_owned);
-            found.get_mut(&name).unwrap().1.extend(labels);
-        }
-    }
-    found
-}
-
-fn documented() -> Described {
-    let row = |line: &str| {
-        let cells: Vec<&str> = line.strip_prefix("| `quorate_")?.split('|').map(str::trim).collect();
-        let [name, kind, labels, ..] = cells[..] else { panic!("{line}") };
-        let words =
-            |cell: &str| cell.split(['`', ',', ' ']).filter(|w| !w.is_empty()).map(str::to_owned).collect();
-        Some((format!("quorate_{}", name.trim_end_matches('`')), (kind.to_owned(), words(labels))))
-    };
-    DOCUMENT.lines().filter_map(row).collect()
-}
-
-#[test]
-fn metrics_match_their_documentation() {
-    let (exposed, documented) = (exposed(&page()), documented());
-    let missing: Vec<_> = exposed.iter().filter(|(name, what)| documented.get(*name) != Some(what)).collect();
-    assert!(
-        missing.is_empty(),
-        "missing from docs/reference/metrics.md, or with another type or labels: {missing:#?}"
-    );
-    let gone: Vec<_> = documented.keys().filter(|name| !exposed.contains_key(*name)).collect();
-    assert!(gone.is_empty(), "in docs/reference/metrics.md only: {gone:?}");
 }
 
 #[test]
@@ -157,7 +117,7 @@ fn metric_without_samples_is_still_described() {
 
 #[test]
 fn stats_are_rendered_with_their_values() {
-    let page = page();
+    let page = page_with_every_metric();
     for line in [
         r#"quorate_group_replication_lag_entries{group="1",node="1"} 2"#,
         r#"quorate_group_quorum_age_seconds{group="1"} 1.5"#,

@@ -71,7 +71,8 @@ fn queues(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
         counts.map(|(state, count)| ((&labels[..], [("state", state)]), count))
     });
 
-    let help = "Messages of the queue by state; the state routed is the sum of all others";
+    let help = "Messages of the queue by state: now ready, unacked, delayed or dead, or finally acked, expired, \
+        dead_lettered, dropped or purged; routed is the sum of all others";
     page.gauges("quorate_queue_messages", help, states.chain(unnamed_states))?;
     let help = "Deliveries of the queue that ended with a nack or without a settlement, causing a redelivery";
     page.counters("quorate_queue_redelivered", help, each(|s| Some(s.counters.redelivered)))?;

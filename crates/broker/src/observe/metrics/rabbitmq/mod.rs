@@ -133,7 +133,8 @@ impl RabbitMqScrape {
         }
 
         page.gauge("rabbitmq_queues", "Queues and streams that this node reports", self.queues.count())?;
-        page.counter("rabbitmq_queues_created", "Queues created", self.queue_churn.opened)?;
+        let help = "Queues created, including the internal ones of stream consumers and direct replies";
+        page.counter("rabbitmq_queues_created", help, self.queue_churn.opened)?;
         page.counter("rabbitmq_queues_deleted", "Queues deleted", self.queue_churn.closed)?;
 
         self.write_node(page)?;

@@ -2,10 +2,7 @@ use super::*;
 use parking_lot::Mutex;
 use quorate_machine::QueueLength;
 use quorate_wire::ChannelUse;
-use std::collections::BTreeSet;
 use std::sync::Arc;
-
-const DOCUMENT: &str = include_str!("../../../../../../docs/reference/metrics.md");
 
 /// A page with the queues `q0`, `q1` and so on, of which each has as many ready messages as its number.
 fn page(endpoint: Endpoint, queue_count: u64) -> String {
@@ -26,19 +23,6 @@ fn values(page: &str, name: &str) -> Vec<u64> {
     let samples = page.lines().filter(|line| line.split(['{', ' ']).next() == Some(name));
 
     samples.map(|line| line.rsplit_once(' ').unwrap().1.parse().unwrap()).collect()
-}
-
-#[test]
-fn series_match_their_documentation() {
-    let page = page(Endpoint::PerObject, 1);
-    let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
-    let served: BTreeSet<String> = types
-        .map(|(name, kind)| if kind == "counter" { format!("{name}_total") } else { name.to_owned() })
-        .collect();
-
-    let first_cells = DOCUMENT.lines().filter_map(|line| line.strip_prefix("| ")?.split('|').next());
-    let names = first_cells.flat_map(|cell| cell.split('`')).filter(|word| word.starts_with("rabbitmq_"));
-    assert_eq!(served, names.map(str::to_owned).collect());
 }
 
 #[test]
