@@ -16,7 +16,7 @@ firstNodes: 3
 # The ID of the first node. Its pod has the number below: node 11 runs in quorate-10. Never change it after the first installation.
 firstNodeId: 1
 
-# Another release that belongs to the same Quorate cluster: see docs/operations/standby.md. Needs tls.enabled.
+# Another release that belongs to the same Quorate cluster: see STANDBY.md. Needs tls.enabled.
 otherRegion:
   # The DNS domain of its pods, such as quorate-peers.quorate-west.svc.cluster.local.
   domain: ""

@@ -1,4 +1,4 @@
-"""The values of docs/operations/standby.md: a standby in another Kubernetes cluster, its promotion, and the way back."""
+"""The values of deploy/helm/quorate/STANDBY.md: a standby in another Kubernetes cluster, its promotion, and the way back."""
 
 import re
 
@@ -11,7 +11,7 @@ from . import consistency, render
 from .binary import assert_command, effective_config
 from .manifests import VERSIONS, schema_problem
 
-PAGE = (ROOT / "docs" / "operations" / "standby.md").read_text()
+PAGE = (ROOT / "deploy/helm/quorate/STANDBY.md").read_text()
 STANDBY, MAIN, GROWN, RETURNED = [yaml.safe_load(text) for text in re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL)]
 
 
