@@ -77,7 +77,11 @@ impl Coordinator {
         if is_confirmed && request.incarnation != incarnation {
             return Ok(v1::RebuildResponse { incarnation });
         }
-        check_can_rebuild(&survey, node)?;
+
+        // A node that has taken the order asks the others itself, and continues when they agree. A refusal would hide that.
+        if !(is_confirmed && report.halt == Some(Halt::Rebuild)) {
+            check_can_rebuild(&survey, node)?;
+        }
         if !is_confirmed {
             return Ok(v1::RebuildResponse { incarnation });
         }
