@@ -84,7 +84,7 @@ impl Mixture {
                 10..14 => drop(self.client.redrive(name, &[]).await),
                 14 => self.empty(name, self.client.purge_queue(name)).await,
                 15 => self.empty(name, self.client.seek_queue(name, Start::Earliest)).await,
-                16 => self.empty(name, self.client.discard(name, &[])).await,
+                16 => self.discard_dead_letters().await,
                 _ => {
                     self.record(name, |queue| queue.emptied_at = Duration::MAX);
 
@@ -99,6 +99,20 @@ impl Mixture {
                     }
                 }
             }
+        }
+    }
+
+    /// Looks for a queue that keeps dead letters, because few do at any moment.
+    async fn discard_dead_letters(&self) {
+        let queues = self.client.queues().await.unwrap_or_default();
+        let keeps_some = |name: &&str| {
+            queues.iter().any(|queue| {
+                queue.name() == *name && queue.stats().counters.is_some_and(|counters| counters.dead > 0)
+            })
+        };
+
+        if let Some(name) = self.queue_names().into_iter().find(keeps_some) {
+            self.empty(name, self.client.discard(name, &[])).await;
         }
     }
 
