@@ -1,5 +1,5 @@
 // Builds a small shop with a stuck consumer and 14 dead letters, and saves a screenshot of every page.
-// With --healthy, the shop has neither. With --outage, the pages are saved again with one and with two nodes down.
+// With --outage, the pages are saved again with one and with two nodes down.
 
 import fs from "node:fs";
 import path from "node:path";
@@ -9,7 +9,7 @@ import { Tab, VARIANTS, launchBrowser } from "./support/browser.mjs";
 import { Cluster } from "./support/cluster.mjs";
 import { Shop } from "./support/shop.mjs";
 
-const USAGE = "Usage: node screenshots.mjs DIRECTORY [--wait SECONDS] [--healthy] [--outage] [--keep]";
+const USAGE = "Usage: node screenshots.mjs DIRECTORY [--wait SECONDS] [--outage] [--keep]";
 
 /** Long enough for the remaining nodes to notice a failure and to elect new leaders. */
 const ELECTION_MS = 5_000;
@@ -84,7 +84,7 @@ async function saveScreenshots(cluster, directory, { outage }) {
   await browser.close();
 }
 
-const options = { wait: { type: "string", default: "600" }, healthy: { type: "boolean" }, outage: { type: "boolean" }, keep: { type: "boolean" } };
+const options = { wait: { type: "string", default: "600" }, outage: { type: "boolean" }, keep: { type: "boolean" } };
 const { values, positionals } = parseArgs({ options, allowPositionals: true });
 if (positionals.length !== 1 || !(Number(values.wait) >= 0)) {
   console.error(USAGE);
@@ -99,8 +99,8 @@ const cluster = await Cluster.start();
 const cli = await cluster.vhost("shop");
 await createUsers(cluster);
 const shop = await Shop.open(cluster, cli);
-await shop.consume("billing", values.healthy ? undefined : () => {});
-if (!values.healthy) await shop.failEmails(14);
+await shop.consume("billing", () => {});
+await shop.failEmails(14);
 shop.startTraffic(40);
 if (values.keep) console.log(`Dashboard: ${cluster.nodes[1].url}\nSign in as admin, with the password ${cluster.password}`);
 console.log(`Waiting ${values.wait} s for the charts to fill.`);

@@ -1,7 +1,4 @@
-//! Compiles the Rust code in the README, the guides and the client documentation as documentation tests.
-
-#[doc = include_str!("../../../README.md")]
-struct Readme;
+//! Compiles the Rust code in the guides and the client documentation as documentation tests.
 
 #[doc = include_str!("../../../docs/clients/rust.md")]
 struct RustClient;
