@@ -113,8 +113,11 @@ test("message is published to a queue with properties, found by them, copied and
   await tab.notice(/published to letters_error/);
   await shop.publish("letters_error --queue", "second");
 
-  await tab.open("/queue?name=letters_error&text=order-42");
-  assert.match(await tab.text("#messages"), /Found 1 among/);
+  // A search reads the node's own replica, and does not update itself.
+  await eventually(async () => {
+    await tab.open("/queue?name=letters_error&text=order-42");
+    assert.match(await tab.text("#messages"), /Found 1 among 2 /);
+  });
   await tab.press("amq.default@0");
   assert.match(await tab.text("#content"), /content_type\s*text\/plain/);
   await shop.paste(await tab.text("#copy pre"));
@@ -127,13 +130,14 @@ test("message is published to a queue with properties, found by them, copied and
   await tab.press("Move", { status: 404 });
   await tab.fill({ "To queue": "letters" });
   await tab.press("Move");
-  await tab.notice(/4 messages were moved from letters_error to letters/);
+  // After 5 s, the page says that the move continues.
+  await tab.notice(/4 messages (were moved )?from letters_error to letters/);
+  await eventually(async () => assert.deepEqual(await shop.peek("letters_error"), ["later"]));
 
   const properties = { content_type: "text/plain", correlation_id: "order-42", headers: { retries: 3 } };
   const moved = await shop.run("queue peek letters --linearizable");
   assert.deepEqual(moved.map((message) => message.payload), ["first", "second", "first", "first"]);
   assert.deepEqual(moved.map((message) => message.properties), [properties, undefined, properties, properties]);
-  assert.deepEqual(await shop.peek("letters_error"), ["later"]);
 });
 
 test("publisher with the highest rate is listed first, and the filter hides the others", async (t) => {

@@ -8,7 +8,6 @@ use crate::harness::{
 use crate::recovery::lose_disks;
 use anyhow::{Result, ensure};
 use quorate_client::v1::access_client::AccessClient;
-use quorate_client::v1::step::Action;
 use quorate_client::{Credentials, Reason, v1};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -173,10 +172,13 @@ async fn only_the_key_of_a_node_recovers_a_cluster_also_after_an_interruption() 
         "{as_admin:?}"
     );
 
-    // This time is too short for a second call, so the command ends after the order to halt.
-    release.cluster.wait_for_step(0, Action::Recover, &[2, 3]).await?;
-    let interrupted = release.recover("2,3", "1ms").await?;
-    ensure!(interrupted.code == Some(3), "{interrupted:?}");
+    // This time is too short for a second call, so each command takes one step. The first steps may wait for node 2 to start.
+    wait_until("the order to halt", async || {
+        let interrupted = release.recover("2,3", "1ms").await?;
+        ensure!(interrupted.code == Some(3) && interrupted.stderr.contains("the halt of"), "{interrupted:?}");
+        Ok(())
+    })
+    .await?;
     release.cluster.nodes[0].wait_halted("a recovery has halted it").await?;
 
     let as_admin = release.exec(&["cluster", "recover", "--lost", "2,3", "--yes", "--timeout", "1s"]).await?;
