@@ -90,7 +90,11 @@ impl<'a> Attacker<'a> {
         }
         for (word, object) in [("T_SETTINGS", ObjectType::Topic), ("Q_SETTINGS", ObjectType::Standard)] {
             let generator = SettingsGenerator { topics: &TOPICS, routing_keys: &KEYS };
-            let settings = generator.changes(object, &mut |end| dice.below(end));
+            let mut settings = Settings::new();
+            while settings.is_empty() {
+                settings = generator.changes(object, &mut |end| dice.below(end));
+            }
+
             let options = settings.iter().filter_map(|(key, value)| {
                 let setting = object.family().setting(key)?;
                 let text = if *value == SettingValue::Unset {
