@@ -5,6 +5,7 @@ use super::cluster::{Cluster, NODES, Version};
 use super::load::Load;
 use super::progress::{say, wait_until};
 use anyhow::{Context, Result, ensure};
+use quorate_client::{Message, PublisherOptions, Settings};
 use quorate_machine::Machine;
 use std::collections::BTreeSet;
 
@@ -65,6 +66,10 @@ impl Scenario<'_> {
         for load in self.loads.iter_mut() {
             load.ensure_running()?;
         }
+        if wiped {
+            self.fill_log().await?;
+        }
+
         let previous = self.cluster.node_versions()[index];
         let disk = if wiped { ", on an empty disk" } else { "" };
         say!("node {}: {previous:?} to {version:?}{disk}", index + 1);
@@ -78,6 +83,22 @@ impl Scenario<'_> {
         self.stats.downgrades += usize::from((previous, version) == (Version::Newer, Version::Older));
         self.stats.wipes += usize::from(wiped);
         Ok(())
+    }
+
+    /// Writes several times the threshold of a snapshot, so that the log no longer has its start. The load alone can be too small.
+    async fn fill_log(&self) -> Result<()> {
+        const MESSAGES: usize = 32;
+        const MESSAGE_BYTES: usize = 256 << 10;
+
+        let client = self.cluster.client()?;
+        let publisher = client.publisher(PublisherOptions::default());
+        client.create_topic("ballast", Settings::new()).await?;
+
+        for _ in 0..MESSAGES {
+            publisher.publish("ballast", Message::new(vec![0; MESSAGE_BYTES])).await?;
+        }
+        client.delete_topic("ballast").await?;
+        self.cluster.wait_caught_up().await.map(drop)
     }
 
     /// Checks that operations work through each node while versions are mixed.
