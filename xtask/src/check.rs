@@ -46,6 +46,10 @@ pub(crate) fn run(options: &Options) -> io::Result<()> {
     }
     outcomes.extend(background.into_iter().map(|job| (job.suite.name, job.finish())));
 
+    if outcomes.len() > 1 {
+        repeat_failures(&outcomes);
+    }
+
     println!("\n== summary, after {} s ==", start.elapsed().as_secs());
     summarise(&outcomes, options.is_strict)
 }
@@ -174,8 +178,16 @@ fn given_binary() -> io::Result<Option<PathBuf>> {
     env::var_os(BINARY_VARIABLE).map(std::path::absolute).transpose()
 }
 
+/// The output of a failed suite is otherwise thousands of lines above the summary.
+fn repeat_failures(outcomes: &[(&str, Outcome)]) {
+    for (name, outcome) in outcomes.iter().filter(|(_, outcome)| outcome.has_failed) {
+        println!("\n== the end of {name}, which failed ==");
+        outcome.last_lines.iter().for_each(|line| println!("{line}"));
+    }
+}
+
 fn summarise(outcomes: &[(&str, Outcome)], is_strict: bool) -> io::Result<()> {
-    for (name, Outcome { has_failed, duration, skips }) in outcomes {
+    for (name, Outcome { has_failed, duration, skips, .. }) in outcomes {
         let verdict = match (has_failed, skips.is_empty()) {
             (true, _) => "FAILED",
             (false, true) => "passed",
