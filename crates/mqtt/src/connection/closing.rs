@@ -144,8 +144,11 @@ impl Connection {
         if matches!(previous, State::AwaitingConnect | State::Connecting(_)) {
             self.send_refusal_of_connect(&farewell);
         } else if self.output.version() == Version::V5 {
+            // The error in a second CONNECT can have a code that only CONNACK may carry.
+            let code =
+                if Disconnect::allows(farewell.code) { farewell.code } else { ReasonCode::PROTOCOL_ERROR };
             let properties = self.output.reason_string(&farewell.text);
-            self.output.send(&Packet::Disconnect(Disconnect { code: farewell.code, properties }));
+            self.output.send(&Packet::Disconnect(Disconnect { code, properties }));
         }
     }
 }

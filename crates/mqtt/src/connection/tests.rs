@@ -334,6 +334,16 @@ pub(super) fn delivery(payload_bytes: usize) -> mqtt::Delivery {
 }
 
 #[test]
+fn second_connect_with_an_unknown_version_is_a_protocol_error() {
+    let mut client = Harness::open(Version::V5);
+    client.connection.receive(b"\x10\x0d\x00\x04MQTT\x09\x02\x00\x00\x00\x00\x00");
+    assert_eq!(client.request_lines(), ["disconnect, discards will: false"]);
+
+    client.connection.disconnected();
+    assert_eq!(client.output_lines(), ["DISCONNECT 0x82"]);
+}
+
+#[test]
 fn takeover_has_its_own_code() {
     let mut client = Harness::open(Version::V5);
     client.connection.abort(Refusal::new(Reason::ConsumerNotFound, "another connection has the session"));
