@@ -1,5 +1,8 @@
 //! The backlog benchmark: publishes without a consumer, then attaches one consumer that drains the backlog. Measures
 //! both rates, peak memory, disk usage, and how soon the disk space is reclaimed.
+//!
+//! The files may still be in the page cache when they are drained. Disk usage is the total of all nodes. Quorate keeps about
+//! 200 MB of files per node for reuse. As configured here, the streams of JetStream and RabbitMQ retain consumed messages.
 
 use crate::brokers::{Broker, Cluster, Paths};
 use crate::disk;

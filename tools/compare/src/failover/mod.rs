@@ -1,5 +1,9 @@
 //! The failover benchmark: kills or pauses the leader under a steady load and measures the time until confirms resume.
 //! It also counts messages that are lost, stored twice, redelivered after their ack, or reordered.
+//!
+//! The time ends at the first confirm of a message that was first sent after the fault. A message that JetStream or RabbitMQ
+//! does not confirm within one second is retried on the next node. JetStream detects such retries by their ID, and RabbitMQ's
+//! queues cannot.
 
 mod consume;
 mod publish;
