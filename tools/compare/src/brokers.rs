@@ -95,8 +95,8 @@ pub(crate) struct Paths {
     ///
     /// Defaults with this option: 6 rounds, 3 seconds, and 13 workloads that cover publishing, delivery and latency.
     /// `connections1` and `prefetch300` run over AMQP. All take about 16 minutes, and up to twice as long if workloads are
-    /// measured a second time.
-    #[arg(long, value_name = "PATH", conflicts_with = "brokers")]
+    /// measured a second time. With `--brokers quorate-amqp`, all run over AMQP.
+    #[arg(long, value_name = "PATH")]
     pub(crate) against: Option<PathBuf>,
     /// Directory for the brokers' data. Default: the system's temporary directory.
     #[arg(long, global = true, value_name = "DIRECTORY")]
