@@ -20,10 +20,9 @@ pub struct CommandOutput {
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns cargo's output directory for the profile with which this test was built.
-pub fn target_directory() -> PathBuf {
-    // target/<profile>/deps/e2e-<hash>
-    let test = std::env::current_exe().expect("the path of the test executable is available");
-    test.ancestors().nth(2).expect("tests are in target/<profile>/deps").to_owned()
+pub fn target_directory() -> &'static Path {
+    // Cargo documents where it puts programs, but not where it puts tests.
+    Path::new(env!("CARGO_BIN_EXE_sim")).parent().expect("a program is in a directory")
 }
 
 /// Returns the path of the `quorate` binary, and builds it first if it is out of date. `cargo test --workspace` has
