@@ -2,7 +2,7 @@
 # Build it from the root of the repository:
 #
 #   docker build -f deploy/docker/Dockerfile -t quorate:0.1.0 .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 # Link statically against glibc rather than musl, whose allocator scales poorly with many threads. Host names still resolve in an

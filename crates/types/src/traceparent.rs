@@ -79,8 +79,8 @@ fn hex<const N: usize>(digits: &[u8]) -> Result<[u8; N], TraceParentError> {
         _ => Err(TraceParentError),
     };
     let mut bytes = [0; N];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-        *byte = digit(pair[0])? << 4 | digit(pair[1])?;
+    for (byte, &[high, low]) in bytes.iter_mut().zip(digits.as_chunks().0) {
+        *byte = digit(high)? << 4 | digit(low)?;
     }
     Ok(bytes)
 }

@@ -34,7 +34,7 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
         Ok(Start::Offset(offset)) => format!("offset {}", offset.grouped()),
         Ok(Start::Time(time)) => format!("{} UTC", visit.now().time(time.get())),
         Err(error) => {
-            return Ok(ask_for_position(visit, Some(error).filter(|_| !position.is_empty())));
+            return Ok(ask_for_position(visit, (!position.is_empty()).then_some(error)));
         }
     };
     let unsettled = queue.counters().unsettled().counted_exactly("unsettled message");

@@ -111,7 +111,7 @@ fn describe_permissions(permissions: &v1::Permissions) -> String {
     let [configure, write, read] = [&permissions.configure, &permissions.write, &permissions.read]
         .map(|pattern| format_pattern(pattern));
 
-    format!("in {}: configure {configure}, write {write}, read {read}", &permissions.vhost)
+    format!("in {}: configure {configure}, write {write}, read {read}", permissions.vhost)
 }
 
 fn describe_restriction(permission: &v1::TopicPermission) -> String {

@@ -81,8 +81,9 @@ pub fn encode_parts(timestamp: Millis, ops: &[Envelope], fragments: &[Rope]) -> 
     fragments.iter().flat_map(Rope::parts).for_each(|part| out.put_slice(part));
 
     let (head, block) = out.split_at_mut(block_start);
-    for (place, checksum) in head[ops_end..].chunks_exact_mut(CHECKSUM_BYTES).zip(chunk_checksums(0, block)) {
-        place.copy_from_slice(&checksum);
+    let (places, _) = head[ops_end..].as_chunks_mut::<CHECKSUM_BYTES>();
+    for (place, checksum) in places.iter_mut().zip(chunk_checksums(0, block)) {
+        *place = checksum;
     }
     out.freeze()
 }

@@ -251,7 +251,7 @@ fn declaration_json(vhost: &str, name: &str, family: Family, declaration: &Decla
     // RabbitMQ has no standard queues, and a missing type would be the default of the importing virtual host.
     let annotations = declaration.current.filtered(|key| family.setting(key).is_none());
     let declared = Declaration::new(
-        &declaration.first.changed_by(&annotations).with(type_key, Some(type_name).filter(|_| !is_standard)),
+        &declaration.first.changed_by(&annotations).with(type_key, (!is_standard).then_some(type_name)),
     );
     let changes = declared.current.changes_to(&declaration.current.clone().with(type_key, type_name));
 

@@ -147,12 +147,12 @@ pub(crate) fn decode(
     let field =
         field.and_then(|field| MqttField::decode(field).ok()).unwrap_or_else(|| from_amqp(bytes, &view));
 
-    let pairs =
-        field.user_properties.chunks_exact(2).filter(|pair| pair.iter().all(|text| is_encodable(text)));
+    let (pairs, _) = field.user_properties.as_chunks::<2>();
+    let pairs = pairs.iter().filter(|pair| pair.iter().all(|text| is_encodable(text)));
     let properties = Properties {
         payload_format: field.is_text.map(u8::from),
         expiry_secs: None,
-        user_properties: pairs.map(|pair| (pair[0].clone(), pair[1].clone())).collect(),
+        user_properties: pairs.map(|[name, value]| (name.clone(), value.clone())).collect(),
         content_type: field.content_type.filter(|text| is_encodable(text)),
         response_topic: field.response_topic.filter(|text| is_encodable(text) && !text.contains(['+', '#'])),
         correlation_data: field.correlation_data.filter(|data| data.len() <= usize::from(u16::MAX)),

@@ -95,7 +95,7 @@ pub(crate) async fn run(
 
     match command {
         PermissionCommand::Set { name, configure, write, read } => {
-            let text = format!("set the permissions of user {name} in virtual host {}", &vhost);
+            let text = format!("set the permissions of user {name} in virtual host {vhost}");
             let permissions = v1::Permissions { vhost, configure, write, read };
             client.set_permissions(&name, permissions.clone()).await?;
 

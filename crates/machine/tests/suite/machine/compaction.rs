@@ -270,7 +270,7 @@ fn retained_size_depends_on_keys_not_on_updates() {
     // Every entry updates one hot key, 100,000 times in total. Each other key is updated a few times.
     for n in 0..10_000u64 {
         let hot = std::iter::repeat_n(0, 10);
-        let rare = Some(1 + n % 1_000).filter(|_| n % 3 == 0);
+        let rare = (n % 3 == 0).then_some(1 + n % 1_000);
         writer.write(hot.chain(rare)).unwrap();
         if writer.driver.state().compactable_bytes() > 1 << 16 {
             let step = compaction_proposal(&writer.driver).unwrap();

@@ -121,7 +121,7 @@ impl Model {
                 }
                 if queue.exceeds_limit(1, size) {
                     let last = range.last.min(queue.next_dead_letter - 1);
-                    let left = Some(DeadLetterRange { first: number, last }).filter(|_| messages > 0);
+                    let left = (messages > 0).then_some(DeadLetterRange { first: number, last });
                     return left.map_or(Err(Reason::BacklogFull), |left| {
                         Ok(Answer::DeadLetters { messages, remaining: Some(left) })
                     });
