@@ -24,6 +24,30 @@ jobs:
           rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
           rustup default "$version"
 
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: examples/amqp/go/go.mod
+          cache: false
+
+      - uses: actions/setup-node@v6
+        with:
+          node-version-file: tests/browser/package.json
+
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+
+      - name: Install Maven 3.10 with the runner's older one
+        working-directory: ${{ runner.temp }}
+        run: |
+          mvn --batch-mode --quiet dependency:unpack -Dartifact=org.apache.maven:apache-maven:3.10.3:tar.gz:bin -DoutputDirectory="$RUNNER_TEMP"
+          echo "$RUNNER_TEMP/apache-maven-3.10.3/bin" >> "$GITHUB_PATH"
+
       - name: Install the tools that the runner lacks
         run: |
           sudo apt-get update

@@ -10,33 +10,34 @@ pub(crate) struct Tool {
     pub(crate) name: &'static str,
     /// A shell command that succeeds if the tool is usable.
     probe: &'static str,
-    /// Its Debian packages. Empty if it must be installed by hand.
+    /// Its Debian packages. Empty if it must be installed by hand, because Debian has none or an older version.
     packages: &'static [&'static str],
 }
 
 pub(crate) const PYTHON: Tool = Tool {
-    name: "Python 3.11",
-    probe: "python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))'",
-    packages: &["python3-venv"],
+    name: "Python 3.14",
+    probe: "python3 -c 'import ensurepip, sys; sys.exit(sys.version_info[:2] != (3, 14))'",
+    packages: &[],
 };
 pub(crate) const OPENSSL: Tool =
     Tool { name: "openssl", probe: "command -v openssl", packages: &["openssl"] };
 pub(crate) const NODE: Tool = Tool {
-    name: "Node.js 20",
-    probe: "command -v npm && node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'",
-    packages: &["npm"],
+    name: "Node.js 26",
+    probe: "command -v npm && node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)'",
+    packages: &[],
 };
 pub(crate) const CHROMIUM: Tool = Tool {
     name: "Chromium",
     probe: r#"command -v "${CHROMIUM:-chromium-headless-shell}" || command -v chromium"#,
     packages: &["chromium-headless-shell", "fonts-dejavu-core"],
 };
-pub(crate) const GO: Tool = Tool { name: "Go", probe: "command -v go", packages: &["golang-go"] };
-pub(crate) const MAVEN: Tool = Tool {
-    name: "Maven",
-    probe: "command -v javac && command -v mvn",
-    packages: &["default-jdk-headless", "maven"],
+pub(crate) const GO: Tool = Tool {
+    name: "Go 1.27",
+    probe: "go list -f '{{context.ReleaseTags}}' runtime | grep -F go1.27",
+    packages: &[],
 };
+pub(crate) const MAVEN: Tool =
+    Tool { name: "JDK 25, Maven", probe: "javac --release 25 --version && command -v mvn", packages: &[] };
 pub(crate) const HAPROXY: Tool =
     Tool { name: "HAProxy", probe: "command -v haproxy", packages: &["haproxy"] };
 pub(crate) const MOSQUITTO_CLIENTS: Tool =

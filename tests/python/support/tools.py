@@ -17,19 +17,13 @@ class Tool(NamedTuple):
     probe: str
 
 
-def _node(version):
-    probe = f"command -v npm && node -e 'process.exit(parseInt(process.versions.node) >= {version} ? 0 : 1)'"
-    return Tool(f"Node.js {version} with npm", probe)
-
-
 # Any other name stands for a program on the PATH.
 TOOLS = {
     "chromium": Tool("Chromium", 'command -v "${CHROMIUM:-chromium-headless-shell}" || command -v "${CHROMIUM:-chromium}"'),
-    "go": Tool("Go 1.20", "go list -f '{{context.ReleaseTags}}' runtime | grep -F go1.20"),
-    "java": Tool("JDK 17 with Maven", "command -v mvn && javac --release 17 --version"),
+    "go": Tool("Go 1.27", "go list -f '{{context.ReleaseTags}}' runtime | grep -F go1.27"),
+    "java": Tool("JDK 25 with Maven", "command -v mvn && javac --release 25 --version"),
     "linux": Tool("Linux", 'test "$(uname)" = Linux'),
-    "node": _node(18),
-    "node-20": _node(20),
+    "node": Tool("Node.js 26 with npm", "command -v npm && node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)'"),
     "python": Tool("Python's module venv", f"'{sys.executable}' -c 'import ensurepip'"),
 }
 

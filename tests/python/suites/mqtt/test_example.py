@@ -54,7 +54,7 @@ def test_page_of_another_host_cannot_connect_without_authentication(addresses):
     assert refusal.value.code == 403
 
 
-@pytest.mark.needs("node-20", "chromium")
+@pytest.mark.needs("node", "chromium")
 def test_sensor_worker_and_page_work_together(dev_urls, addresses, tmp_path, cleanup):
     """The sensor, the worker and the page each use another node."""
     tools.build("node", EXAMPLE)

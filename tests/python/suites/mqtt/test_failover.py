@@ -24,7 +24,7 @@ COMMANDS = {
 # The messages that each client must publish after each kill.
 PROGRESS = 50
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("go", "node-20", "chromium")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("go", "node", "chromium")]
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import itertools
 import os
 import socket
 import ssl
-from typing import NamedTuple, Optional
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from .wire import ProtocolError, encode_integer
@@ -19,8 +19,8 @@ DEFAULT_PORTS = {"mqtt": 1883, "mqtts": 8883, "ws": 80, "wss": 443}
 
 
 class Options(NamedTuple):
-    tls: Optional[ssl.SSLContext] = None  # Replaces the system's authorities, and can have a client certificate.
-    origin: Optional[str] = None  # The page for which a browser would open the WebSocket.
+    tls: ssl.SSLContext | None = None  # Replaces the system's authorities, and can have a client certificate.
+    origin: str | None = None  # The page for which a browser would open the WebSocket.
 
 
 def open_transport(url, options):

@@ -23,12 +23,12 @@ public final class Example {
         void run(Channel channel) throws IOException, InterruptedException;
     }
 
-    public static void main(String[] arguments) throws Exception {
+    static void main(String[] arguments) throws Exception {
         List<String> args = List.of(arguments);
 
-        if (args.size() >= 4 && args.get(0).equals("publish")) {
+        if (args.size() >= 4 && args.getFirst().equals("publish")) {
             publish(args.subList(3, args.size()), args.get(1), Integer.parseInt(args.get(2)));
-        } else if (args.size() >= 3 && args.get(0).equals("consume")) {
+        } else if (args.size() >= 3 && args.getFirst().equals("consume")) {
             consume(args.subList(2, args.size()), args.get(1));
         } else {
             System.err.println(USAGE);
@@ -48,23 +48,23 @@ public final class Example {
                 if (!channel.waitForConfirms()) {
                     throw new IOException("the message was not confirmed");
                 }
-                System.out.println("confirmed " + next.getAndIncrement());
+                IO.println("confirmed " + next.getAndIncrement());
             }
         });
     }
 
     private static void consume(List<String> urls, String queue) throws Exception {
         withReconnect(urls, queue, channel -> {
-            DeliverCallback onMessage = (tag, message) -> {
-                System.out.println("received " + new String(message.getBody(), UTF_8));
+            DeliverCallback onMessage = (_, message) -> {
+                IO.println("received " + new String(message.getBody(), UTF_8));
                 channel.basicAck(message.getEnvelope().getDeliveryTag(), false);
             };
             CompletableFuture<String> stopReason = new CompletableFuture<>();
 
             channel.basicQos(PREFETCH);
             channel.basicConsume(queue, false, onMessage,
-                    tag -> stopReason.complete("the server cancelled the consumer"),
-                    (tag, signal) -> stopReason.complete(signal.getMessage()));
+                    _ -> stopReason.complete("the server cancelled the consumer"),
+                    (_, signal) -> stopReason.complete(signal.getMessage()));
 
             throw new IOException(stopReason.join());
         });

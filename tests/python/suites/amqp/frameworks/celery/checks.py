@@ -1,7 +1,7 @@
 """Checks the features of Celery that need more from the broker than a work queue."""
 
 import time
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 from tasks import USES_QUORUM_QUEUES, add, app, current_time, delay_queues, process_id_after, report
 
@@ -32,7 +32,7 @@ def check_remote_control():
 
 
 def check_scheduled_tasks():
-    due = datetime.now(timezone.utc) + timedelta(seconds=DELAY_S)
+    due = datetime.now(UTC) + timedelta(seconds=DELAY_S)
     results = [current_time.apply_async(countdown=DELAY_S), current_time.apply_async(eta=due)]
 
     for result in results:

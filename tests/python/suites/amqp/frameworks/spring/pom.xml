@@ -13,6 +13,10 @@
   <artifactId>app</artifactId>
   <version>1.0</version>
 
+  <properties>
+    <java.version>25</java.version>
+  </properties>
+
   <dependencies>
     <!-- Since Spring Boot 4.2, spring-boot-starter-amqp is for AMQP 1.0, and this starter is for AMQP 0-9-1. -->
     <dependency>
