@@ -33,10 +33,10 @@ async fn low_disk_on_a_majority_blocks_publishing_but_not_consuming() -> Result<
     let published = publish(&cluster.client(0)?, "orders", numbered_payloads("p", 100), &confirmed).await?;
 
     // Two nodes run out of space. The third alone is not a majority, whichever node leads.
-    for node in 0..2 {
-        cluster.nodes[node].kill().await?;
-        cluster.nodes[node].arguments = vec![UNREACHABLE_FREE_SPACE.to_owned()];
-        cluster.nodes[node].start()?;
+    for node in &mut cluster.nodes[..2] {
+        node.kill().await?;
+        node.arguments = vec![UNREACHABLE_FREE_SPACE.to_owned()];
+        node.start()?;
     }
     cluster.wait_ready().await?;
     for node in &cluster.nodes {
@@ -53,10 +53,10 @@ async fn low_disk_on_a_majority_blocks_publishing_but_not_consuming() -> Result<
     let consumed = consume(&cluster.client(2)?, "orders", 100).await?;
     consumed.check(&[published])?;
 
-    for node in 0..2 {
-        cluster.nodes[node].kill().await?;
-        cluster.nodes[node].arguments.clear();
-        cluster.nodes[node].start()?;
+    for node in &mut cluster.nodes[..2] {
+        node.kill().await?;
+        node.arguments.clear();
+        node.start()?;
     }
     cluster.wait_ready().await?;
     wait_until("publishes to be accepted again", async || {
