@@ -17,7 +17,7 @@ export const ENVIRONMENT = Object.fromEntries(Object.entries(process.env).filter
 export class Cli {
   constructor(cluster, variables) {
     this.cluster = cluster;
-    this.environment = { ...ENVIRONMENT, QUORATE_OUTPUT: "json", ...variables };
+    this.environment = { ...ENVIRONMENT, QUORATE_OUTPUT: "json", QUORATE_TIMEOUT: `${DEADLINE_MS}ms`, ...variables };
     this.vhost = variables.QUORATE_VHOST;
   }
 

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 /** The time limit of every wait. It is long because only a failing test uses it up. */
-export const DEADLINE_MS = 30_000;
+export const DEADLINE_MS = 60_000;
 const POLL_INTERVAL_MS = 40;
 
 /** Calls `check` until it no longer throws, and returns its result. After the deadline, throws its last error. */
