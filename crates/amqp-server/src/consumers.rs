@@ -7,7 +7,7 @@ use crate::virtual_host::{VirtualHost, unavailable};
 use futures::FutureExt;
 use futures::future::join_all;
 use quorate_amqp::topology::QueueDeclaration;
-use quorate_amqp::{AttachedConsumer, Connection, ConsumeRequest, Exception};
+use quorate_amqp::{AttachedConsumer, ConsumeRequest, Exception, Protocol};
 use quorate_machine::VhostOp;
 use quorate_types::{ConsumerId, QueueName, Refusal};
 use std::collections::{BTreeMap, VecDeque};
@@ -191,7 +191,7 @@ impl Consumers {
     }
 
     /// On each channel that has room again, resumes the consumer that has waited longest.
-    pub(crate) fn resume_waiting(&mut self, protocol: &Connection) {
+    pub(crate) fn resume_waiting(&mut self, protocol: &dyn Protocol) {
         for id in self.lines.firsts() {
             if let Some(slot) = self.slots.get_mut(&id)
                 && matches!(slot.mode, Mode::Held | Mode::Paused)
@@ -204,7 +204,7 @@ impl Consumers {
     }
 
     /// Handles a consumer that the virtual host or the node has closed.
-    pub(crate) fn record_closed(&mut self, id: ConsumerId, refusal: &Refusal, protocol: &mut Connection) {
+    pub(crate) fn record_closed(&mut self, id: ConsumerId, refusal: &Refusal, protocol: &mut dyn Protocol) {
         let Some(slot) = self.remove_slot(id) else { return };
 
         if self.virtual_host.is_queue_deletion(refusal) {
@@ -224,7 +224,7 @@ impl Consumers {
 
     /// Closes each channel that consumes from a queue which its user may no longer read. A consumer that waits for room would notice that
     /// only later.
-    pub(crate) fn check_permissions(&self, protocol: &mut Connection) {
+    pub(crate) fn check_permissions(&self, protocol: &mut dyn Protocol) {
         for slot in self.slots.values() {
             if let Some(queue) = slot.attachment.consumer.permission_name()
                 && let Err(exception) = self.virtual_host.check_may_consume(queue)
@@ -245,7 +245,7 @@ impl Consumers {
     /// The node cannot deliver.
     pub(crate) async fn deliver(
         &mut self,
-        protocol: &mut Connection,
+        protocol: &mut dyn Protocol,
         bytes_max: usize,
         events: &mut Events,
     ) -> Result<(), Refusal> {

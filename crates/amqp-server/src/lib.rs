@@ -1,6 +1,6 @@
 //! Serves AMQP 0-9-1.
 //!
-//! [`quorate_amqp::Connection`] makes all decisions of the protocol. This crate gives it a socket and a clock (`task`),
+//! A [`quorate_amqp::Protocol`] makes all decisions of the protocol. This crate gives it a socket and a clock (`task`),
 //! and performs its requests on its virtual host (`open_connection`, `virtual_host` and `consumers`). A node without a
 //! replica of that virtual host passes the connection on.
 //!

@@ -6,7 +6,7 @@ use crate::virtual_host::{PendingAnswer, VirtualHost, unavailable};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use quorate_amqp::{Block, Call, Connection, Exception, Reply, ReplyCode};
+use quorate_amqp::{Block, Call, Exception, Protocol, Reply, ReplyCode};
 use quorate_broker::VhostClient;
 use quorate_machine::VhostOp;
 use quorate_types::{ConsumerId, simulation};
@@ -68,7 +68,7 @@ impl OpenConnection {
         self.submitting = Some(Box::pin(async move { virtual_host.submit(op, fragment).await }));
     }
 
-    pub(crate) fn poll_submit(&mut self, protocol: &mut Connection, context: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_submit(&mut self, protocol: &mut dyn Protocol, context: &mut Context<'_>) -> Poll<()> {
         let Some(submitting) = &mut self.submitting else { return Poll::Ready(()) };
         let result = ready!(submitting.poll_unpin(context));
         self.submitting = None;
@@ -81,7 +81,7 @@ impl OpenConnection {
     }
 
     /// Passes on the answers that have arrived. Returns whether there were any.
-    pub(crate) fn poll_answers(&mut self, protocol: &mut Connection, context: &mut Context<'_>) -> bool {
+    pub(crate) fn poll_answers(&mut self, protocol: &mut dyn Protocol, context: &mut Context<'_>) -> bool {
         let mut has_progressed = false;
 
         while let Some(Poll::Ready(result)) =
@@ -99,7 +99,7 @@ impl OpenConnection {
     }
 
     /// Blocks the connection while the virtual host accepts no publishes.
-    pub(crate) fn check_pressure(&self, protocol: &mut Connection) {
+    pub(crate) fn check_pressure(&self, protocol: &mut dyn Protocol) {
         let block = self.virtual_host.handle.shortage().map(|shortage| Block {
             reason: shortage.refusal.reason,
             allows_settling_commits: shortage.allows_settling_commits,
@@ -112,12 +112,12 @@ impl OpenConnection {
     ///
     /// A publish to a deleted exchange must close its channel before the next frame. Otherwise a worker's ack would remove the
     /// input whose result is refused.
-    pub(crate) fn check_routing(&mut self, protocol: &mut Connection) {
+    pub(crate) fn check_routing(&mut self, protocol: &mut dyn Protocol) {
         let revision = self.vhost().routing_revision();
 
         if revision != self.known_routing_revision {
             self.known_routing_revision = revision;
-            protocol.forget_publish_targets();
+            protocol.context_mut().targets.clear();
         }
     }
 
@@ -192,7 +192,7 @@ impl OpenConnection {
     }
 
     /// Must be called whenever a channel may have gained room for messages.
-    pub(crate) fn resume_waiting_consumers(&mut self, protocol: &Connection) {
+    pub(crate) fn resume_waiting_consumers(&mut self, protocol: &dyn Protocol) {
         self.consumers.resume_waiting(protocol);
     }
 
@@ -202,13 +202,18 @@ impl OpenConnection {
     }
 
     /// Passes up to about `bytes_max` bytes of messages to the protocol. Waits for the disk, but not for new messages.
-    pub(crate) async fn deliver(&mut self, protocol: &mut Connection, bytes_max: usize, events: &mut Events) {
+    pub(crate) async fn deliver(
+        &mut self,
+        protocol: &mut dyn Protocol,
+        bytes_max: usize,
+        events: &mut Events,
+    ) {
         if let Err(refusal) = self.consumers.deliver(protocol, bytes_max, events).await {
             protocol.abort(unavailable(&refusal));
         }
     }
 
-    pub(crate) fn handle(&mut self, event: OpenEvent, protocol: &mut Connection, events: &Events) {
+    pub(crate) fn handle(&mut self, event: OpenEvent, protocol: &mut dyn Protocol, events: &Events) {
         match event {
             OpenEvent::Replied { channel, result } => protocol.replied(channel, result),
             OpenEvent::Attached { channel, result } => {
@@ -259,7 +264,7 @@ impl OpenConnection {
         }
     }
 
-    pub(crate) fn check_access(&mut self, protocol: &mut Connection, events: &Events) {
+    pub(crate) fn check_access(&mut self, protocol: &mut dyn Protocol, events: &Events) {
         // Created before the check, so that no change falls between the check and the wait.
         let changed = self.virtual_host.handle.access_changed();
 
@@ -269,7 +274,7 @@ impl OpenConnection {
         }
         self.access_change = Wait::new(events, changed.map(|()| OpenEvent::AccessChanged));
 
-        protocol.forget_publish_targets();
+        protocol.context_mut().targets.clear();
         self.consumers.check_permissions(protocol);
     }
 }

@@ -4,7 +4,7 @@ use crate::event::{Attachment, Events, OpenEvent, Wait, wait_for};
 use crate::lines::Lines;
 use crate::virtual_host::deliveries_of;
 use futures::FutureExt;
-use quorate_amqp::Connection;
+use quorate_amqp::Protocol;
 use quorate_broker::ReadLimits;
 use quorate_types::{ConsumerId, Refusal};
 use std::collections::VecDeque;
@@ -54,7 +54,7 @@ pub(crate) enum Mode {
 
 /// The surroundings of a consumer's turn.
 pub(crate) struct Turn<'a> {
-    pub(crate) protocol: &'a mut Connection,
+    pub(crate) protocol: &'a mut dyn Protocol,
     pub(crate) lines: &'a mut Lines,
     pub(crate) events: &'a mut Events,
     /// The consumers whose messages wait for room in the socket, in the order of their turns.

@@ -7,7 +7,7 @@ use crate::virtual_host::{VirtualHost, open_exception, unavailable};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use prost::Message as _;
-use quorate_amqp::{Connection, Credentials, Failure, Request, Secret};
+use quorate_amqp::{Closing, Connection, Credentials, Failure, Request, Secret};
 use quorate_broker::{
     AmqpMeter, Caller, Client, Handover, MessageForm, OpenOptions, Opened, Protocol, Relay, Socket,
 };
@@ -35,7 +35,7 @@ pub(crate) struct ConnectionTask {
     /// Anonymous until the login.
     client: Client,
     socket: Socket,
-    protocol: Connection,
+    protocol: Box<dyn quorate_amqp::Protocol>,
     events: Events,
 
     /// Set while a virtual host is open.
@@ -54,10 +54,8 @@ pub(crate) struct ConnectionTask {
 
 impl ConnectionTask {
     pub(crate) fn new(server: Arc<AmqpServer>, io: quorate_wire::Connection, client: Client) -> Self {
-        let mut protocol = Connection::new(Arc::clone(&server.settings));
-        if io.info().certified.is_some() {
-            protocol.offer_certificate_login();
-        }
+        let mut protocol = Box::new(Connection::new(Arc::clone(&server.settings)));
+        protocol.context_mut().has_certificate = io.info().certified.is_some();
 
         Self {
             protocol,
@@ -99,7 +97,7 @@ impl ConnectionTask {
     }
 
     pub(crate) async fn run(mut self) {
-        while !self.protocol.is_closed() {
+        while !self.protocol.context().is_closed() {
             poll_fn(|context| self.poll_round(context)).await;
 
             if let Some(relay) = self.relay.take() {
@@ -113,22 +111,22 @@ impl ConnectionTask {
             let room = self.socket.delivery_room();
             if let Some(open) = self.open.as_mut().filter(|_| self.has_delivery_work) {
                 // Boxed, because the future is large and an idle connection does not need it.
-                Box::pin(open.deliver(&mut self.protocol, room, &mut self.events)).await;
+                Box::pin(open.deliver(&mut *self.protocol, room, &mut self.events)).await;
 
                 // Counted at once, because other connections are deciding whether the node has room for their messages.
-                self.socket.queue(self.protocol.take_output());
+                self.socket.queue(self.protocol.context_mut().take_output());
                 self.socket.count_memory(self.protocol.buffered_bytes());
             }
         }
 
         self.events.clear();
         self.open = None;
-        self.socket.queue(self.protocol.take_output());
+        self.socket.queue(self.protocol.context_mut().take_output());
         self.socket.close().await;
     }
 
     async fn relay(mut self, relay: Relay) {
-        let early_input = self.protocol.take_early_input();
+        let early_input = self.protocol.context_mut().take_unparsed();
         relay.run(self.socket.into_connection().await, &early_input).await;
     }
 
@@ -136,29 +134,29 @@ impl ConnectionTask {
     fn poll_round(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let now = Instant::now();
         if self.open.as_ref().is_some_and(OpenConnection::is_submitting) {
-            self.protocol.excuse_silence();
+            self.protocol.context_mut().excuse_silence();
         }
         self.protocol.tick(now - self.started_at);
 
         // A closing connection must do this too, or the deadline of the check would stay in the past.
-        self.protocol.check_ack_timeouts(|queue| self.open.as_ref()?.consumer_timeout(queue.as_str()));
+        self.protocol.check_ack_timeouts(&|queue| self.open.as_ref()?.consumer_timeout(queue.as_str()));
 
         let mut has_progressed = self.poll_events(context);
         if let Some(open) = &mut self.open {
-            has_progressed |= open.poll_answers(&mut self.protocol, context);
-            open.check_routing(&mut self.protocol);
-            open.check_pressure(&mut self.protocol);
+            has_progressed |= open.poll_answers(&mut *self.protocol, context);
+            open.check_routing(&mut *self.protocol);
+            open.check_pressure(&mut *self.protocol);
         }
         has_progressed |= self.poll_input(context);
         has_progressed |= self.poll_requests(context);
         if let Some(open) = &mut self.open {
-            open.resume_waiting_consumers(&self.protocol);
+            open.resume_waiting_consumers(&*self.protocol);
         }
         self.list_changed_channels();
         self.report_activity();
         self.report_errors();
 
-        self.socket.queue(self.protocol.take_output());
+        self.socket.queue(self.protocol.context_mut().take_output());
         has_progressed |= self.socket.poll_write(context).is_ready();
         self.socket.count_memory(self.protocol.buffered_bytes());
 
@@ -166,7 +164,7 @@ impl ConnectionTask {
         self.has_delivery_work = self.open.as_ref().is_some_and(|open| open.has_delivery_work(has_room));
         has_progressed |= self.poll_timer(context, now);
 
-        if has_progressed || self.has_delivery_work || self.protocol.is_closed() {
+        if has_progressed || self.has_delivery_work || self.protocol.context().is_closed() {
             Poll::Ready(())
         } else {
             Poll::Pending
@@ -185,7 +183,7 @@ impl ConnectionTask {
 
     fn poll_input(&mut self, context: &mut Context<'_>) -> bool {
         // A blocked connection may not read again for hours, so it would not notice that the client has left.
-        if self.socket.is_broken() && self.protocol.is_blocked() {
+        if self.socket.is_broken() && self.protocol.context().is_blocked() {
             self.protocol.end_input();
         }
 
@@ -194,7 +192,7 @@ impl ConnectionTask {
             return false;
         }
 
-        let protocol = &mut self.protocol;
+        let protocol = &mut *self.protocol;
         let read = self.socket.poll_read(context, |input| match input {
             [] => protocol.end_input(),
             input => protocol.receive(input),
@@ -208,7 +206,7 @@ impl ConnectionTask {
 
         loop {
             if let Some(open) = self.open.as_mut().filter(|open| open.is_submitting()) {
-                if open.poll_submit(&mut self.protocol, context).is_pending() {
+                if open.poll_submit(&mut *self.protocol, context).is_pending() {
                     break;
                 }
                 has_progressed = true;
@@ -216,7 +214,7 @@ impl ConnectionTask {
 
             let has_room = !self.socket.is_output_full()
                 && self.open.as_ref().is_none_or(OpenConnection::may_start_call);
-            let request = if has_room { self.protocol.next_request() } else { None };
+            let request = if has_room { self.protocol.context_mut().next_request() } else { None };
             let Some(request) = request else { break };
             self.start(request);
             has_progressed = true;
@@ -225,13 +223,13 @@ impl ConnectionTask {
     }
 
     fn poll_timer(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
-        let deadline = self.protocol.next_deadline().map(|deadline| self.started_at + deadline);
+        let deadline = self.protocol.context().next_deadline().map(|deadline| self.started_at + deadline);
 
-        self.socket.poll_timer(context, now, deadline, self.protocol.is_blocked()).is_ready()
+        self.socket.poll_timer(context, now, deadline, self.protocol.context().is_blocked()).is_ready()
     }
 
     fn list_changed_channels(&mut self) {
-        while let Some(number) = self.protocol.next_changed_channel() {
+        while let Some(number) = self.protocol.context_mut().changed_channels.pop_first() {
             self.client.admission.details().set_channel(number, self.protocol.describe_channel(number));
 
             if let Some(meter) = &mut self.meter {
@@ -239,23 +237,23 @@ impl ConnectionTask {
             }
         }
 
-        while let Some((number, traffic)) = self.protocol.next_traffic() {
+        while let Some((number, traffic)) = self.protocol.context_mut().traffic.pop_first() {
             self.client.admission.details().record_traffic(number, traffic);
         }
     }
 
     fn report_activity(&mut self) {
-        self.client.admission.details().set_blocked(self.protocol.held_publish_reason());
+        self.client.admission.details().set_blocked(self.protocol.context().held_publish_reason());
 
         if let Some(meter) = &self.meter
-            && let Some(activity) = self.protocol.take_activity()
+            && let Some(activity) = self.protocol.context_mut().take_activity()
         {
             meter.record(&activity);
         }
     }
 
     fn report_errors(&mut self) {
-        for error in self.protocol.take_errors() {
+        for error in self.protocol.context_mut().take_errors() {
             self.learn_name();
 
             match error {
@@ -274,7 +272,7 @@ impl ConnectionTask {
     }
 
     fn learn_name(&mut self) {
-        if let Some(name) = self.protocol.name() {
+        if let Some(name) = &self.protocol.context().client.connection_name {
             self.client.name = sanitize_client_name(name.as_bytes()).into();
         }
     }
@@ -324,7 +322,7 @@ impl ConnectionTask {
     fn renew_token(&mut self, caller: Option<Caller>) {
         let Some(open) = &mut self.open else { return };
         self.protocol.secret_updated(caller.is_some_and(|login| self.client.caller.renew(&login)));
-        open.check_access(&mut self.protocol, &self.events);
+        open.check_access(&mut *self.protocol, &self.events);
     }
 
     fn open_virtual_host(&mut self, virtual_host: String, connection_name: Option<&str>) {
@@ -332,7 +330,7 @@ impl ConnectionTask {
             let relayed_for = (self.source == Source::Relay).then(|| self.socket.info().remote);
             let details = self.client.admission.details();
 
-            details.client_properties.get_or_init(|| self.protocol.client_properties().clone());
+            details.client_properties.get_or_init(|| self.protocol.context().client.texts.clone());
             details.set_virtual_host(&virtual_host, connection_name, relayed_for);
         }
 
@@ -364,7 +362,7 @@ impl ConnectionTask {
     }
 
     fn release(&mut self) {
-        if self.protocol.is_forced() {
+        if self.protocol.context().is_forced() {
             self.client.admission.details().lose_consumers();
         }
 
@@ -401,14 +399,14 @@ impl ConnectionTask {
 
                 let open = self.open.insert(OpenConnection::new(virtual_host, &self.events));
                 self.protocol.opened(Ok(()));
-                open.check_pressure(&mut self.protocol);
+                open.check_pressure(&mut *self.protocol);
             }
             Event::Opened(Err(exception)) => self.protocol.opened(Err(exception)),
             Event::HandedOver(relay) => self.relay = Some(relay),
             Event::Released => self.protocol.released(),
             Event::Open(event) => {
                 if let Some(open) = &mut self.open {
-                    open.handle(event, &mut self.protocol, &self.events);
+                    open.handle(event, &mut *self.protocol, &self.events);
                 }
             }
         }
@@ -422,7 +420,7 @@ impl ConnectionTask {
         }
 
         if let Some(user) = self.client.caller.user() {
-            self.protocol.set_user(user);
+            user.clone_into(&mut self.protocol.context_mut().user);
         }
 
         self.protocol.logged_in(true);

@@ -1,4 +1,4 @@
-//! The requests of a [`crate::Connection`], and the node's replies.
+//! The requests of a [`crate::Protocol`], and the node's replies.
 
 use crate::exception::Exception;
 use crate::topology::{QueueDeclaration, StreamStart};
@@ -13,25 +13,25 @@ use std::time::Duration;
 /// Work for the node. The node must start requests in their order: a detach that overtakes an ack requeues the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// Check the credentials, then call [`crate::Connection::logged_in`].
+    /// Check the credentials, then call [`crate::Handshake::logged_in`].
     Login(Credentials),
-    /// Replace the token of the connection, then call [`crate::Connection::secret_updated`]. There is one at a time.
+    /// Replace the token of the connection, then call [`crate::Handshake::secret_updated`]. There is one at a time.
     UpdateSecret(Secret),
-    /// Open a virtual host, then call [`crate::Connection::opened`].
+    /// Open a virtual host, then call [`crate::Handshake::opened`].
     Open {
         /// The name that the client sent.
         virtual_host: String,
         /// The client property `connection_name`.
         connection_name: Option<String>,
     },
-    /// Submit a publish, a settle or a commit. Pass the answers to [`crate::Connection::answered`] in the same order.
+    /// Submit a publish, a settle or a commit. Pass the answers to [`crate::Protocol::answered`] in the same order.
     Submit {
         /// The operation for the virtual host.
         op: VhostOp,
         /// The payloads of the operation.
         fragment: Bytes,
     },
-    /// Perform a call, then call [`crate::Connection::replied`]. A channel has at most one call at a time.
+    /// Perform a call, then call [`crate::Protocol::replied`]. A channel has at most one call at a time.
     Call {
         /// The channel that waits for the reply.
         channel: u16,
@@ -47,7 +47,7 @@ pub enum Request {
     },
     /// Detach a consumer that holds no more messages. Needs no answer.
     Detach(ConsumerId),
-    /// Detach all consumers and delete the exclusive queues, then call [`crate::Connection::released`]. This is the last
+    /// Detach all consumers and delete the exclusive queues, then call [`crate::Closing::released`]. This is the last
     /// request.
     Release,
 }
@@ -112,7 +112,7 @@ pub enum Call {
     Bind(Binding),
     /// Remove a binding if it exists.
     Unbind(Binding),
-    /// Attach a consumer, and pass its messages to [`crate::Connection::deliver`] after the reply. Reply:
+    /// Attach a consumer, and pass its messages to [`crate::Protocol::deliver`] after the reply. Reply:
     /// [`Reply::Attached`].
     Consume(ConsumeRequest),
     /// Create the queue for the channel's direct replies, and consume from it as for [`Self::Consume`]. Needs no permission.

@@ -1,43 +1,27 @@
 //! Splits the input into frames, and passes each to the handshake, the connection or a channel.
 
 use super::channel::Channel;
-use super::closing::Ending;
+
+use super::Connection;
 use super::handshake::Step;
-use super::{Connection, State};
 use crate::codec::method::ConnectionCloseOk;
 use crate::codec::{Frame, FrameKind, Method, MethodError};
 use crate::exception::{Exception, ReplyCode};
+use crate::protocol::{Closing, Ending, State};
 
 impl Connection {
-    /// Processes bytes from the client. The input may end in the middle of a frame.
-    pub fn receive(&mut self, input: &[u8]) {
-        self.timers.record_received();
-
-        let mut unparsed = std::mem::take(&mut self.unparsed);
-        if unparsed.is_empty() {
-            self.unparsed = self.receive_frames(input).to_vec();
-        } else {
-            unparsed.extend_from_slice(input);
-            let rest = self.receive_frames(&unparsed);
-            self.unparsed = if rest.len() == unparsed.len() { unparsed } else { rest.to_vec() };
-        }
-
-        self.context.spare_buffer = Vec::new();
-        self.continue_closing();
-    }
-
     /// Returns the rest of the input, which must be kept.
-    fn receive_frames<'a>(&mut self, mut input: &'a [u8]) -> &'a [u8] {
+    pub(super) fn split_frames<'a>(&mut self, mut input: &'a [u8]) -> &'a [u8] {
         loop {
-            match self.state {
-                State::Handshake(Step::ProtocolHeader) => {
+            match self.context.state {
+                State::Handshake if self.step == Step::ProtocolHeader => {
                     let Some((header, rest)) = input.split_first_chunk() else { return input };
                     self.receive_protocol_header(header);
                     input = rest;
                     continue;
                 }
-                State::Handshake(step) if step.waits_for_node() => return input,
-                State::Handshake(_) | State::Open | State::Closing => {}
+                State::Handshake if self.step.waits_for_node() => return input,
+                State::Handshake | State::Open | State::Closing => {}
                 State::Finishing(_) | State::Releasing | State::Closed => return &[],
             }
 
@@ -58,7 +42,7 @@ impl Connection {
     }
 
     fn receive_frame(&mut self, frame: Frame<'_>) -> Result<(), Exception> {
-        if matches!(self.state, State::Closing) {
+        if matches!(self.context.state, State::Closing) {
             self.receive_while_closing(frame);
             return Ok(());
         }
@@ -70,18 +54,18 @@ impl Connection {
                 self.receive_connection_method(method).map_err(|exception| exception.caused_by(method.id()))
             }
             (FrameKind::Heartbeat, _) | (_, 0) => Err(unexpected_frame(frame)),
-            (_, _) if self.is_open() => self.receive_channel_frame(frame),
+            (_, _) if self.context.is_open() => self.receive_channel_frame(frame),
             (_, _) => Err(unexpected_frame(frame)),
         }
     }
 
     fn receive_connection_method(&mut self, method: Method<'_>) -> Result<(), Exception> {
-        match (&self.state, method) {
+        match (&self.context.state, method) {
             (_, Method::ConnectionClose(_)) => {
-                self.state = State::Finishing(Ending::ClientClosed);
+                self.context.state = State::Finishing(Ending::ClientClosed);
                 Ok(())
             }
-            (&State::Handshake(step), _) => self.receive_handshake_method(step, method),
+            (State::Handshake, _) => self.receive_handshake_method(method),
             (_, Method::ConnectionUpdateSecret(method)) => self.update_secret(&method),
             _ => Err(ReplyCode::ChannelError.because("unexpected method in connection state running")),
         }

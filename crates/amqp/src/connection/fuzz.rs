@@ -8,7 +8,7 @@ use crate::codec::method::{
     QueueDeclare, QueueDelete, TxCommit, TxRollback, TxSelect,
 };
 use crate::codec::{LongString, Method, PROTOCOL_HEADER};
-use crate::connection::Block;
+use crate::protocol::{Block, Closing, Handshake, Protocol};
 use crate::topology::DIRECT_REPLY_TO;
 use crate::{Call, Pulled, QueueStatus, Reply, ReplyCode, Request};
 use quorate_fuzz::{Source, peak_bytes, run};
@@ -223,7 +223,7 @@ impl Node {
 
         // A deferred frame may have failed, so that the server waits for `connection.close-ok`.
         self.harness.connection.end_input();
-        assert!(self.harness.connection.is_closed(), "the connection is stuck");
+        assert!(self.harness.connection.context.is_closed(), "the connection is stuck");
         assert_eq!(self.release_count, 1);
     }
 }

@@ -1,30 +1,27 @@
 //! The methods that open a connection (§2.2.4): start, tune and open.
 
-use super::context::Context;
-use super::{Connection, Settings, State};
+use super::Connection;
 use crate::codec::method::{
     ConnectionOpen, ConnectionOpenOk, ConnectionStart, ConnectionStartOk, ConnectionTune, ConnectionTuneOk,
     ConnectionUpdateSecret, ConnectionUpdateSecretOk,
 };
 use crate::codec::{LongString, Method, PROTOCOL_HEADER, Table, TableBuilder, Value};
 use crate::exception::{Exception, ReplyCode};
+use crate::protocol::{
+    ClientProperties, Closing, Context, FRAME_MAX, Handshake, Heartbeats, Protocol, Settings, State,
+    plain_credentials,
+};
 use crate::request::{Credentials, Request, Secret};
 use quorate_types::Reason;
 use quorate_wire::peer::AmqpHandover;
-use std::collections::BTreeMap;
+
 use std::time::Duration;
-
-/// How long a client has for the whole handshake, as in RabbitMQ.
-pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The largest frame before the limits are negotiated: the longest token as the password, and 4 KiB for the client's properties.
-pub(super) const INITIAL_FRAME_MAX: usize = quorate_wire::TOKEN_BYTES_MAX + (4 << 10);
 
 /// The lowest `frame_max` that the specification allows.
 const FRAME_MAX_MIN: u32 = 4_096;
 
 /// The limits that the server offers. They are RabbitMQ's defaults.
-const OFFER: ConnectionTune = ConnectionTune { channel_max: 2_047, frame_max: 128 << 10, heartbeat: 60 };
+const OFFER: ConnectionTune = ConnectionTune { channel_max: 2_047, frame_max: FRAME_MAX, heartbeat: 60 };
 
 /// The protocol header of AMQP 0-9, which some older clients send although they speak 0-9-1.
 const PROTOCOL_HEADER_0_9: &[u8; 8] = b"AMQP\x01\x01\x00\x09";
@@ -65,7 +62,7 @@ impl Step {
 /// A way to send credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mechanism {
-    /// RFC 4616: an unused identity, the user and the password, separated by zero bytes.
+    /// See [`plain_credentials`].
     Plain,
     /// The entries `LOGIN` and `PASSWORD` of a field table.
     AmqPlain,
@@ -84,71 +81,35 @@ impl Mechanism {
 
     /// Returns `None` if the response is malformed.
     fn credentials(self, response: &[u8]) -> Option<Credentials> {
-        let (user, password) = match self {
-            Self::External => return Some(Credentials::Certificate),
-            Self::Plain => {
-                let mut fields = response.splitn(3, |byte| *byte == 0).skip(1);
-                (fields.next()?, fields.next()?)
-            }
+        match self {
+            Self::External => Some(Credentials::Certificate),
+            Self::Plain => plain_credentials(response),
             Self::AmqPlain => {
                 let table = Table::decode(response).ok()?;
-                (string_entry(table, "LOGIN")?, string_entry(table, "PASSWORD")?)
-            }
-        };
+                let text = |name| String::from_utf8(string_entry(table, name)?.to_vec()).ok();
 
-        Some(Credentials::Password {
-            user: String::from_utf8(user.to_vec()).ok()?,
-            password: Secret(String::from_utf8(password.to_vec()).ok()?),
-        })
+                Some(Credentials::Password { user: text("LOGIN")?, password: Secret(text("PASSWORD")?) })
+            }
+        }
     }
 }
 
-/// Enough for the product, version, platform and copyright of a library.
-const CLIENT_TEXT_BYTES_MAX: usize = 1 << 10;
-
-/// Bounds the memory for many tiny properties.
-const CLIENT_TEXTS_MAX: usize = 16;
-
-/// The client's name and capabilities, from `connection.start-ok`.
-#[derive(Debug, Default)]
-pub(super) struct ClientProperties {
-    pub(super) connection_name: Option<String>,
-    /// The properties that are strings, such as `product` and `version`.
-    pub(super) texts: BTreeMap<String, String>,
-    understands_login_failure: bool,
-    pub(super) understands_blocked: bool,
-    pub(super) understands_cancel: bool,
-}
-
-/// Leaves out the properties that exceed the limits.
-fn texts_of(properties: Table<'_>) -> BTreeMap<String, String> {
-    let mut room = CLIENT_TEXT_BYTES_MAX;
-
-    let texts = properties.entries().filter_map(|entry| {
-        let Value::String(text) = entry.value else { return None };
-        let [name, text] = [entry.name, text].map(String::from_utf8_lossy);
-
-        room = room.checked_sub(name.len() + text.len())?;
-        Some((name.into_owned(), text.into_owned()))
+/// Reads the properties in `connection.start-ok`.
+fn client_properties(properties: Table<'_>) -> ClientProperties {
+    let capabilities = match properties.get("capabilities") {
+        Some(Value::Table(capabilities)) => capabilities,
+        _ => Table::default(),
+    };
+    let texts = properties.entries().filter_map(|entry| match entry.value {
+        Value::String(text) => Some([entry.name, text]),
+        _ => None,
     });
-    texts.take(CLIENT_TEXTS_MAX).collect()
-}
 
-impl ClientProperties {
-    fn from_table(properties: Table<'_>) -> Self {
-        let capabilities = match properties.get("capabilities") {
-            Some(Value::Table(capabilities)) => capabilities,
-            _ => Table::default(),
-        };
-        let name = string_entry(properties, "connection_name");
-
-        Self {
-            connection_name: name.map(|name| String::from_utf8_lossy(name).into_owned()),
-            texts: texts_of(properties),
-            understands_login_failure: is_true(capabilities, "authentication_failure_close"),
-            understands_blocked: is_true(capabilities, "connection.blocked"),
-            understands_cancel: is_true(capabilities, "consumer_cancel_notify"),
-        }
+    ClientProperties {
+        understands_login_failure: is_true(capabilities, "authentication_failure_close"),
+        understands_blocked: is_true(capabilities, "connection.blocked"),
+        understands_cancel: is_true(capabilities, "consumer_cancel_notify"),
+        ..ClientProperties::new(string_entry(properties, "connection_name"), texts)
     }
 }
 
@@ -163,70 +124,44 @@ fn string_entry<'a>(table: Table<'a>, name: &str) -> Option<&'a [u8]> {
     }
 }
 
-impl Connection {
-    /// Lets the client log in with its certificate. Call this before the first input.
-    pub fn offer_certificate_login(&mut self) {
-        self.context.has_certificate = true;
-    }
-
-    /// Sets the name that the property `user_id` must have. A token or a certificate can name another user than the login.
-    pub fn set_user(&mut self, user: &str) {
-        user.clone_into(&mut self.context.user);
-    }
-
-    /// Answers [`Request::UpdateSecret`]. A refusal closes the connection, as in RabbitMQ.
-    pub fn secret_updated(&mut self, is_accepted: bool) {
+impl Handshake for Connection {
+    fn secret_updated(&mut self, is_accepted: bool) {
         self.context.is_updating_secret = false;
 
         if !is_accepted {
             let exception = ReplyCode::NotAllowed.because("New secret was refused by one of the backends");
             self.abort(exception.caused_by(ConnectionUpdateSecret::ID));
-        } else if self.is_open() {
+        } else if self.context.is_open() {
             self.context.send(0, ConnectionUpdateSecretOk {});
         }
     }
 
-    pub(super) fn update_secret(&mut self, method: &ConnectionUpdateSecret<'_>) -> Result<(), Exception> {
-        if std::mem::replace(&mut self.context.is_updating_secret, true) {
-            return Err(ReplyCode::CommandInvalid
-                .because("the previous connection.update-secret is not answered yet"));
-        }
-
-        let secret = Secret(String::from_utf8_lossy(method.new_secret.0).into_owned());
-        self.context.request(Request::UpdateSecret(secret));
-        Ok(())
-    }
-
-    /// Answers [`Request::Login`]. The client learns only that a login failed, not why.
-    pub fn logged_in(&mut self, is_accepted: bool) {
-        let State::Handshake(Step::Login(mechanism)) = self.state else { return };
+    fn logged_in(&mut self, is_accepted: bool) {
+        let (State::Handshake, Step::Login(mechanism)) = (&self.context.state, self.step) else { return };
 
         if is_accepted {
             self.context.send(0, OFFER);
-            self.state = State::Handshake(Step::TuneOk);
+            self.step = Step::TuneOk;
         } else {
             self.refuse_login(mechanism);
         }
         self.receive(&[]);
     }
 
-    /// Answers [`Request::Open`].
-    pub fn opened(&mut self, result: Result<(), Exception>) {
-        let State::Handshake(Step::Opening) = self.state else { return };
+    fn opened(&mut self, result: Result<(), Exception>) {
+        let (State::Handshake, Step::Opening) = (&self.context.state, self.step) else { return };
 
         match result {
             Ok(()) => {
                 self.context.send(0, ConnectionOpenOk::default());
-                self.state = State::Open;
+                self.context.state = State::Open;
             }
             Err(exception) => self.abort(exception.caused_by(ConnectionOpen::ID)),
         }
         self.receive(&[]);
     }
 
-    /// Describes the handshake for another node, which can then answer [`Request::Open`] in place of this one. The caller
-    /// fills in the user's identity, the client's address and the connection's name.
-    pub fn handover(&self) -> AmqpHandover {
+    fn handover(&self) -> AmqpHandover {
         AmqpHandover {
             user: self.context.user.clone(),
             connection_name: self.context.client.connection_name.clone(),
@@ -234,20 +169,14 @@ impl Connection {
             virtual_host: self.context.virtual_host.clone(),
             frame_max: u32::try_from(self.context.frame_max).unwrap_or(OFFER.frame_max),
             channel_max: self.channel_max.into(),
-            heartbeat_s: self.timers.heartbeat.unwrap_or_default().as_secs(),
+            heartbeat_s: self.context.timers.heartbeat_interval().as_secs(),
             understands_blocked: self.context.client.understands_blocked,
             understands_cancel: self.context.client.understands_cancel,
             ..AmqpHandover::default()
         }
     }
 
-    /// Removes the input that followed `connection.open`. It belongs to the node that gets the [`Self::handover`].
-    pub fn take_early_input(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.unparsed)
-    }
-
-    /// Makes a new connection continue the handshake of another node. The next request is [`Request::Open`].
-    pub fn take_over(&mut self, handover: AmqpHandover) {
+    fn take_over(&mut self, handover: AmqpHandover) {
         self.context.user = handover.user;
         self.context.client = ClientProperties {
             connection_name: handover.connection_name,
@@ -271,12 +200,25 @@ impl Connection {
             Err(exception) => self.abort(exception),
         }
     }
+}
+
+impl Connection {
+    pub(super) fn update_secret(&mut self, method: &ConnectionUpdateSecret<'_>) -> Result<(), Exception> {
+        if std::mem::replace(&mut self.context.is_updating_secret, true) {
+            return Err(ReplyCode::CommandInvalid
+                .because("the previous connection.update-secret is not answered yet"));
+        }
+
+        let secret = Secret(String::from_utf8_lossy(method.new_secret.0).into_owned());
+        self.context.request(Request::UpdateSecret(secret));
+        Ok(())
+    }
 
     /// Answers the first bytes of a client. For an unknown protocol, the answer is our own header (§4.2.2).
     pub(super) fn receive_protocol_header(&mut self, header: &[u8; 8]) {
         if header == PROTOCOL_HEADER || header == PROTOCOL_HEADER_0_9 {
             send_start(&mut self.context);
-            self.state = State::Handshake(Step::StartOk);
+            self.step = Step::StartOk;
         } else {
             self.context.output.inline().extend_from_slice(PROTOCOL_HEADER);
             let received = match header {
@@ -294,12 +236,8 @@ impl Connection {
         }
     }
 
-    pub(super) fn receive_handshake_method(
-        &mut self,
-        step: Step,
-        method: Method<'_>,
-    ) -> Result<(), Exception> {
-        match (step, method) {
+    pub(super) fn receive_handshake_method(&mut self, method: Method<'_>) -> Result<(), Exception> {
+        match (self.step, method) {
             (Step::StartOk, Method::ConnectionStartOk(start_ok)) => self.log_in(&start_ok),
             (Step::TuneOk, Method::ConnectionTuneOk(tune_ok)) => self.tune(tune_ok),
             (Step::Open, Method::ConnectionOpen(open)) => {
@@ -312,7 +250,7 @@ impl Connection {
     }
 
     fn log_in(&mut self, start_ok: &ConnectionStartOk<'_>) -> Result<(), Exception> {
-        self.context.client = ClientProperties::from_table(start_ok.client_properties);
+        self.context.client = client_properties(start_ok.client_properties);
 
         let mechanism = match start_ok.mechanism {
             b"PLAIN" => Mechanism::Plain,
@@ -328,10 +266,10 @@ impl Connection {
         match mechanism.credentials(start_ok.response.0) {
             Some(credentials) => {
                 if let Credentials::Password { user, .. } = &credentials {
-                    self.set_user(user);
+                    self.context.user.clone_from(user);
                 }
                 self.context.request(Request::Login(credentials));
-                self.state = State::Handshake(Step::Login(mechanism));
+                self.step = Step::Login(mechanism);
             }
             None => self.refuse_login(mechanism),
         }
@@ -359,23 +297,20 @@ impl Connection {
 
         self.context.frame_max = tune_ok.frame_max as usize;
         self.channel_max = tune_ok.channel_max;
-        self.timers.heartbeat =
-            (tune_ok.heartbeat > 0).then(|| Duration::from_secs(tune_ok.heartbeat.into()));
-        self.timers.record_sent();
+        if tune_ok.heartbeat > 0 {
+            let interval = Duration::from_secs(tune_ok.heartbeat.into());
+            self.context
+                .timers
+                .start_heartbeats(Heartbeats { from_client: interval, to_client: Some(interval) });
+        }
 
-        self.state = State::Handshake(Step::Open);
+        self.step = Step::Open;
         Ok(())
     }
 
     fn open(&mut self, open: &ConnectionOpen<'_>) {
-        let virtual_host = String::from_utf8_lossy(open.virtual_host).into_owned();
-        let connection_name = self.context.client.connection_name.clone();
-
-        self.context.virtual_host.clone_from(&virtual_host);
-        self.context.request(Request::Open { virtual_host, connection_name });
-
-        self.timers.set_limit(None);
-        self.state = State::Handshake(Step::Opening);
+        self.context.open(String::from_utf8_lossy(open.virtual_host).into_owned());
+        self.step = Step::Opening;
     }
 }
 

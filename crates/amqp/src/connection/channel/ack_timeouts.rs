@@ -3,38 +3,18 @@
 //!
 //! The connection remembers only when the next check of all its channels is due. Each check reads the queues' current timeouts.
 
-use super::unacked::TagRun;
 use super::{Channel, Context};
 use crate::exception::{Exception, ReplyCode};
+use crate::protocol::TagRun;
 use quorate_machine::Verdict;
 use quorate_types::QueueName;
 use std::time::Duration;
-
-/// The time of a delivery is rounded up to a multiple of this, so that consecutive deliveries share one, and checks are rare.
-const RESOLUTION_MS: u64 = 100;
-
-/// The longest time between two checks while a message is unacked. An operator can shorten the timeout at any time.
-const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
-
-pub(super) fn round_up(time: Duration) -> Duration {
-    let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    Duration::from_millis(millis.div_ceil(RESOLUTION_MS).saturating_mul(RESOLUTION_MS))
-}
-
-/// Ensures that a run is checked when its timeout ends, and early enough to notice a new timeout.
-fn schedule_check(run: &TagRun, timeout: Option<Duration>, context: &mut Context) {
-    context.check_acks_by(context.now + CHECK_INTERVAL_MAX);
-
-    if let Some(timeout) = timeout {
-        context.check_acks_by(run.sent_at + timeout);
-    }
-}
 
 impl Channel {
     pub(super) fn add_unacked(&mut self, run: TagRun, context: &mut Context) {
         let timeout = self.open.consumers.get(run.consumer).and_then(|consumer| consumer.ack_timeout);
 
-        schedule_check(&run, timeout, context);
+        context.schedule_ack_check(&run, timeout);
         self.open.unacked.insert(run);
     }
 
@@ -63,7 +43,7 @@ impl Channel {
                     timeout.as_millis()
                 )));
             }
-            schedule_check(run, consumer.ack_timeout, context);
+            context.schedule_ack_check(run, consumer.ack_timeout);
         }
 
         Ok(())

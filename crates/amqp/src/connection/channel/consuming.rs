@@ -1,9 +1,7 @@
 //! Starts and cancels consumers, and sends their messages.
 
-use super::ack_timeouts::round_up;
 use super::calls::{Continuation, PendingCall, to_count};
 use super::consumers::{Consumer, Role};
-use super::unacked::TagRun;
 use super::{Channel, Context, Phase};
 use crate::codec::method::{
     BasicCancel, BasicCancelOk, BasicConsume, BasicDeliver, BasicGet, BasicGetEmpty, BasicGetOk, LinkNative,
@@ -11,6 +9,7 @@ use crate::codec::method::{
 };
 use crate::exception::{Exception, ReplyCode};
 use crate::message::StoredMessage;
+use crate::protocol::TagRun;
 use crate::request::{Call, ConsumeRequest, Deliveries, Pulled};
 use crate::topology::{ConsumerArguments, DIRECT_REPLY_TO, Resource};
 use quorate_machine::Verdict;
@@ -197,21 +196,11 @@ impl Channel {
         debug_assert!(count > 0, "the node delivers at least one message");
         context.traffic.entry(self.number).or_default().delivered += count;
 
-        let Deliveries { first_position, attempt, .. } = *deliveries;
-        if attempt > 1 {
+        if deliveries.attempt > 1 {
             context.activity.count(Activity::Redelivered, count);
         }
 
-        let run = TagRun {
-            first_tag,
-            count,
-            consumer: id,
-            first_position,
-            attempt,
-            priority: 0,
-            sent_at: round_up(context.now),
-        };
-
+        let run = TagRun::new(first_tag, id, deliveries, context.now);
         if no_ack {
             context.operations.settle(self.number, id, run.settlement(Verdict::AutoAck));
         } else if let Some(consumer) = self.open.consumers.get_mut(id) {

@@ -20,13 +20,12 @@ mod prefetch;
 mod publishing;
 mod settling;
 mod transaction;
-mod unacked;
 
-use super::context::Context;
 use super::frames::decode_method;
 use crate::codec::method::{ChannelClose, ChannelCloseOk, ChannelOpenOk};
 use crate::codec::{Frame, FrameKind, Method};
 use crate::exception::{Exception, ReplyCode};
+use crate::protocol::{Context, Unacked};
 use crate::request::Call;
 use bytes::{Buf, BytesMut};
 use calls::{Continuation, PendingCall};
@@ -36,7 +35,6 @@ use prefetch::Prefetch;
 use publishing::{Confirms, Content};
 use quorate_types::QueueName;
 use transaction::Transaction;
-use unacked::Unacked;
 
 /// The state of one channel number.
 #[derive(Debug)]

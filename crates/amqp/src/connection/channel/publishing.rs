@@ -6,21 +6,17 @@ use super::direct_replies::with_reply_address;
 use super::{Channel, Context, Progress};
 use crate::codec::method::{BasicAck, BasicNack, BasicPublish, BasicReturn, ConfirmSelect, ConfirmSelectOk};
 use crate::codec::{ContentHeader, Frame, FrameKind, Properties};
-use crate::connection::batch::{Message, Publish};
 use crate::exception::{Exception, ReplyCode};
 use crate::message::{self, StoredMessage};
 use crate::native_fields::native_fields;
-use crate::publish_options::IncomingMessage;
-use crate::request::{Call, KeyCheck};
+use crate::protocol::{BODY_BYTES_MAX, Message, Publish};
+use crate::request::Call;
 use crate::topology::{Resource, parse_exchange_name};
 use bytes::Bytes;
-use quorate_machine::{Appended, Discarded, MessageOptions, block};
+use quorate_machine::{Appended, block};
 use quorate_topology::exchange_name;
-use quorate_types::{DEFAULT_EXCHANGE, Reason, Refusal, RoutingKey, routing_keys};
+use quorate_types::{DEFAULT_EXCHANGE, Reason, Refusal};
 use quorate_wire::Activity;
-
-/// The largest body, as in RabbitMQ. The virtual host's limit for a message leaves room for the largest properties.
-const BODY_BYTES_MAX: u64 = 16 << 20;
 
 /// The reply code of `basic.return` for a message that reached no queue.
 const NO_ROUTE: u16 = 312;
@@ -58,36 +54,9 @@ impl Content {
         let header = expect_header(frame)?;
         let properties = Properties::decode(header.properties)
             .map_err(|_| ReplyCode::FrameError.because("cannot decode the properties of the message"))?;
-        let Message { stored, options, routing_key, further_routing_keys, target, is_copy, .. } =
-            &mut self.message;
+        let published = self.message.apply_properties(properties, header.body_bytes, context)?;
 
-        let incoming = IncomingMessage {
-            routing_key: &stored[routing_key.clone()],
-            properties,
-            body_bytes: header.body_bytes,
-        };
-        if let Some(claimed) = properties.user_id
-            && claimed != context.user.as_bytes()
-            && !target.may_impersonate
-        {
-            return Err(context.refuse_impersonation(&target.topic, claimed));
-        }
-        let published = if *is_copy {
-            incoming.options_of_copy(target.rules)?
-        } else {
-            incoming.options(target.rules)?
-        };
-        *options = published.options;
-
-        if let Some(KeyCheck(check)) = &target.key_check {
-            let list = format!(
-                "{}{}",
-                String::from_utf8_lossy(incoming.routing_key),
-                published.further_routing_keys
-            );
-            routing_keys(&list).try_for_each(|key| check(key))?;
-        }
-
+        let stored = &mut self.message.stored;
         if let Some(fields) = self.is_native.then(|| native_fields(properties)).flatten() {
             stored.extend(fields);
             message::store_header(&[], &published, header.body_bytes, stored);
@@ -96,7 +65,6 @@ impl Content {
             let encoded = with_address.as_deref().unwrap_or(header.properties);
             message::store_header(encoded, &published, header.body_bytes, stored);
         }
-        *further_routing_keys = published.further_routing_keys;
 
         if header.body_bytes > BODY_BYTES_MAX {
             return Err(ReplyCode::PreconditionFailed
@@ -159,7 +127,7 @@ impl Channel {
         if context.hold_if_blocked(self.open.transaction.is_some()) {
             return Ok(Progress::Deferred);
         }
-        let Some(mut target) = context.targets.get(method.exchange).cloned() else {
+        let Some(target) = context.targets.get(method.exchange).cloned() else {
             self.prepare_publish(method.exchange, context)?;
             return Ok(Progress::Deferred);
         };
@@ -167,22 +135,15 @@ impl Channel {
         let Ok(routing_key) = std::str::from_utf8(method.routing_key) else {
             return Err(ReplyCode::PreconditionFailed.because("a routing key must be UTF-8 text"));
         };
-        let key_bytes = match RoutingKey::check(routing_key) {
-            Ok(()) => routing_key.len(),
-            // No queue has such a name. The empty routing key makes the message unroutable, as it is in RabbitMQ.
-            Err(_) if method.exchange.is_empty() => 0,
-            Err(error) => return Err(ReplyCode::PreconditionFailed.because(error)),
-        };
-
-        let mut stored = std::mem::take(&mut context.spare_buffer);
-        stored.clear();
-        let start = message::store_routing_key(routing_key, &mut stored);
+        let mut message = Message::new(target, routing_key, context)?;
+        message.mandatory = method.mandatory;
+        message.is_copy = self.open.link.is_some();
 
         let is_native = self.open.link.as_mut().is_some_and(|link| std::mem::take(&mut link.is_native));
         if let Some(link) = &mut self.open.link {
-            target.may_impersonate |= target.is_administrator;
+            message.target.may_impersonate |= message.target.is_administrator;
             if let Some(address) = link.address.take().filter(|_| method.exchange.is_empty()) {
-                if !target.may_set_address {
+                if !message.target.may_set_address {
                     return Err(ReplyCode::AccessRefused.because(format_args!(
                         "user '{}' needs write access to all exchanges and topics to keep the address of a message",
                         context.user
@@ -191,20 +152,11 @@ impl Channel {
                 message::store_original_address(
                     &address.exchange,
                     address.routing_key.as_deref(),
-                    &mut stored,
+                    &mut message.stored,
                 );
             }
         }
 
-        let message = Message {
-            target,
-            mandatory: method.mandatory,
-            is_copy: self.open.link.is_some(),
-            stored,
-            routing_key: start..start + key_bytes,
-            further_routing_keys: String::new(),
-            options: MessageOptions::default(),
-        };
         self.open.content = Some(Content { message, missing_bytes: None, is_native });
         Ok(Progress::Done)
     }
@@ -371,7 +323,7 @@ impl Channel {
         appended: &Appended,
         context: &mut Context,
     ) -> Result<(), Exception> {
-        count_routing(publish, appended, context);
+        context.count_routing(publish, appended);
         if !publish.mandatory || appended.discarded.is_empty() {
             return Ok(());
         }
@@ -392,18 +344,4 @@ impl Channel {
         }
         Ok(())
     }
-}
-
-fn count_routing(publish: &Publish, appended: &Appended, context: &mut Context) {
-    let unroutable = messages_in(&appended.discarded);
-    let routed = u64::from(publish.count).saturating_sub(unroutable + messages_in(&appended.refused));
-
-    context.activity.count(Activity::Routed, routed);
-    context
-        .activity
-        .count(if publish.mandatory { Activity::Returned } else { Activity::Dropped }, unroutable);
-}
-
-fn messages_in(ranges: &[Discarded]) -> u64 {
-    ranges.iter().map(|range| u64::from(range.count)).sum()
 }

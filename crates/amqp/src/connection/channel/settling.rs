@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::iter;
 
-use super::unacked::TagRun;
 use super::{Channel, Context};
 use crate::exception::{Exception, ReplyCode};
+use crate::protocol::TagRun;
 use quorate_machine::Verdict;
 use quorate_wire::Activity;
 

@@ -3,13 +3,10 @@
 //! The virtual host refuses a commit if one of its messages is no longer leased to the channel. A worker that acks its input and
 //! publishes its results in one transaction therefore processes each message exactly once.
 
-use super::unacked::TagRun;
 use super::{Channel, Context};
 use crate::codec::method::{TxCommit, TxCommitOk, TxRollbackOk, TxSelectOk};
-use crate::connection::Settings;
-use crate::connection::batch::{Batch, Message, SubmittedBatch};
-use crate::connection::operations::append_settlement;
 use crate::exception::{Exception, ReplyCode};
+use crate::protocol::{Batch, Message, Settings, SubmittedBatch, TagRun, append_settlement};
 use quorate_machine::{Appended, CommitSettle, Verdict};
 use quorate_topology::is_link_queue;
 use quorate_types::{ConsumerId, Reason, Refusal};

@@ -2,7 +2,7 @@ use super::harness::Harness;
 use crate::codec::method::{
     BasicAck, ChannelClose, ChannelCloseOk, ChannelOpen, ConfirmSelect, ConnectionClose, ConnectionCloseOk,
 };
-use crate::connection::Block;
+use crate::protocol::{Block, Closing, Protocol};
 use crate::{ReplyCode, Request};
 use quorate_machine::Appended;
 use quorate_types::{CLOSE_PAUSE, Reason};
@@ -16,9 +16,9 @@ fn publish_is_stored_although_the_socket_closes_directly_after_it() {
     harness.connection.end_input();
 
     assert_eq!(harness.operations().len(), 1);
-    assert!(!harness.connection.is_closed());
+    assert!(!harness.connection.context.is_closed());
     harness.answer_publish(vec![Ok(Appended::default())]);
-    assert!(harness.connection.is_closed());
+    assert!(harness.connection.context.is_closed());
 }
 
 #[test]
@@ -35,12 +35,12 @@ fn close_ok_follows_the_publishes_and_the_release() {
     harness.connection.released();
     assert_eq!(harness.output(), ["0 connection.close-ok"]);
     assert!(
-        !harness.connection.is_closed(),
+        !harness.connection.context.is_closed(),
         "Go clients report an error if the server closes the socket first"
     );
 
     harness.connection.end_input();
-    assert!(harness.connection.is_closed());
+    assert!(harness.connection.context.is_closed());
 }
 
 #[test]
@@ -57,9 +57,9 @@ fn garbage_is_reported_after_the_earlier_confirms_and_the_server_waits_for_close
     assert_eq!(harness.output(), ["1 basic.ack 1", close]);
 
     harness.connection.receive(b"more garbage");
-    assert!(!harness.connection.is_closed());
+    assert!(!harness.connection.context.is_closed());
     harness.send(0, ConnectionCloseOk {});
-    assert!(harness.connection.is_closed());
+    assert!(harness.connection.context.is_closed());
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn abort_submits_no_later_publish() {
 
     assert_eq!(harness.requests(), [Request::Release]);
     harness.connection.tick(Duration::from_secs(3));
-    assert!(harness.connection.is_closed());
+    assert!(harness.connection.context.is_closed());
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn blocked_connection_ends_with_its_socket() {
     harness.connection.end_input();
 
     assert_eq!(harness.requests(), [Request::Release]);
-    assert!(harness.connection.is_closed());
+    assert!(harness.connection.context.is_closed());
 }
 
 #[test]

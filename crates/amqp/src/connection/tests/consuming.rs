@@ -3,6 +3,7 @@ use crate::codec::method::{
     BasicAck, BasicCancel, BasicConsume, BasicGet, BasicNack, BasicQos, BasicReject, ChannelClose,
     QueueDelete,
 };
+use crate::protocol::Protocol;
 use crate::{AttachedConsumer, Call, Pulled, Reply, Request};
 use quorate_fuzz::count_allocations;
 use quorate_machine::{Settlement, Verdict, VhostOp};
@@ -177,7 +178,7 @@ fn channel_prefetch_does_not_limit_a_consumer_without_acks() {
 /// Advances the time, while the queue has this timeout.
 fn tick(harness: &mut Harness, now_s: u64, timeout_s: Option<u64>) {
     harness.connection.tick(Duration::from_secs(now_s));
-    harness.connection.check_ack_timeouts(|_| timeout_s.map(Duration::from_secs));
+    harness.connection.check_ack_timeouts(&|_| timeout_s.map(Duration::from_secs));
 }
 
 #[test]
@@ -198,7 +199,7 @@ fn message_that_stays_unacked_beyond_the_consumers_own_timeout_closes_its_channe
 
     tick(&mut harness, 2, None);
     assert_eq!(harness.requests(), []);
-    assert_eq!(harness.connection.next_deadline(), Some(Duration::from_secs(3)));
+    assert_eq!(harness.connection.context.next_deadline(), Some(Duration::from_secs(3)));
 
     tick(&mut harness, 3, None);
     assert_eq!(harness.requests(), [Request::Call { channel: 1, call: Call::Detach(vec![id]) }]);
@@ -207,7 +208,7 @@ fn message_that_stays_unacked_beyond_the_consumers_own_timeout_closes_its_channe
 #[test]
 fn new_timeout_of_the_queue_applies_to_unacked_messages() {
     let (mut harness, id) = holding(1);
-    assert_eq!(harness.connection.next_deadline(), Some(Duration::from_secs(5)));
+    assert_eq!(harness.connection.context.next_deadline(), Some(Duration::from_secs(5)));
 
     for (now_s, timeout_s) in [(5, Some(7)), (7, Some(60)), (12, None)] {
         tick(&mut harness, now_s, timeout_s);

@@ -1,6 +1,7 @@
 use super::harness::Harness;
 use crate::codec::method::{ChannelOpen, ConnectionOpen, ConnectionTuneOk};
 use crate::codec::{Frame, PROTOCOL_HEADER};
+use crate::protocol::{Handshake, Protocol};
 use crate::{Credentials, Request};
 use bytes::BytesMut;
 use std::time::Duration;
@@ -78,8 +79,8 @@ fn unknown_protocol_is_answered_with_our_header() {
 
     harness.connection.receive(b"GET / HTTP/1.1\r\n");
 
-    assert_eq!(harness.connection.take_output().concat(), &PROTOCOL_HEADER[..]);
-    assert!(harness.connection.is_closed());
+    assert_eq!(harness.connection.context.take_output().concat(), &PROTOCOL_HEADER[..]);
+    assert!(harness.connection.context.is_closed());
 }
 
 #[test]
@@ -87,11 +88,11 @@ fn handshake_must_end_within_ten_seconds() {
     let mut harness = Harness::new();
     harness.connection.tick(Duration::from_secs(9));
     harness.connection.receive(PROTOCOL_HEADER);
-    assert_eq!(harness.connection.next_deadline(), Some(Duration::from_secs(10)));
+    assert_eq!(harness.connection.context.next_deadline(), Some(Duration::from_secs(10)));
 
     harness.connection.tick(Duration::from_secs(10));
 
-    assert!(harness.connection.is_closed());
+    assert!(harness.connection.context.is_closed());
 }
 
 #[test]
@@ -112,7 +113,7 @@ fn heartbeats_are_sent_and_expected() {
         harness.output(),
         ["0 connection.close CONNECTION_FORCED - missed heartbeats from client, timeout: 10s"]
     );
-    assert!(harness.connection.is_closed());
+    assert!(harness.connection.context.is_closed());
 }
 
 #[test]

@@ -6,6 +6,7 @@ use crate::codec::method::{
 use crate::codec::{
     Frame, FrameKind, LongString, Method, PROTOCOL_HEADER, TableBuilder, Value, encode_content,
 };
+use crate::protocol::{Handshake, Protocol};
 use crate::{AttachedConsumer, Call, Connection, Deliveries, PublishTarget, Reply, Request, Settings};
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
@@ -95,14 +96,14 @@ impl Harness {
     }
 
     pub(crate) fn requests(&mut self) -> Vec<Request> {
-        std::iter::from_fn(|| self.connection.next_request()).collect()
+        std::iter::from_fn(|| self.connection.context.next_request()).collect()
     }
 
     /// Returns the operations that were requested. Allows all publishes on the way.
     pub(crate) fn operations(&mut self) -> Vec<VhostOp> {
         let mut operations = Vec::new();
 
-        while let Some(request) = self.connection.next_request() {
+        while let Some(request) = self.connection.context.next_request() {
             match request {
                 Request::Submit { op, .. } => operations.push(op),
                 Request::Call { channel, call: Call::PreparePublish(exchange) } => {
@@ -140,7 +141,7 @@ impl Harness {
 
     /// Describes each frame for the client. Leaves out content headers. Fails on a malformed or oversized frame.
     pub(crate) fn output(&mut self) -> Vec<String> {
-        let bytes = self.connection.take_output().concat();
+        let bytes = self.connection.context.take_output().concat();
         let mut rest = &bytes[..];
         let mut lines = Vec::new();
 

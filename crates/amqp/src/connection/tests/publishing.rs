@@ -1,6 +1,6 @@
 use super::harness::{Harness, NO_PROPERTIES, encode_publish, target};
 use crate::codec::method::{BasicPublish, BasicQos, ChannelOpen, ConfirmSelect, QueueDeclare};
-use crate::connection::Block;
+use crate::protocol::{Block, Protocol};
 use crate::{Call, PublishTarget, Reply, ReplyCode, Request};
 use quorate_fuzz::{count_allocations, peak_bytes};
 use quorate_machine::{Appended, Discarded, VhostOp, block};
@@ -78,7 +78,7 @@ fn publishing_does_not_allocate_for_each_message() {
 
     let allocations = count_allocations(|| {
         harness.connection.receive(&input);
-        assert!(harness.connection.next_request().is_some());
+        assert!(harness.connection.context.next_request().is_some());
     });
 
     assert!(allocations < 100, "{allocations} allocations for 1,000 messages");
@@ -187,13 +187,13 @@ fn blocked_connection_holds_publishes_and_serves_other_channels() {
     let mut harness = Harness::open();
     harness.connection.set_blocked(Some(Block { reason: Reason::DiskLow, allows_settling_commits: true }));
     assert!(harness.output().is_empty(), "only a publisher is notified");
-    assert!(harness.connection.held_publish_reason().is_none());
+    assert!(harness.connection.context.held_publish_reason().is_none());
 
     harness.publish(1, "q", b"m");
     harness.publish(1, "q", b"m");
     harness.send(2, BasicQos::default());
     assert_eq!(harness.output(), ["0 connection.blocked", "2 basic.qos-ok"]);
-    assert_eq!(harness.connection.held_publish_reason(), Some(Reason::DiskLow));
+    assert_eq!(harness.connection.context.held_publish_reason(), Some(Reason::DiskLow));
     assert_eq!(harness.requests(), []);
 
     harness.connection.set_blocked(None);
@@ -208,7 +208,7 @@ fn changed_permissions_are_checked_before_the_next_publish() {
     harness.operations();
     harness.answer_publish(vec![Ok(Appended::default())]);
 
-    harness.connection.forget_publish_targets();
+    harness.connection.context.targets.clear();
     harness.publish(1, "q", b"m");
     harness.requests();
     harness.connection.replied(1, Err(ReplyCode::AccessRefused.because("no")));
@@ -249,7 +249,7 @@ fn exchange_is_looked_up_again_after_a_queue_is_declared() {
     harness.publish(1, "q", b"m");
 
     assert!(matches!(
-        harness.connection.next_request(),
+        harness.connection.context.next_request(),
         Some(Request::Call { call: Call::PreparePublish(_), .. })
     ));
 }

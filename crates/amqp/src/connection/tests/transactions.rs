@@ -1,5 +1,6 @@
 use super::harness::{Harness, consumer, deliveries};
 use crate::codec::method::{BasicAck, BasicConsume, TxCommit, TxRollback, TxSelect};
+use crate::protocol::Protocol;
 use crate::{AttachedConsumer, Block, Call, Reply, Request};
 use quorate_machine::{Appended, Settlement, Verdict, VhostOp};
 use quorate_types::{Reason, Refusal};
@@ -138,9 +139,9 @@ fn held_publish_is_reported_every_ten_seconds() {
     harness.publish(1, "results", b"m");
 
     let reports = [0, 9, 10].map(|seconds| {
-        harness.connection.excuse_silence();
+        harness.connection.context.excuse_silence();
         harness.connection.tick(Duration::from_secs(seconds));
-        harness.connection.take_errors().len()
+        harness.connection.context.take_errors().len()
     });
 
     assert_eq!(reports, [1, 0, 1]);

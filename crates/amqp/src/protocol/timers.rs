@@ -1,17 +1,26 @@
-//! Heartbeats (§4.2.7), and the time limits of opening and closing a connection.
+//! Heartbeats, and the time limits of opening and closing a connection.
 
 use std::time::Duration;
 
 /// The deadlines of one connection. All times are counted from its start.
 #[derive(Debug, Default)]
-pub(super) struct Timers {
+pub struct Timers {
     pub(super) now: Duration,
-    /// When the client must have finished the handshake, or have answered `connection.close`.
+    /// When the client must have finished the handshake, or have answered the server's close.
     limit: Option<Duration>,
-    /// The negotiated heartbeat interval. `None` if heartbeats are off.
-    pub(super) heartbeat: Option<Duration>,
+    /// `None` if heartbeats are off.
+    pub(super) heartbeats: Option<Heartbeats>,
     last_sent: Duration,
     last_received: Duration,
+}
+
+/// The longest time without a frame that each side expects of the other.
+#[derive(Clone, Copy, Debug)]
+pub struct Heartbeats {
+    /// The connection is closed if the client is silent for twice this time.
+    pub from_client: Duration,
+    /// The server sends a heartbeat after half of this time. `None` if the client needs no heartbeats.
+    pub to_client: Option<Duration>,
 }
 
 /// A deadline that has passed.
@@ -26,6 +35,17 @@ pub(super) enum Due {
 }
 
 impl Timers {
+    /// Starts to send and to expect heartbeats.
+    pub fn start_heartbeats(&mut self, heartbeats: Heartbeats) {
+        self.heartbeats = Some(heartbeats);
+        self.record_sent();
+    }
+
+    /// The interval of the client's heartbeats. Zero if heartbeats are off.
+    pub(crate) fn heartbeat_interval(&self) -> Duration {
+        self.heartbeats.map_or(Duration::ZERO, |heartbeats| heartbeats.from_client)
+    }
+
     pub(super) fn set_limit(&mut self, timeout: Option<Duration>) {
         self.limit = timeout.map(|timeout| self.now + timeout);
     }
@@ -52,9 +72,12 @@ impl Timers {
     }
 
     fn deadlines(&self) -> impl Iterator<Item = (Duration, Due)> {
+        let from_client = self.heartbeats.map(|heartbeats| heartbeats.from_client);
+        let to_client = self.heartbeats.and_then(|heartbeats| heartbeats.to_client);
+
         let limit = self.limit.map(|limit| (limit, Due::Limit));
-        let silence = self.heartbeat.map(|interval| (self.last_received + 2 * interval, Due::ClientSilent));
-        let heartbeat = self.heartbeat.map(|interval| (self.last_sent + interval / 2, Due::Heartbeat));
+        let silence = from_client.map(|interval| (self.last_received + 2 * interval, Due::ClientSilent));
+        let heartbeat = to_client.map(|interval| (self.last_sent + interval / 2, Due::Heartbeat));
 
         [limit, silence, heartbeat].into_iter().flatten()
     }

@@ -3,45 +3,14 @@
 //! A *publish* is consecutive messages of one channel for one exchange.
 //! Its payloads form one fragment (see [`quorate_machine::block`]).
 
-use crate::request::PublishTarget;
+use super::message::Message;
 use bytes::Bytes;
-use quorate_machine::{MessageOptions, NewMessage, PublishBatch, Publishes};
-use quorate_types::{TopicName, routing_keys};
-use std::ops::Range;
-
-/// A message that a client has sent completely.
-#[derive(Debug)]
-pub(super) struct Message {
-    pub(super) target: PublishTarget,
-    pub(super) mandatory: bool,
-    /// Whether the channel is that of a link.
-    pub(super) is_copy: bool,
-    /// The stored form (see [`crate::message`]).
-    pub(super) stored: Vec<u8>,
-    /// The part of `stored` by which the message is routed.
-    pub(super) routing_key: Range<usize>,
-    /// Continues the routing key as a list, if the message has further keys.
-    pub(super) further_routing_keys: String,
-    pub(super) options: MessageOptions,
-}
-
-impl Message {
-    /// The most steps that routing the message can take.
-    pub(super) fn steps(&self) -> u64 {
-        let routing_key_count = routing_keys(&self.further_routing_keys).count() as u64;
-        let keys = self.stored[self.routing_key.clone()].iter().chain(self.further_routing_keys.as_bytes());
-        let word_count = routing_key_count + keys.filter(|byte| **byte == b'.').count() as u64;
-
-        self.target
-            .steps_per_message
-            .saturating_mul(routing_key_count)
-            .saturating_add(self.target.steps_per_word * word_count)
-    }
-}
+use quorate_machine::{NewMessage, PublishBatch, Publishes};
+use quorate_types::TopicName;
 
 /// Messages that are not yet submitted, in order.
 #[derive(Debug, Default)]
-pub(super) struct Batch {
+pub(crate) struct Batch {
     messages: PublishBatch,
     publishes: Vec<Publish>,
     /// The most steps that routing the messages can take.
@@ -50,13 +19,16 @@ pub(super) struct Batch {
 
 /// The facts about a publish that a channel needs to confirm or return its messages.
 #[derive(Debug)]
-pub(super) struct Publish {
-    pub(super) channel: u16,
-    pub(super) topic: TopicName,
-    pub(super) mandatory: bool,
-    pub(super) count: u32,
+pub struct Publish {
+    /// The channel on which the messages arrived.
+    pub channel: u16,
+    /// The topic of the exchange.
+    pub topic: TopicName,
+    pub(crate) mandatory: bool,
+    /// Number of messages.
+    pub count: u32,
     /// The position of the publish's fragment among the payloads of the operation.
-    pub(super) fragment_start: u32,
+    pub(crate) fragment_start: u32,
 }
 
 /// A batch in the form that an operation needs.
@@ -68,29 +40,30 @@ pub(super) struct EncodedBatch {
 
 /// A batch whose answer is awaited.
 #[derive(Debug)]
-pub(super) struct SubmittedBatch {
-    pub(super) publishes: Vec<Publish>,
+pub struct SubmittedBatch {
+    /// The publishes, in the order of their outcomes.
+    pub publishes: Vec<Publish>,
     /// The payloads. Empty unless a message is mandatory, and may have to be returned.
-    pub(super) fragments: Bytes,
+    pub(crate) fragments: Bytes,
 }
 
 impl Batch {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.messages.is_empty()
     }
 
     /// Number of messages.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.messages.len()
     }
 
     /// Total size of the stored forms.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.messages.bytes()
     }
 
     /// The memory that the batch holds, in bytes.
-    pub(super) fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.messages.memory_bytes() + size_of_val(&self.publishes[..])
     }
 
@@ -98,7 +71,7 @@ impl Batch {
         self.steps
     }
 
-    pub(super) fn push(&mut self, channel: u16, message: &Message) {
+    pub(crate) fn push(&mut self, channel: u16, message: &Message) {
         let Message { target, mandatory, is_copy, stored, routing_key, further_routing_keys, options } =
             message;
 

@@ -3,7 +3,8 @@
 //! Messages and settlements are collected until the node asks for the next request, or until any other request is made.
 //! Everything from one socket read therefore shares one publish operation, and one settle for each consumer.
 
-use super::batch::{Batch, EncodedBatch, Message, SubmittedBatch};
+use super::batch::{Batch, EncodedBatch, SubmittedBatch};
+use super::message::Message;
 use crate::request::Request;
 use bytes::Bytes;
 use quorate_machine::{Commit, CommitSettle, Settlement, VhostOp};
@@ -25,7 +26,7 @@ const MESSAGE_BYTES_MIN: usize = 512;
 
 /// The requests of a connection, and its operations that the virtual host has not answered.
 #[derive(Debug, Default)]
-pub(super) struct Operations {
+pub struct Operations {
     batch: Batch,
     settles: BTreeMap<ConsumerId, Settle>,
     requests: VecDeque<Request>,
@@ -48,15 +49,26 @@ struct Settle {
 
 /// An operation that was submitted.
 #[derive(Debug)]
-pub(super) enum Unanswered {
+pub enum Unanswered {
+    /// Messages of any channels.
     Publish(SubmittedBatch),
-    Settle { awaited_by: Option<u16> },
-    Commit { channel: u16, batch: SubmittedBatch },
+    /// Settlements of one consumer.
+    Settle {
+        /// The consumer's channel, if it waits for the answer.
+        awaited_by: Option<u16>,
+    },
+    /// A transaction.
+    Commit {
+        /// The channel that has committed.
+        channel: u16,
+        /// The messages that the transaction publishes.
+        batch: SubmittedBatch,
+    },
 }
 
 impl Unanswered {
     /// The channels that wait for the answer. A channel can occur several times.
-    pub(super) fn awaited_by(&self) -> impl Iterator<Item = u16> {
+    pub fn awaited_by(&self) -> impl Iterator<Item = u16> {
         let (publishes, channel) = match self {
             Self::Publish(batch) => (&batch.publishes[..], None),
             Self::Settle { awaited_by } => (&[][..], *awaited_by),
@@ -68,7 +80,8 @@ impl Unanswered {
 }
 
 impl Operations {
-    pub(super) fn publish(&mut self, channel: u16, message: &Message, limits: &Limits) {
+    /// Adds a complete message to the next publish operation.
+    pub fn publish(&mut self, channel: u16, message: &Message, limits: &Limits) {
         let is_full = self.batch.len() >= BATCH_MESSAGES_MAX
             || self.batch.bytes() + message.stored.len() > BATCH_BYTES_MAX
             || self.batch.steps().saturating_add(message.steps()) > limits.steps_max.into();
@@ -79,7 +92,8 @@ impl Operations {
         self.batch.push(channel, message);
     }
 
-    pub(super) fn settle(&mut self, channel: u16, consumer: ConsumerId, mut settlement: Settlement) {
+    /// Adds a settlement to the consumer's next settle operation.
+    pub fn settle(&mut self, channel: u16, consumer: ConsumerId, mut settlement: Settlement) {
         loop {
             let settle = self.settles.entry(consumer).or_default();
             if !settlement.verdict.is_ack() {
@@ -104,7 +118,7 @@ impl Operations {
         }
     }
 
-    pub(super) fn commit(
+    pub(crate) fn commit(
         &mut self,
         channel: u16,
         settles: Vec<CommitSettle>,
@@ -151,7 +165,7 @@ impl Operations {
     }
 
     /// Whether a synchronous method of the channel must wait. Submits what was collected, so that the wait ends.
-    pub(super) fn is_awaited_by(&mut self, channel: u16) -> bool {
+    pub fn is_awaited_by(&mut self, channel: u16) -> bool {
         self.flush();
         self.awaited.contains_key(&channel)
     }
@@ -162,7 +176,8 @@ impl Operations {
         self.unanswered.is_empty()
     }
 
-    pub(super) fn unanswered_bytes(&self) -> usize {
+    /// The memory that the unanswered operations hold, in bytes.
+    pub fn unanswered_bytes(&self) -> usize {
         self.unanswered_bytes
     }
 
@@ -205,7 +220,7 @@ impl Operations {
 }
 
 /// Appends a settlement, and merges it with the previous one if it continues that range.
-pub(super) fn append_settlement(settlements: &mut Vec<Settlement>, next: Settlement) {
+pub(crate) fn append_settlement(settlements: &mut Vec<Settlement>, next: Settlement) {
     match settlements.last_mut() {
         Some(last)
             if last.last + 1 == next.first

@@ -12,24 +12,27 @@ const TARGETS_MAX: usize = 1_024;
 
 /// The recent results of [`crate::Call::PreparePublish`], by the name that the client uses.
 #[derive(Debug, Default)]
-pub(super) struct Targets {
+pub struct Targets {
     by_name: BTreeMap<Box<[u8]>, PublishTarget>,
     cleared_at: Duration,
 }
 
 impl Targets {
-    pub(super) fn get(&self, exchange: &[u8]) -> Option<&PublishTarget> {
+    /// The target of an exchange, if it was looked up recently. The default exchange has the empty name.
+    pub fn get(&self, exchange: &[u8]) -> Option<&PublishTarget> {
         self.by_name.get(exchange)
     }
 
-    pub(super) fn insert(&mut self, exchange: Box<[u8]>, target: PublishTarget) {
+    /// Remembers the result of a lookup.
+    pub fn insert(&mut self, exchange: Box<[u8]>, target: PublishTarget) {
         if self.by_name.len() >= TARGETS_MAX {
             self.clear();
         }
         self.by_name.insert(exchange, target);
     }
 
-    pub(super) fn clear(&mut self) {
+    /// Makes the next publish to each exchange look it up again. Call it when permissions, exchanges or bindings have changed.
+    pub fn clear(&mut self) {
         self.by_name.clear();
     }
 
