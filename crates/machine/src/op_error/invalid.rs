@@ -94,7 +94,7 @@ pub enum Invalid {
     EmptyCommit,
 
     // Consumers.
-    #[error("the credit is {credit}, but must be 1 to {max}")]
+    #[error("the credit is {credit}, but must be at most {max}")]
     Credit { credit: u32, max: u32 },
     #[error("consumer {0} is already attached: give each consumer its own number")]
     ConsumerAttached(ConsumerId),

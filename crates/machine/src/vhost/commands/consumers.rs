@@ -20,7 +20,7 @@ impl VhostState {
     pub(crate) fn attach(&mut self, new: NewConsumer<'_>, name: &QueueName, ctx: &mut Context) -> Reply {
         let NewConsumer { id, credit, identity, mode, held, .. } = new;
         let max = ctx.limits.credit_max;
-        let has_valid_credit = mode.is_passive() || (1..=max).contains(&credit);
+        let has_valid_credit = mode.is_passive() || credit <= max;
         refuse_if!(!has_valid_credit, Invalid::Credit { credit, max });
 
         let queue = self.named_queue(name)?;

@@ -478,7 +478,7 @@ impl Model {
 }
 
 pub(crate) fn check_credit(credit: u32) -> Result<(), Reason> {
-    if (1..=65_535).contains(&credit) { Ok(()) } else { Err(Reason::InvalidArgument) }
+    if credit <= 65_535 { Ok(()) } else { Err(Reason::InvalidArgument) }
 }
 
 fn check_delays<'a>(mut settlements: impl Iterator<Item = &'a Settlement>) -> Result<(), Reason> {

@@ -143,7 +143,7 @@ impl VhostState {
         refuse_if!(self.consumers.contains_key(consumer), Invalid::ConsumerAttached(*consumer));
 
         let max = ctx.limits.credit_max;
-        refuse_if!(!(1..=max).contains(credit), Invalid::Credit { credit: *credit, max });
+        refuse_if!(*credit > max, Invalid::Credit { credit: *credit, max });
 
         let session = self.session_named(client_id);
         refuse_if!(
