@@ -73,6 +73,38 @@ impl Consumers {
         }
     }
 
+    /// Submits the credit at once, unless the consumer must do that in its next turn.
+    pub(crate) fn set_link_credit(
+        &mut self,
+        id: ConsumerId,
+        credit: u32,
+        protocol: &dyn Protocol,
+        events: &Events,
+    ) {
+        if self.slots.get_mut(&id).is_some_and(|slot| slot.set_link_credit(credit, protocol, events)) {
+            self.ready.push_back(id);
+        }
+    }
+
+    pub(crate) fn record_link_credit_answered(&mut self, id: ConsumerId, is_applied: bool) {
+        if self.slots.get_mut(&id).is_some_and(|slot| slot.record_link_credit_answered(is_applied)) {
+            self.ready.push_back(id);
+        }
+    }
+
+    pub(crate) fn drain(&mut self, id: ConsumerId, number: u64, events: &Events) {
+        if let Some(slot) = self.slots.get_mut(&id) {
+            slot.begin_drain(number, events);
+        }
+    }
+
+    pub(crate) fn record_caught_up(&mut self, id: ConsumerId) {
+        if let Some(slot) = self.slots.get_mut(&id) {
+            slot.record_caught_up();
+            self.ready.push_back(id);
+        }
+    }
+
     pub(crate) fn cancel(&mut self, channel: u16, consumer: ConsumerId, events: &Events) {
         if let Some(slot) = self.slots.get_mut(&consumer) {
             slot.mode = Mode::Stopping;
@@ -265,7 +297,9 @@ impl Consumers {
             if resumed.is_some() {
                 slot.awaits_socket = false;
             }
-            if slot.take_turn(&mut turn).await? {
+            // A drain that finds nothing must end before its credit is submitted.
+            slot.continue_drain(&mut turn);
+            if slot.take_turn(&mut turn).await? || slot.continue_drain(&mut turn) {
                 self.ready.push_back(id);
             }
         }

@@ -42,6 +42,10 @@ pub(crate) enum OpenEvent {
     HoldEnded(ConsumerId),
     /// The local replica has applied the new credit of a consumer.
     CreditChanged { consumer: ConsumerId, result: Result<(), Refusal> },
+    /// The virtual host has answered a change of credit for which the consumer has not waited.
+    LinkCreditAnswered { consumer: ConsumerId, is_applied: bool },
+    /// The local replica has all messages that a drain must deliver.
+    CaughtUp { consumer: ConsumerId, result: Result<(), Refusal> },
     /// A [`Wait`] was dropped.
     WaitAbandoned,
     /// Users or roles have changed.

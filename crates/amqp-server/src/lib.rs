@@ -1,4 +1,4 @@
-//! Serves AMQP 0-9-1.
+//! Serves AMQP 0-9-1 and AMQP 1.0. The first eight bytes of a client choose the version.
 //!
 //! A [`quorate_amqp::Protocol`] makes all decisions of the protocol. This crate gives it a socket and a clock (`task`),
 //! and performs its requests on its virtual host (`open_connection`, `virtual_host` and `consumers`). A node without a

@@ -18,7 +18,7 @@ use std::time::Duration;
 /// An open connection's use of its virtual host. Dropping it detaches the consumers and deletes the exclusive queues.
 pub(crate) struct OpenConnection {
     virtual_host: Arc<VirtualHost>,
-    consumers: Consumers,
+    pub(crate) consumers: Consumers,
     /// The operation that waits for a quota, or for room in the forwarder.
     submitting: Option<BoxFuture<'static, Result<PendingAnswer, Exception>>>,
     /// In the order of submission.
@@ -147,6 +147,15 @@ impl OpenConnection {
             Call::PreparePublish(exchange) => {
                 async move { host.prepare_publish(exchange).await.map(Reply::Target) }.boxed()
             }
+            Call::PreparePublishToQueue(queue) => {
+                async move { host.prepare_publish_to_queue(&queue).await.map(Reply::Target) }.boxed()
+            }
+            Call::DescribeQueue(queue) => {
+                async move { host.describe_queue(&queue).await.map(Reply::Description) }.boxed()
+            }
+            Call::ListBindings(binding) => {
+                async move { host.list_bindings(&binding).await.map(Reply::Bindings) }.boxed()
+            }
             Call::DeclareExchange(name, declaration) => {
                 async move { done(host.declare_exchange(name, *declaration).await) }.boxed()
             }
@@ -238,7 +247,12 @@ impl OpenConnection {
             OpenEvent::CreditChanged { consumer, result: Ok(()) } => {
                 self.consumers.record_credit_changed(consumer)
             }
-            OpenEvent::CreditChanged { result: Err(refusal), .. } => protocol.abort(unavailable(&refusal)),
+            OpenEvent::LinkCreditAnswered { consumer, is_applied } => {
+                self.consumers.record_link_credit_answered(consumer, is_applied)
+            }
+            OpenEvent::CaughtUp { consumer, result: Ok(()) } => self.consumers.record_caught_up(consumer),
+            OpenEvent::CreditChanged { result: Err(refusal), .. }
+            | OpenEvent::CaughtUp { result: Err(refusal), .. } => protocol.abort(unavailable(&refusal)),
             OpenEvent::WaitAbandoned => {}
             OpenEvent::AccessChanged => self.check_access(protocol, events),
             OpenEvent::Draining => protocol.drain(closed_because("the node is stopping or being drained")),

@@ -4,6 +4,7 @@ use crate::task::ConnectionTask;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use prost::Message as _;
+use quorate_amqp::topology::node_name;
 use quorate_amqp::{Credentials, Secret, Settings};
 use quorate_broker::{
     Admission, Broker, Caller, Client, LoginCredentials, PUBLISH_BYTES_MAX, Protocol, Server,
@@ -32,6 +33,8 @@ impl AmqpServer {
             product: config.amqp.product.clone(),
             version: config.amqp.version.clone(),
             cluster_name: "quorate".to_owned(),
+            node_name: node_name(config.node),
+            authenticates: broker.access_control().is_some(),
             limits: Limits::default(),
             transaction_bytes_max: PUBLISH_BYTES_MAX,
             unanswered_bytes_max: config.connection_bytes_max,

@@ -7,7 +7,7 @@ use crate::virtual_host::{VirtualHost, open_exception, unavailable};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use prost::Message as _;
-use quorate_amqp::{Closing, Connection, Credentials, Failure, Request, Secret};
+use quorate_amqp::{Closing, Connection, Credentials, Failure, Protocol as _, Request, Secret};
 use quorate_broker::{
     AmqpMeter, Caller, Client, Handover, MessageForm, OpenOptions, Opened, Protocol, Relay, Socket,
 };
@@ -78,8 +78,25 @@ impl ConnectionTask {
     pub(crate) fn take_over(&mut self, handover: AmqpHandover) {
         self.source = Source::Relay;
         self.is_for_management = handover.is_for_management;
+        if handover.is_amqp10 {
+            self.use_amqp10();
+        }
         self.protocol.take_over(handover);
         self.establish();
+    }
+
+    /// Replaces a connection that has processed no input yet.
+    fn use_amqp10(&mut self) {
+        let mut protocol = quorate_amqp10::Connection::new(Arc::clone(&self.server.settings));
+        protocol.context_mut().has_certificate = self.protocol.context().has_certificate;
+        protocol.tick(self.started_at.elapsed());
+        protocol.receive(&self.protocol.context_mut().take_unparsed());
+        self.protocol = Box::new(protocol);
+
+        self.client.protocol = Protocol::AMQP10;
+        if self.source == Source::Port {
+            self.client.admission.details().set_protocol(Protocol::AMQP10);
+        }
     }
 
     /// Makes the login succeed as a user of the management API.
@@ -279,6 +296,7 @@ impl ConnectionTask {
 
     fn start(&mut self, request: Request) {
         match (request, &mut self.open) {
+            (Request::UseAmqp10, _) => self.use_amqp10(),
             (Request::Login(credentials), _) => self.log_in(credentials),
             (Request::Open { virtual_host, connection_name }, _) => {
                 self.open_virtual_host(virtual_host, connection_name.as_deref())
@@ -288,6 +306,12 @@ impl ConnectionTask {
             (Request::Submit { op, fragment }, Some(open)) => open.submit(op, fragment),
             (Request::Call { channel, call }, Some(open)) => open.start_call(channel, call, &self.events),
             (Request::SetCredit { consumer, credit }, Some(open)) => open.set_credit(consumer, credit),
+            (Request::SetLinkCredit { consumer, credit }, Some(open)) => {
+                open.consumers.set_link_credit(consumer, credit, &*self.protocol, &self.events)
+            }
+            (Request::Drain { consumer, drain }, Some(open)) => {
+                open.consumers.drain(consumer, drain, &self.events)
+            }
             (Request::Detach(consumer), Some(open)) => open.detach(consumer),
             (request, None) => debug_assert!(false, "{request:?} needs an open virtual host"),
         }
@@ -394,7 +418,7 @@ impl ConnectionTask {
             }
             Event::Opened(Ok(virtual_host)) => {
                 if !self.is_for_management {
-                    self.meter = self.server.broker.meter_amqp_connection();
+                    self.meter = self.server.broker.meter_amqp_connection(self.client.protocol);
                 }
 
                 let open = self.open.insert(OpenConnection::new(virtual_host, &self.events));

@@ -121,6 +121,11 @@ impl Exception {
         Self { reason, ..self }
     }
 
+    /// The reply text without the name of its code.
+    pub fn detail(&self) -> &str {
+        self.text.split_once(" - ").map_or(&self.text, |(_, detail)| detail)
+    }
+
     /// Names the method that failed.
     #[must_use]
     pub(crate) fn caused_by(self, method: MethodId) -> Self {

@@ -20,9 +20,10 @@ mod request;
 
 pub use connection::Connection;
 pub use exception::{Exception, ReplyCode};
+pub use message::{PropertiesBuilder, StoredMessage};
 pub use protocol::{Block, Closing, Failure, Handshake, Outcomes, Protocol, Settings};
 pub use publish_options::{IncomingMessage, PublishOptions};
 pub use request::{
     AttachedConsumer, Call, ConsumeRequest, Credentials, Deliveries, KeyCheck, LinkConsumer, PublishTarget,
-    Pulled, QueueStatus, Reply, Request, Secret,
+    Pulled, QueueDescription, QueueStatus, Reply, Request, Secret,
 };

@@ -25,6 +25,7 @@ const PAYLOAD: u32 = 4;
 const TTL_MS: u32 = 6;
 const PRIORITY: u32 = 9;
 const AMQP_PROPERTIES: u32 = 10;
+const SKELETON: u32 = 12;
 const ORIGINAL_EXCHANGE: u32 = 15;
 
 /// The longest header name and message ID that AMQP can represent.
@@ -52,6 +53,14 @@ pub(crate) fn store_original_address(exchange: &[u8], routing_key: Option<&str>,
 
     if let Some(routing_key) = routing_key {
         store_routing_key(routing_key, stored);
+    }
+}
+
+/// Appends the original encoding of a message from AMQP 1.0.
+pub(crate) fn store_skeleton(skeleton: &[u8], stored: &mut Vec<u8>) {
+    if !skeleton.is_empty() {
+        put_length(SKELETON, skeleton.len() as u64, stored);
+        stored.put_slice(skeleton);
     }
 }
 
@@ -93,7 +102,7 @@ const DELIVERY_COUNT: &str = "x-delivery-count";
 const ACQUIRED_COUNT: &str = "x-acquired-count";
 
 /// A stored message that is about to be sent to a client.
-pub(crate) struct StoredMessage<'a> {
+pub struct StoredMessage<'a> {
     bytes: &'a Bytes,
     view: MessageView<'a>,
     /// Newest first. Empty unless the message is a dead letter.
@@ -109,7 +118,10 @@ impl<'a> StoredMessage<'a> {
     }
 
     /// Parses the message with this index in `deliveries`.
-    pub(crate) fn delivered(deliveries: &'a Deliveries, index: usize) -> Result<Self, Exception> {
+    ///
+    /// # Errors
+    /// None, unless the node has a fault.
+    pub fn delivered(deliveries: &'a Deliveries, index: usize) -> Result<Self, Exception> {
         let offset = deliveries
             .first_stream_offset
             .map(|first| Counter { name: STREAM_OFFSET, value: first + index as u64 });
@@ -127,28 +139,40 @@ impl<'a> StoredMessage<'a> {
         self.view.amqp_properties.is_empty() && self.deaths.is_empty()
     }
 
+    /// The original encoding of a message from AMQP 1.0, without its payload. Empty for other messages. It may be invalid.
+    pub fn skeleton(&self) -> &'a [u8] {
+        self.view.amqp10
+    }
+
+    /// Whether an MQTT client has published the message.
+    pub fn is_from_mqtt(&self) -> bool {
+        !self.view.mqtt.is_empty()
+    }
+
     pub(crate) fn priority(&self) -> u8 {
         u8::try_from(self.view.priority).unwrap_or(u8::MAX)
     }
 
     /// The exchange that a delivery names, if the message was published or last dead-lettered to `topic`.
-    pub(crate) fn exchange(&self, topic: &'a str) -> &'a [u8] {
+    pub fn exchange(&self, topic: &'a str) -> &'a [u8] {
         let original =
             self.view.original_exchange.filter(|_| topic == DEFAULT_EXCHANGE && self.deaths.is_empty());
         original.unwrap_or(exchange_name(topic).as_bytes())
     }
 
-    pub(crate) fn routing_key(&self) -> &'a [u8] {
+    /// The routing key that a delivery names.
+    pub fn routing_key(&self) -> &'a [u8] {
         let replaced = self.deaths.first().and_then(|death| death.next_address.routing_key.as_ref());
         replaced.map_or(self.view.routing_key, |routing_key| routing_key.as_str()).as_bytes()
     }
 
-    pub(crate) fn body(&self) -> Bytes {
+    /// The payload, which shares the memory of the stored message.
+    pub fn body(&self) -> Bytes {
         self.bytes.slice_ref(self.view.payload)
     }
 
     /// The encoded properties. They are built in `builder` unless they are sent as they were published.
-    pub(crate) fn properties<'b>(&'b self, builder: &'b mut PropertiesBuilder, frame_max: usize) -> &'b [u8] {
+    pub fn properties<'b>(&'b self, builder: &'b mut PropertiesBuilder, frame_max: usize) -> &'b [u8] {
         let PropertiesBuilder { translator, amended } = builder;
 
         let stored = self.view.amqp_properties;
@@ -171,7 +195,7 @@ impl<'a> StoredMessage<'a> {
 
 /// Memory for the properties of deliveries, which consecutive messages reuse.
 #[derive(Debug, Default)]
-pub(crate) struct PropertiesBuilder {
+pub struct PropertiesBuilder {
     translator: Translator,
     amended: BytesMut,
 }

@@ -4,7 +4,7 @@ use crate::exception::Exception;
 use crate::topology::{QueueDeclaration, StreamStart};
 use bytes::Bytes;
 use quorate_machine::{ConsumerMode, ConsumerToken, Death, VhostOp};
-use quorate_topology::{Binding, Declaration, PublishRules};
+use quorate_topology::{Arguments, Binding, Declaration, PublishRules};
 use quorate_types::{ConsumerId, QueueName, TopicName};
 use std::fmt;
 use std::sync::Arc;
@@ -13,6 +13,8 @@ use std::time::Duration;
 /// Work for the node. The node must start requests in their order: a detach that overtakes an ack requeues the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
+    /// The client has sent the header of AMQP 1.0. Pass the unparsed input, which begins with it, to a connection of that version.
+    UseAmqp10,
     /// Check the credentials, then call [`crate::Handshake::logged_in`].
     Login(Credentials),
     /// Replace the token of the connection, then call [`crate::Handshake::secret_updated`]. There is one at a time.
@@ -45,7 +47,22 @@ pub enum Request {
         /// The most unacked messages, at least 1.
         credit: u32,
     },
-    /// Detach a consumer that holds no more messages. Needs no answer.
+    /// Replace the credit of a consumer of AMQP 1.0, before any later request takes effect. Needs no answer.
+    SetLinkCredit {
+        /// The consumer to change.
+        consumer: ConsumerId,
+        /// The number of its unsettled messages, plus its [link credit](crate::Protocol::link_credit).
+        credit: u32,
+    },
+    /// Deliver every message that is confirmed by now, as far as the link credit allows. Then call
+    /// [`crate::Protocol::withdraw_credit`] and [`crate::Protocol::drained`].
+    Drain {
+        /// The consumer to drain.
+        consumer: ConsumerId,
+        /// Identifies this request. It replaces the consumer's earlier ones.
+        drain: u64,
+    },
+    /// Detach a consumer, which requeues its messages. Needs no answer.
     Detach(ConsumerId),
     /// Detach all consumers and delete the exclusive queues, then call [`crate::Closing::released`]. This is the last
     /// request.
@@ -82,6 +99,8 @@ impl fmt::Debug for Secret {
 pub enum Call {
     /// Check that the client may publish to an exchange; `None` is the default exchange. Reply: [`Reply::Target`].
     PreparePublish(Option<TopicName>),
+    /// Like [`Self::PreparePublish`] for the default exchange, and check that this queue or stream exists.
+    PreparePublishToQueue(QueueName),
     /// Create an exchange, or compare the existing one.
     DeclareExchange(TopicName, Box<Declaration>),
     /// Check that an exchange exists.
@@ -97,6 +116,8 @@ pub enum Call {
     DeclareQueue(QueueDeclaration),
     /// Check that a queue exists. Reply: [`Reply::Queue`].
     InspectQueue(QueueName),
+    /// Read the settings of a queue or a stream, even if it is exclusive to another connection. Reply: [`Reply::Description`].
+    DescribeQueue(QueueName),
     /// Remove the ready messages of a queue. Reply: [`Reply::Removed`].
     PurgeQueue(QueueName),
     /// Delete a queue if it exists. Reply: [`Reply::Removed`].
@@ -112,6 +133,8 @@ pub enum Call {
     Bind(Binding),
     /// Remove a binding if it exists.
     Unbind(Binding),
+    /// List the bindings that differ from this one at most in their arguments. Reply: [`Reply::Bindings`].
+    ListBindings(Binding),
     /// Attach a consumer, and pass its messages to [`crate::Protocol::deliver`] after the reply. Reply:
     /// [`Reply::Attached`].
     Consume(ConsumeRequest),
@@ -149,7 +172,7 @@ pub enum Call {
 pub struct ConsumeRequest {
     /// The queue to consume from.
     pub queue: QueueName,
-    /// The most unacked messages, at least 1.
+    /// The most unacked messages.
     pub credit: u32,
     /// Consumers with a higher priority are served first.
     pub priority: i32,
@@ -185,6 +208,10 @@ pub enum Reply {
     Target(PublishTarget),
     /// The queue exists.
     Queue(QueueStatus),
+    /// The result of [`Call::DescribeQueue`].
+    Description(Box<QueueDescription>),
+    /// The arguments of each binding that [`Call::ListBindings`] has found.
+    Bindings(Vec<Arguments>),
     /// Number of messages that were purged or deleted.
     Removed(u64),
     /// The consumer is attached.
@@ -250,6 +277,29 @@ pub struct QueueStatus {
     pub messages: u64,
     /// Number of consumers.
     pub consumers: u64,
+    /// Whether this declaration has created the queue.
+    pub is_new: bool,
+}
+
+/// A queue or a stream, as the management link of AMQP 1.0 shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueDescription {
+    /// The numbers of messages and consumers.
+    pub status: QueueStatus,
+    /// Such as `classic`, `quorum` or `stream`.
+    pub queue_type: String,
+    /// The flag `durable` of the declaration.
+    pub is_durable: bool,
+    /// Whether the queue is deleted with its last consumer.
+    pub is_auto_delete: bool,
+    /// Whether the queue belongs to one connection.
+    pub is_exclusive: bool,
+    /// The arguments, without the names that the user may not see.
+    pub arguments: Arguments,
+    /// The [name](crate::topology::node_name) of the node that leads the virtual host.
+    pub leader: String,
+    /// The names of the nodes that store the virtual host.
+    pub replicas: Vec<String>,
 }
 
 /// A consumer that the virtual host has attached.

@@ -4,7 +4,8 @@
 use crate::error::{ApiError, Reply, no_content, ok};
 use crate::list::{List, with_fields};
 use crate::rates::{Counter, counters_json};
-use crate::request::{ApiRequest, node_name};
+use crate::request::ApiRequest;
+use quorate_amqp::topology::node_name;
 use quorate_broker::{Catalog, Names, Protocol};
 use quorate_machine::QueueView;
 use quorate_types::Permission::Administer;
@@ -201,16 +202,25 @@ fn client_json(connection: &ClientConnection) -> Json {
 }
 
 fn connection_json(connection: &ClientConnection) -> Json {
+    let protocol = match connection.protocol.as_str() {
+        name if name == Protocol::MQTT.0 => "MQTT",
+        name if name == Protocol::AMQP10.0 => "AMQP 1-0",
+        _ => "AMQP 0-9-1",
+    };
+
     let mut json = json!({
         "type": "network",
         "state": if connection.blocked_by.is_empty() { "running" } else { "blocked" },
-        "protocol": if connection.protocol == Protocol::MQTT.0 { "MQTT" } else { "AMQP 0-9-1" },
+        "protocol": protocol,
         "ssl": connection.tls,
         "connected_at": connection.connected_at_ms,
         "channels": connection.channels.len(),
         "message_stats": message_stats(connection.published, &connection.channels),
         "client_properties": connection.client_properties,
     });
+    if let Some(id) = connection.client_properties.get("container_id") {
+        json["container_id"] = id.as_str().into();
+    }
     if !connection.name.is_empty() {
         json["client_properties"]["connection_name"] = connection.name.as_str().into();
         json["user_provided_name"] = connection.name.as_str().into();

@@ -4,8 +4,9 @@ use crate::cluster::status;
 use crate::error::{ApiError, Reply, ok, with_status};
 use crate::list::with_fields;
 use crate::name_filter::NameFilter;
-use crate::request::{ApiRequest, node_name};
+use crate::request::ApiRequest;
 use axum::http::StatusCode;
+use quorate_amqp::topology::node_name;
 use quorate_types::GroupId;
 use quorate_wire::v1;
 use serde_json::{Value as Json, json};
@@ -288,7 +289,7 @@ fn listener_protocol(name: &str) -> &str {
     let letters_and_digits = name.replace(['.', '-', '_', '/', '+'], "");
 
     match letters_and_digits.as_str() {
-        "amqp091" => "amqp",
+        "amqp091" | "amqp10" => "amqp",
         "amqps" => "amqp/ssl",
         "mqtt31" | "mqtt311" | "mqtt5" | "mqtt50" | "webmqtt" | "httpwebmqtt" => "mqtt",
         "mqtts" | "mqtttls" | "mqttssl" | "webmqtttls" | "webmqttssl" | "httpswebmqtt" => "mqtt/ssl",

@@ -3,7 +3,8 @@
 use crate::error::{ApiError, Reply, no_content, ok, stored};
 use crate::list::{List, with_fields};
 use crate::queues::{QueueTotals, visible_queues};
-use crate::request::{ApiRequest, node_name};
+use crate::request::ApiRequest;
+use quorate_amqp::topology::node_name;
 use quorate_broker::VirtualHost;
 use quorate_machine::VhostSetting;
 

@@ -2,7 +2,8 @@
 
 use crate::error::{ApiError, Reply, no_content, ok, stored};
 use crate::list::List;
-use crate::request::{ApiRequest, node_name};
+use crate::request::ApiRequest;
+use quorate_amqp::topology::node_name;
 use quorate_broker::definitions::link_plan::{link_kind_of, parameter_json};
 use quorate_broker::{LinkList, LinkState, LinkStatus, LinkView, NewLink, Requirement, Secrets, VirtualHost};
 use quorate_machine::{LinkKey, LinkKind};

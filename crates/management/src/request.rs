@@ -13,7 +13,6 @@ use quorate_topology::{Declaration, STANDARD_EXCHANGES};
 use quorate_types::{NodeId, Permission, Refusal, VhostName};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::sync::atomic::AtomicBool;
 use tokio::sync::{OnceCell, SemaphorePermit};
 
@@ -164,9 +163,4 @@ impl<'a> ApiRequest<'a> {
     pub(crate) fn me(&self) -> NodeId {
         self.api.broker.config().node
     }
-}
-
-/// The name of a node, in the form that RabbitMQ's tools expect.
-pub(crate) fn node_name(id: impl Display) -> String {
-    format!("quorate@node-{id}")
 }

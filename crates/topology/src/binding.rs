@@ -50,6 +50,11 @@ impl Binding {
         }
     }
 
+    /// The binding key.
+    pub fn key(&self) -> &str {
+        &self.key
+    }
+
     /// The condition of the binding, if its source is of this kind.
     ///
     /// # Errors

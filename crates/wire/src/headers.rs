@@ -13,6 +13,17 @@ pub fn add_headers(message: &[u8], headers: Vec<v1::Header>) -> Bytes {
     [message, &added].concat().into()
 }
 
+/// Removes [`MessageView::amqp10`] from an encoded message. A client that changed the message and published it again would leave that
+/// field outdated.
+pub fn remove_amqp10(message: &mut Bytes) {
+    if MessageView::parse(message).is_ok_and(|view| !view.amqp10.is_empty())
+        && let Ok(decoded) = v1::Message::decode(message.clone())
+        && let Some(known) = encode_with_origin(&decoded, message)
+    {
+        *message = known;
+    }
+}
+
 /// Returns a copy of the encoded message in which the headers with this name have another value. `None` if it is malformed.
 pub fn replace_header(message: &Bytes, name: &str, value: &Bytes) -> Option<Bytes> {
     let mut decoded = v1::Message::decode(message.clone()).ok()?;
@@ -20,7 +31,11 @@ pub fn replace_header(message: &Bytes, name: &str, value: &Bytes) -> Option<Byte
         header.value = value.clone();
     }
 
-    // The decoder drops the field that only nodes know.
+    encode_with_origin(&decoded, message)
+}
+
+/// Encodes a decoded message with the original exchange of `message`. The decoder drops the fields that only nodes know.
+fn encode_with_origin(decoded: &v1::Message, message: &[u8]) -> Option<Bytes> {
     let mut replaced = decoded.encode_to_vec();
     if let Some(exchange) = MessageView::parse(message).ok()?.original_exchange {
         prost::encoding::bytes::encode(15, &exchange.to_vec(), &mut replaced);

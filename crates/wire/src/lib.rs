@@ -50,7 +50,7 @@ pub use change::ChangeRequest;
 pub use client_name::{CLIENT_NAME_BYTES_MAX, CLIENT_NAME_KEY, is_control, sanitize_client_name};
 pub use closed_port::closes_its_port;
 pub use dial::{Dial, node_channel};
-pub use headers::{add_headers, replace_header, replace_routing_key};
+pub use headers::{add_headers, remove_amqp10, replace_header, replace_routing_key};
 pub use in_process::InProcess;
 pub use known_addresses::KnownAddresses;
 pub use limits::{

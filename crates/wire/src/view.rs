@@ -51,6 +51,9 @@ pub struct MessageView<'a> {
     pub original_exchange: Option<&'a [u8]>,
     /// The encoded MQTT properties, not yet validated. Empty unless an MQTT client has published the message.
     pub mqtt: &'a [u8],
+    /// The original encoding of the parts that surround the payload, not yet validated. Empty unless a client of AMQP 1.0 has published
+    /// the message. Only nodes know this field.
+    pub amqp10: &'a [u8],
 }
 
 impl<'a> MessageView<'a> {
@@ -78,6 +81,7 @@ impl<'a> MessageView<'a> {
                 9 => view.priority = number(field)?,
                 10 => view.amqp_properties = delimited(field)?,
                 11 => view.mqtt = delimited(field)?,
+                12 => view.amqp10 = field.bytes.unwrap_or_default(),
                 15 => view.original_exchange = field.bytes,
                 _ => {}
             }

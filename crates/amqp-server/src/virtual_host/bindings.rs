@@ -1,10 +1,11 @@
-//! Adds and removes bindings.
+//! Adds, lists and removes bindings.
 
 use super::queues::QueueOrStream;
+use super::streams::find_stream;
 use super::{VirtualHost, refused};
 use quorate_amqp::{Exception, ReplyCode};
 use quorate_machine::{Start, VhostOp};
-use quorate_topology::{Binding, Destination, ExchangeKind, Route};
+use quorate_topology::{Arguments, Binding, Destination, ExchangeKind, Route};
 use quorate_types::{Filter, Reason, Refusal};
 
 impl VirtualHost {
@@ -34,6 +35,33 @@ impl VirtualHost {
             Reason::BindingNotFound | Reason::TopicNotFound | Reason::QueueNotFound => Ok(()),
             _ => Err(refused(&refusal)),
         }
+    }
+
+    /// Returns the arguments of the bindings that have the ends and the key of `binding`.
+    pub(crate) async fn list_bindings(&self, binding: &Binding) -> Result<Vec<Arguments>, Exception> {
+        self.check_may_inspect("describe_topic", self.exchange(&binding.source))?;
+        match &binding.destination {
+            Destination::Queue(queue) => self.check_may_inspect("describe_queue", self.queue(queue))?,
+            Destination::Exchange(exchange) => {
+                self.check_may_inspect("describe_topic", self.exchange(exchange))?
+            }
+        }
+
+        let listed = self.read_current(|vhost| {
+            let stream = match &binding.destination {
+                Destination::Queue(queue) => find_stream(vhost, queue).map(Destination::Exchange),
+                Destination::Exchange(_) => None,
+            };
+            let selectors = vhost
+                .selectors_between(binding.source.as_str(), stream.as_ref().unwrap_or(&binding.destination));
+
+            Ok(selectors
+                .into_iter()
+                .filter(|selector| selector.filter.as_str() == binding.key())
+                .map(Binding::arguments_of)
+                .collect())
+        });
+        listed.await
     }
 
     /// Checks the permissions and both ends of a binding, and returns its route.

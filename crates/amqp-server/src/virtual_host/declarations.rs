@@ -79,7 +79,7 @@ impl VirtualHost {
             }
 
             if self.create(declare).await? {
-                return Ok(QueueStatus::default());
+                return Ok(QueueStatus { is_new: true, ..QueueStatus::default() });
             }
             may_exist = true;
         }

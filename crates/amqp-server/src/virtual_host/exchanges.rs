@@ -4,7 +4,7 @@ use super::{VirtualHost, refused};
 use quorate_amqp::{Exception, PublishTarget, ReplyCode};
 use quorate_machine::{VhostOp, VhostState};
 use quorate_topology::{TopicConfig, is_stream_topic};
-use quorate_types::{DEFAULT_EXCHANGE, Reason, TopicName};
+use quorate_types::{DEFAULT_EXCHANGE, QueueName, Reason, TopicName};
 
 impl VirtualHost {
     pub(crate) async fn inspect_exchange(&self, name: &TopicName) -> Result<(), Exception> {
@@ -70,6 +70,21 @@ impl VirtualHost {
             })
         });
         target.await
+    }
+
+    /// The queue may be exclusive to another connection, as the queue for a reply is.
+    pub(crate) async fn prepare_publish_to_queue(
+        &self,
+        queue: &QueueName,
+    ) -> Result<PublishTarget, Exception> {
+        let target = self.prepare_publish(None).await?;
+
+        self.look_up(|vhost| match self.kind_of(vhost, queue) {
+            Err(exception) if exception.code == ReplyCode::NotFound => Err(exception),
+            _ => Ok(()),
+        })
+        .await?;
+        Ok(target)
     }
 
     /// Returns the configuration of an exchange. Clients cannot name the topics of the default exchange and of streams.

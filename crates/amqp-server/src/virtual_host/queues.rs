@@ -1,11 +1,12 @@
 //! Inspects, purges and deletes queues.
 
 use super::streams::{find_stream, stream_status};
-use super::{VirtualHost, refused};
-use quorate_amqp::{Exception, QueueStatus, ReplyCode};
-use quorate_broker::Holders;
+use super::{VirtualHost, refused, unavailable};
+use quorate_amqp::topology::node_name;
+use quorate_amqp::{Exception, QueueDescription, QueueStatus, ReplyCode};
+use quorate_broker::{HideNames, Holders};
 use quorate_machine::{Answer, DeleteConditions, RenderedReply, VhostOp, VhostState};
-use quorate_topology::QueueConfig;
+use quorate_topology::{Family, QueueConfig, is_reply_address};
 use quorate_types::{QueueName, Reason, Refusal, TopicName};
 
 /// The object that a client names as a queue.
@@ -39,11 +40,49 @@ impl VirtualHost {
     /// Like RabbitMQ, this reveals only whether a channel waits at the address.
     pub(crate) async fn inspect_reply_address(&self, address: &QueueName) -> Result<QueueStatus, Exception> {
         let status = self.read_current(|vhost| match vhost.config_of_queue(address.as_str()) {
-            Some(config) if config.lifetime.owner.is_some() => Ok(QueueStatus { messages: 0, consumers: 1 }),
+            Some(config) if config.lifetime.owner.is_some() => {
+                Ok(QueueStatus { messages: 0, consumers: 1, is_new: false })
+            }
             _ => Err(self.queue(address).not_found()),
         });
 
         status.await
+    }
+
+    /// Any client may ask whether a reply address still exists.
+    pub(crate) async fn describe_queue(&self, name: &QueueName) -> Result<Box<QueueDescription>, Exception> {
+        if !is_reply_address(name) {
+            self.check_may_inspect("describe_queue", self.queue(name))?;
+        }
+
+        let visible = self.handle.visible_names().map_err(|refusal| unavailable(&refusal))?;
+        let leader = node_name(self.handle.leader());
+        let replicas = self.handle.replicas().into_iter().map(node_name).collect();
+
+        let description = self.read_current(|vhost| {
+            let (status, declaration) = match find_stream(vhost, name) {
+                Some(topic) => (stream_status(vhost, &topic), vhost.topic_declaration(topic.as_str())),
+                None => (queue_status(vhost, name), vhost.queue_declaration(name.as_str())),
+            };
+            let declaration = declaration.ok_or_else(|| self.queue(name).not_found())?;
+            let is_exclusive =
+                vhost.config_of_queue(name.as_str()).is_some_and(|config| config.lifetime.owner.is_some());
+
+            let mut arguments = declaration.arguments(Family::Queue);
+            arguments.hide_names(&visible);
+
+            Ok(Box::new(QueueDescription {
+                status,
+                queue_type: declaration.type_name(Family::Queue).to_owned(),
+                is_durable: declaration.is_durable(),
+                is_auto_delete: declaration.is_auto_delete(),
+                is_exclusive,
+                arguments,
+                leader,
+                replicas,
+            }))
+        });
+        description.await
     }
 
     /// Returns the number of purged messages.
@@ -150,11 +189,8 @@ impl VirtualHost {
         }
 
         let config = self.find_queue(vhost, name)?;
-        let messages = vhost.ready_count(name.as_str()).unwrap_or(0);
-        let consumers = vhost.consumer_count(name.as_str()).unwrap_or(0) as u64;
-
         Ok(ExistingQueue {
-            status: QueueStatus { messages, consumers },
+            status: queue_status(vhost, name),
             expires: config.lifetime.expires_after.is_some(),
         })
     }
@@ -167,6 +203,13 @@ impl VirtualHost {
 
         Ok(self.call(VhostOp::RenewQueue { queue: name.clone(), is_poll: false }).await?.is_ok())
     }
+}
+
+fn queue_status(vhost: &VhostState, name: &QueueName) -> QueueStatus {
+    let messages = vhost.ready_count(name.as_str()).unwrap_or(0);
+    let consumers = vhost.consumer_count(name.as_str()).unwrap_or(0) as u64;
+
+    QueueStatus { messages, consumers, is_new: false }
 }
 
 fn removed_messages(reply: RenderedReply) -> Result<u64, Refusal> {

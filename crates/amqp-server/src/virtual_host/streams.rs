@@ -18,9 +18,11 @@ pub(super) fn find_stream(vhost: &VhostState, name: &QueueName) -> Option<TopicN
 }
 
 pub(super) fn stream_status(vhost: &VhostState, topic: &TopicName) -> QueueStatus {
-    let status = vhost
-        .topic(topic)
-        .map(|view| QueueStatus { messages: view.messages, consumers: view.bindings.len() as u64 });
+    let status = vhost.topic(topic).map(|view| QueueStatus {
+        messages: view.messages,
+        consumers: view.bindings.len() as u64,
+        is_new: false,
+    });
     status.unwrap_or_default()
 }
 

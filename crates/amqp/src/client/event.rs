@@ -56,6 +56,8 @@ pub struct Message {
     pub body: Bytes,
     /// On the channel of a link: whether the message was published without AMQP properties.
     pub is_native: bool,
+    /// On the channel of a link: the original encoding of a message from AMQP 1.0, without its body. Otherwise empty.
+    pub skeleton: Bytes,
 }
 
 /// A message from a queue.

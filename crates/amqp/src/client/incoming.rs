@@ -60,6 +60,8 @@ pub(super) struct Assembler {
     next_position: Option<(u16, u64)>,
     /// Set by `link.native`, for the next message.
     is_native: bool,
+    /// From `link.skeleton`, for the next message.
+    skeleton: Bytes,
 }
 
 /// A message of which only the first frames have arrived.
@@ -75,6 +77,7 @@ struct PartialMessage {
     /// The limit when the message began.
     body_bytes_max: u64,
     is_native: bool,
+    skeleton: Bytes,
 }
 
 #[derive(Debug)]
@@ -90,6 +93,7 @@ impl Default for Assembler {
             partial_messages: BTreeMap::new(),
             next_position: None,
             is_native: false,
+            skeleton: Bytes::new(),
         }
     }
 }
@@ -169,6 +173,7 @@ impl Assembler {
             Method::BasicDeliver(_) | Method::BasicGetOk(_) | Method::BasicReturn(_) => {
                 let partial = PartialMessage {
                     is_native: std::mem::take(&mut self.is_native),
+                    skeleton: std::mem::take(&mut self.skeleton),
                     method: payload,
                     header: None,
                     body: BytesMut::new(),
@@ -190,6 +195,10 @@ impl Assembler {
             }
             Method::LinkNative(_) => {
                 self.is_native = true;
+                return Ok(None);
+            }
+            Method::LinkSkeleton(method) => {
+                self.skeleton = payload.slice_ref(method.skeleton.0);
                 return Ok(None);
             }
             Method::LinkPosition(position) => {
@@ -253,6 +262,7 @@ impl PartialMessage {
             properties,
             body,
             is_native: self.is_native,
+            skeleton: self.skeleton,
         };
 
         match Method::decode(payload)? {

@@ -214,6 +214,7 @@ methods! {
     20820 30 "link.position" LinkPosition { first: u64 }
     20820 40 "link.address" LinkAddress<'a> { exchange: &'a [u8], routing_key: &'a [u8] }
     20820 50 "link.native" LinkNative {}
+    20820 60 "link.skeleton" LinkSkeleton<'a> { skeleton: LongString<'a> }
 }
 
 impl<'a> Method<'a> {

@@ -8,6 +8,7 @@ use crate::codec::method::ConnectionCloseOk;
 use crate::codec::{Frame, FrameKind, Method, MethodError};
 use crate::exception::{Exception, ReplyCode};
 use crate::protocol::{Closing, Ending, State};
+use crate::request::Request;
 
 impl Connection {
     /// Returns the rest of the input, which must be kept.
@@ -16,6 +17,12 @@ impl Connection {
             match self.context.state {
                 State::Handshake if self.step == Step::ProtocolHeader => {
                     let Some((header, rest)) = input.split_first_chunk() else { return input };
+                    if let [b'A', b'M', b'Q', b'P', _, 1, 0, 0] = header {
+                        self.context.request(Request::UseAmqp10);
+                        self.step = Step::OtherVersion;
+                        return input;
+                    }
+
                     self.receive_protocol_header(header);
                     input = rest;
                     continue;

@@ -67,6 +67,9 @@ impl Node {
                 Request::Release => self.release_count += 1,
                 Request::UpdateSecret(_) => self.harness.connection.secret_updated(true),
                 Request::Login(_) | Request::Open { .. } => panic!("the connection is already open"),
+                Request::UseAmqp10 | Request::SetLinkCredit { .. } | Request::Drain { .. } => {
+                    panic!("{request:?} belongs to AMQP 1.0");
+                }
             }
         }
 

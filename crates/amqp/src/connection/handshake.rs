@@ -44,6 +44,8 @@ const CAPABILITIES: [&str; 10] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     ProtocolHeader,
+    /// The node replaces this connection with one of AMQP 1.0.
+    OtherVersion,
     StartOk,
     /// The node checks the credentials.
     Login(Mechanism),
@@ -55,7 +57,7 @@ pub(super) enum Step {
 
 impl Step {
     pub(super) fn waits_for_node(self) -> bool {
-        matches!(self, Self::Login(_) | Self::Opening)
+        matches!(self, Self::OtherVersion | Self::Login(_) | Self::Opening)
     }
 }
 
@@ -163,16 +165,11 @@ impl Handshake for Connection {
 
     fn handover(&self) -> AmqpHandover {
         AmqpHandover {
-            user: self.context.user.clone(),
-            connection_name: self.context.client.connection_name.clone(),
-            client_properties: self.context.client.texts.clone(),
-            virtual_host: self.context.virtual_host.clone(),
-            frame_max: u32::try_from(self.context.frame_max).unwrap_or(OFFER.frame_max),
             channel_max: self.channel_max.into(),
             heartbeat_s: self.context.timers.heartbeat_interval().as_secs(),
             understands_blocked: self.context.client.understands_blocked,
             understands_cancel: self.context.client.understands_cancel,
-            ..AmqpHandover::default()
+            ..self.context.handover()
         }
     }
 
@@ -221,17 +218,10 @@ impl Connection {
             self.step = Step::StartOk;
         } else {
             self.context.output.inline().extend_from_slice(PROTOCOL_HEADER);
-            let received = match header {
-                [b'A', b'M', b'Q', b'P', _, 1, 0, 0] => {
-                    "that of AMQP 1.0: with Spring Boot, use spring-boot-starter-rabbitmq".to_owned()
-                }
-                _ => header.escape_ascii().to_string(),
-            };
-
-            self.context.report(
-                &ReplyCode::FrameError
-                    .because(format_args!("expected the header of AMQP 0-9-1, got {received}")),
-            );
+            self.context.report(&ReplyCode::FrameError.because(format_args!(
+                "expected the header of AMQP 0-9-1 or 1.0, got {}",
+                header.escape_ascii()
+            )));
             self.close_socket();
         }
     }

@@ -102,10 +102,7 @@ impl Protocol for Connection {
     fn wants_input(&self) -> bool {
         match self.context.state {
             State::Handshake => !self.step.waits_for_node(),
-            State::Open => {
-                self.deferred_bytes < DEFERRED_BYTES_MAX
-                    && self.context.operations.unanswered_bytes() < self.context.settings.unanswered_bytes_max
-            }
+            State::Open => self.deferred_bytes < DEFERRED_BYTES_MAX && self.context.has_room_for_operations(),
             State::Closing => true,
             State::Finishing(_) | State::Releasing | State::Closed => false,
         }

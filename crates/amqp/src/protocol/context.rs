@@ -3,7 +3,7 @@
 use super::batch::Publish;
 use super::client_properties::ClientProperties;
 use super::closing::State;
-use super::handshake::INITIAL_FRAME_MAX;
+use super::handshake::{FRAME_MAX, INITIAL_FRAME_MAX};
 use super::operations::Operations;
 use super::settings::Settings;
 use super::targets::Targets;
@@ -16,6 +16,7 @@ use crate::message::{PropertiesBuilder, StoredMessage};
 use crate::request::Request;
 use quorate_machine::{Appended, Discarded};
 use quorate_types::{Parts, Reason, Refusal, TopicName};
+use quorate_wire::peer::AmqpHandover;
 use quorate_wire::{Activity, ActivityCounts, ChannelTraffic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -205,6 +206,23 @@ impl Context {
         self.timers.set_limit(None);
     }
 
+    /// The part of a handover that both versions have.
+    pub fn handover(&self) -> AmqpHandover {
+        AmqpHandover {
+            user: self.user.clone(),
+            connection_name: self.client.connection_name.clone(),
+            client_properties: self.client.texts.clone(),
+            virtual_host: self.virtual_host.clone(),
+            frame_max: u32::try_from(self.frame_max).unwrap_or(FRAME_MAX),
+            ..AmqpHandover::default()
+        }
+    }
+
+    /// Whether the unanswered operations are few enough to read more input.
+    pub fn has_room_for_operations(&self) -> bool {
+        self.operations.unanswered_bytes() < self.settings.unanswered_bytes_max
+    }
+
     /// Sends a method of AMQP 0-9-1.
     pub(crate) fn send<'a>(&mut self, channel: u16, method: impl Into<Method<'a>>) {
         method.into().encode(channel, self.output.inline());
@@ -263,6 +281,16 @@ impl Context {
             .count(if publish.mandatory { Activity::Returned } else { Activity::Dropped }, unroutable);
     }
 
+    /// Counts the messages that a consumer of a channel has received.
+    pub fn count_delivered(&mut self, channel: u16, run: &TagRun, activity: Activity) {
+        self.traffic.entry(channel).or_default().delivered += run.count;
+        self.activity.count(activity, run.count);
+
+        if run.attempt > 1 {
+            self.activity.count(Activity::Redelivered, run.count);
+        }
+    }
+
     /// Ensures that a run is checked when its timeout ends, and early enough to notice a new timeout.
     pub fn schedule_ack_check(&mut self, run: &TagRun, timeout: Option<Duration>) {
         let deadlines = [
@@ -290,6 +318,11 @@ impl Context {
         } else {
             Failure::RefusedRequest(refusal)
         });
+    }
+
+    /// Like [`Self::report`], for a message that is refused before it is submitted.
+    pub fn report_refused_publish(&mut self, exception: &Exception) {
+        self.report(&exception.clone().caused_by(BasicPublish::ID));
     }
 
     pub(super) fn refuse_impersonation(&mut self, topic: &TopicName, claimed: &[u8]) -> Exception {

@@ -119,6 +119,21 @@ pub trait Protocol: Handshake + Closing + Send {
     /// channel. `None` if no such limit applies.
     fn room(&self, channel: u16, consumer: ConsumerId) -> Option<u64>;
 
+    /// How many messages may be passed to [`Self::deliver`] now, under the consumer's own limit. Only AMQP 1.0 has one. It makes a
+    /// [`crate::Request::SetLinkCredit`] whenever the client changes that limit.
+    fn link_credit(&self, _channel: u16, _consumer: ConsumerId) -> Option<u64> {
+        None
+    }
+
+    /// Reports that a [`crate::Request::Drain`] finds no more messages. Returns the credit that the consumer needs from now on, or
+    /// `None` if the client no longer waits for this drain. The link can still send the messages that it is granted until then.
+    fn withdraw_credit(&mut self, _channel: u16, _consumer: ConsumerId, _drain: u64) -> Option<u32> {
+        None
+    }
+
+    /// Answers a [`crate::Request::Drain`], after the virtual host has applied that credit. `available` messages are still ready.
+    fn drained(&mut self, _channel: u16, _consumer: ConsumerId, _drain: u64, _available: u64) {}
+
     /// The number of messages that were sent to a consumer, and that it has not settled.
     fn unsettled(&self, channel: u16, consumer: ConsumerId) -> u64;
 

@@ -3,7 +3,7 @@
 use super::context::Context;
 use crate::codec::Properties;
 use crate::exception::{Exception, ReplyCode};
-use crate::message::store_routing_key;
+use crate::message::{store_header, store_routing_key, store_skeleton};
 use crate::publish_options::{IncomingMessage, PublishOptions};
 use crate::request::{KeyCheck, PublishTarget};
 use quorate_machine::MessageOptions;
@@ -12,6 +12,9 @@ use std::ops::Range;
 
 /// The largest body, as in RabbitMQ. The virtual host's limit for a message leaves room for the largest properties.
 pub const BODY_BYTES_MAX: u64 = 16 << 20;
+
+/// The largest encoded properties. AMQP 0-9-1 sends them in one frame, whose other parts take 20 bytes.
+pub const PROPERTIES_BYTES_MAX: usize = super::FRAME_MAX as usize - 20;
 
 /// A message on its way from a client into a batch.
 #[derive(Debug)]
@@ -92,6 +95,17 @@ impl Message {
         self.options = published.options;
         self.further_routing_keys = std::mem::take(&mut published.further_routing_keys);
         Ok(published)
+    }
+
+    /// Stores the original encoding of a message from AMQP 1.0, unless it is empty.
+    pub fn store_skeleton(&mut self, skeleton: &[u8]) {
+        store_skeleton(skeleton, &mut self.stored);
+    }
+
+    /// Completes the stored form with the encoded properties, the result of [`Self::apply_properties`], and the body.
+    pub fn store_content(&mut self, properties: &[u8], options: &PublishOptions, body: &[u8]) {
+        store_header(properties, options, body.len() as u64, &mut self.stored);
+        self.stored.extend_from_slice(body);
     }
 
     /// The most steps that routing the message can take.

@@ -23,7 +23,7 @@ pub use closing::{Closing, Ending, State};
 pub use context::{Block, Context, Failure};
 pub use handshake::{FRAME_MAX, Handshake, INITIAL_FRAME_MAX, plain_credentials};
 pub use interface::{CHANNEL_BYTES_MAX, DEFERRED_BYTES_MAX, Outcomes, Protocol};
-pub use message::{BODY_BYTES_MAX, Message};
+pub use message::{BODY_BYTES_MAX, Message, PROPERTIES_BYTES_MAX};
 pub(crate) use operations::append_settlement;
 pub use operations::{Operations, Unanswered};
 pub use settings::Settings;

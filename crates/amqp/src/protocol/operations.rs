@@ -33,6 +33,7 @@ pub struct Operations {
     /// In the order of submission, each with its size in bytes.
     unanswered: VecDeque<(Unanswered, usize)>,
     unanswered_bytes: usize,
+    answered_count: u64,
     /// For each channel, the number of unanswered publishes, requeues and commits. Its next synchronous method waits for
     /// them, so that it sees their effects and follows their errors. Plain acks have neither.
     awaited: BTreeMap<u16, usize>,
@@ -45,6 +46,14 @@ struct Settle {
     messages: u64,
     /// The consumer's channel, if it must wait for the answer.
     awaited_by: Option<u16>,
+    credit: Option<CreditChange>,
+}
+
+/// The sum of the changes to a consumer's credit that are not yet submitted.
+#[derive(Clone, Copy, Debug)]
+struct CreditChange {
+    from: u32,
+    to: u32,
 }
 
 /// An operation that was submitted.
@@ -118,6 +127,12 @@ impl Operations {
         }
     }
 
+    /// Makes a [`Request::SetLinkCredit`] together with the consumer's next settle. A client that settles messages and grants as much
+    /// credit again therefore changes nothing.
+    pub fn change_credit(&mut self, consumer: ConsumerId, from: u32, to: u32) {
+        self.settles.entry(consumer).or_default().credit.get_or_insert(CreditChange { from, to }).to = to;
+    }
+
     pub(crate) fn commit(
         &mut self,
         channel: u16,
@@ -152,6 +167,7 @@ impl Operations {
     pub(super) fn pop_answered(&mut self) -> Option<Unanswered> {
         let (operation, bytes) = self.unanswered.pop_front()?;
         self.unanswered_bytes -= bytes;
+        self.answered_count += 1;
         release_if_empty(&mut self.unanswered);
 
         for channel in operation.awaited_by() {
@@ -165,7 +181,7 @@ impl Operations {
     }
 
     /// Whether a synchronous method of the channel must wait. Submits what was collected, so that the wait ends.
-    pub fn is_awaited_by(&mut self, channel: u16) -> bool {
+    pub(crate) fn is_awaited_by(&mut self, channel: u16) -> bool {
         self.flush();
         self.awaited.contains_key(&channel)
     }
@@ -176,8 +192,18 @@ impl Operations {
         self.unanswered.is_empty()
     }
 
-    /// The memory that the unanswered operations hold, in bytes.
-    pub fn unanswered_bytes(&self) -> usize {
+    /// Number of operations so far. Submits what was collected.
+    pub fn submitted_count(&mut self) -> u64 {
+        self.flush();
+        self.answered_count + self.unanswered.len() as u64
+    }
+
+    /// Number of operations that were answered so far.
+    pub fn answered_count(&self) -> u64 {
+        self.answered_count
+    }
+
+    pub(super) fn unanswered_bytes(&self) -> usize {
         self.unanswered_bytes
     }
 
@@ -185,13 +211,30 @@ impl Operations {
     fn flush(&mut self) {
         self.submit_batch();
 
-        while let Some((consumer, Settle { settlements, awaited_by, .. })) = self.settles.pop_first() {
+        while let Some((consumer, settle)) = self.settles.pop_first() {
+            self.submit_settle(consumer, settle);
+        }
+    }
+
+    /// A lower credit precedes the settlements, or they would make room for messages that the client has not asked for. A higher
+    /// credit follows them, or new messages would overtake the requeued ones.
+    fn submit_settle(
+        &mut self,
+        consumer: ConsumerId,
+        Settle { settlements, awaited_by, credit, .. }: Settle,
+    ) {
+        let is_lower = credit.is_some_and(|change| change.to < change.from);
+        let mut credit = credit.map(|change| Request::SetLinkCredit { consumer, credit: change.to });
+
+        self.requests.extend(credit.take_if(|_| is_lower));
+        if !settlements.is_empty() {
             self.submit(
                 VhostOp::Settle { consumer, settlements },
                 Bytes::new(),
                 Unanswered::Settle { awaited_by },
             );
         }
+        self.requests.extend(credit);
     }
 
     fn submit_batch(&mut self) {

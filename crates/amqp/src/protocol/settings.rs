@@ -11,6 +11,10 @@ pub struct Settings {
     pub version: String,
     /// The server property `cluster_name`.
     pub cluster_name: String,
+    /// The [name](crate::topology::node_name) of this node.
+    pub node_name: String,
+    /// Whether the node checks the credentials of its clients.
+    pub authenticates: bool,
     /// The limits of the state machine. A connection refuses a message that the virtual host would refuse.
     pub limits: Limits,
     /// The most bytes of messages in one transaction.

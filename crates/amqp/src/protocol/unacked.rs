@@ -105,6 +105,11 @@ impl Unacked {
         self.runs.values()
     }
 
+    /// Forgets the messages of a consumer that is detached.
+    pub fn forget_consumer(&mut self, consumer: ConsumerId) {
+        self.runs.retain(|_, run| run.consumer != consumer);
+    }
+
     pub(crate) fn contains(&self, tag: u64) -> bool {
         self.runs.range(..=tag).next_back().is_some_and(|(_, run)| tag < run.end_tag())
     }

@@ -70,12 +70,20 @@ fn parse_timeout(table: Table<'_>, queue: Resource<'_>) -> Result<Option<Duratio
 }
 
 impl StreamStart {
+    /// Reads `first`, `last`, `next`, or an age such as `7D`.
+    pub fn from_text(text: &[u8]) -> Option<Self> {
+        match text {
+            b"first" => Some(Self::Offset(0)),
+            b"last" => Some(Self::Last),
+            b"next" => Some(Self::Next),
+            age => parse_age(&String::from_utf8_lossy(age)).map(Self::Age),
+        }
+    }
+
     fn parse(table: Table<'_>, queue: Resource<'_>) -> Result<Self, Exception> {
         let start = match table.get(STREAM_OFFSET) {
-            None | Some(Value::String(b"next")) => Some(Self::Next),
-            Some(Value::String(b"first")) => Some(Self::Offset(0)),
-            Some(Value::String(b"last")) => Some(Self::Last),
-            Some(Value::String(age)) => parse_age(&String::from_utf8_lossy(age)).map(Self::Age),
+            None => Some(Self::Next),
+            Some(Value::String(text)) => Self::from_text(text),
             Some(Value::Integer(offset)) => u64::try_from(offset).ok().map(Self::Offset),
             Some(Value::Timestamp(seconds)) => Some(Self::Time(Millis::new(seconds.saturating_mul(1_000)))),
             Some(_) => None,

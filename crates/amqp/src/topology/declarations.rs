@@ -57,7 +57,10 @@ impl QueueDeclaration {
 }
 
 /// Validates the declaration of an exchange.
-pub(crate) fn parse_exchange(
+///
+/// # Errors
+/// 403 for the default exchange, and 406 for an invalid name, type or argument.
+pub fn parse_exchange(
     method: &ExchangeDeclare<'_>,
     virtual_host: &str,
 ) -> Result<(TopicName, Declaration), Exception> {

@@ -7,7 +7,7 @@ mod resource;
 
 pub use consumer_arguments::StreamStart;
 pub(crate) use consumer_arguments::{ConsumerArguments, STREAM_OFFSET};
-pub use declarations::QueueDeclaration;
-pub(crate) use declarations::parse_exchange;
-pub(crate) use names::{DIRECT_REPLY_TO, parse_exchange_name, parse_queue_name};
+pub use declarations::{QueueDeclaration, parse_exchange};
+pub(crate) use names::{DIRECT_REPLY_TO, parse_queue_name};
+pub use names::{node_name, parse_exchange_name};
 pub use resource::Resource;

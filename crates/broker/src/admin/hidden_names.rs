@@ -5,7 +5,7 @@
 
 use crate::auth::Requirement::{AllRoutingKeys, OnName};
 use crate::auth::{Caller, VisibleNames};
-use quorate_topology::{ValueKind, exchange_name, table};
+use quorate_topology::{Arguments, ValueKind, exchange_name, table};
 use quorate_types::Permission::{Consume, Observe};
 use quorate_types::{DEFAULT_EXCHANGE, HIDDEN_NAME, Refusal};
 use quorate_wire::v1;
@@ -132,15 +132,21 @@ fn holds_name(key: &str, routes_by_name: bool) -> bool {
 /// JSON that contains the arguments or the policy of an AMQP queue or exchange.
 impl HideNames for Json {
     fn hide_names(&mut self, visible: &VisibleNames) {
-        let Self::Object(fields) = self else { return };
+        if let Self::Object(fields) = self {
+            fields.hide_names(visible);
+        }
+    }
+}
 
-        let exchange = fields.get("x-dead-letter-exchange").or(fields.get("dead-letter-exchange"));
+impl HideNames for Arguments {
+    fn hide_names(&mut self, visible: &VisibleNames) {
+        let exchange = self.get("x-dead-letter-exchange").or(self.get("dead-letter-exchange"));
         let routes_by_name =
-            exchange.and_then(Self::as_str).is_none_or(|name| exchange_name(name).is_empty());
+            exchange.and_then(Json::as_str).is_none_or(|name| exchange_name(name).is_empty());
 
-        for (key, value) in fields {
+        for (key, value) in self {
             match value {
-                Self::String(name) if holds_name(key.trim_start_matches("x-"), routes_by_name) => {
+                Json::String(name) if holds_name(key.trim_start_matches("x-"), routes_by_name) => {
                     name.hide_names(visible)
                 }
                 nested => nested.hide_names(visible),

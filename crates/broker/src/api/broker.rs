@@ -8,6 +8,7 @@ use crate::auth::{AccessControl, Caller, Login, LoginCredentials};
 use crate::cluster::halt::{Halt, why_not_serving};
 use crate::cluster::recovery::Coordinator;
 use crate::config::Config;
+use crate::config::ports::Protocol;
 use crate::data::gateway::Gateway;
 use crate::environment::Environment;
 use crate::limits::pressure::Watermarks;
@@ -172,8 +173,8 @@ impl Broker {
     }
 
     /// Counts an AMQP connection that this node serves, until the meter is dropped. `None` before the node belongs to a cluster.
-    pub fn meter_amqp_connection(&self) -> Option<AmqpMeter> {
-        Some(AmqpMeter::new(&self.0.services.get()?.gateway.metrics().amqp))
+    pub fn meter_amqp_connection(&self, protocol: Protocol) -> Option<AmqpMeter> {
+        Some(AmqpMeter::new(&self.0.services.get()?.gateway.metrics().amqp, protocol))
     }
 
     /// Finds other nodes for single calls. `None` if this node can serve every call itself.

@@ -130,9 +130,9 @@ pub struct ListenConfig {
     pub http: Option<String>,
     /// For the router that is passed to `Node::serve_web`. Default `None`: not served.
     pub dashboard: Option<String>,
-    /// For clients that use AMQP 0-9-1, without TLS. Default `None`: not served.
+    /// For clients that use AMQP, without TLS. Default `None`: not served.
     pub amqp: Option<String>,
-    /// For clients that use AMQP 0-9-1 with TLS. Needs [`TlsConfig::client_cert`]. Default `None`: not served.
+    /// For clients that use AMQP with TLS. Needs [`TlsConfig::client_cert`]. Default `None`: not served.
     pub amqps: Option<String>,
     /// For clients that use MQTT, directly or over WebSocket, without TLS. Default `None`: not served.
     pub mqtt: Option<String>,

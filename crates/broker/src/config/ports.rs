@@ -11,6 +11,8 @@ impl Protocol {
     pub const GRPC: Self = Self("grpc");
     /// AMQP 0-9-1.
     pub const AMQP: Self = Self("amqp");
+    /// AMQP 1.0. It has no port of its own, and arrives on the ports of [`Self::AMQP`].
+    pub const AMQP10: Self = Self("amqp10");
     /// MQTT 3.1.1 and 5, also over WebSocket.
     pub const MQTT: Self = Self("mqtt");
     /// Calls of one user that another node passes on.

@@ -1,7 +1,7 @@
 //! The permissions of publishers and consumers. A missing permission for a name is written to the audit log.
 
 use super::VhostClient;
-use crate::auth::{Caller, Dialect, Requirement, Rules};
+use crate::auth::{Caller, Dialect, Requirement, Rules, VisibleNames};
 use crate::message::amqp_properties;
 use crate::net::audit_object;
 use bytes::Bytes;
@@ -131,6 +131,16 @@ impl VhostClient {
         }
 
         self.check_user_ids(topic, messages)
+    }
+
+    /// The names of the topics and queues that responses may show to the client.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED` if the client's credentials are no longer valid.
+    pub fn visible_names(&self) -> Result<VisibleNames, Refusal> {
+        let caller = &self.client.caller;
+
+        Ok(VisibleNames::new(caller, caller.grants()?, self.name.as_str()))
     }
 
     /// Checks that the client may consume from a queue. [`Self::attach`] does this too.

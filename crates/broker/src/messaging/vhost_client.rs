@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use quorate_machine::{Machine, QuotaTarget, VhostState};
 use quorate_topology::Owner;
 use quorate_types::mqtt::ClientId;
-use quorate_types::{ClientLabel, GroupId, Millis, QueueName, Reason, Refusal, SessionId, VhostName};
+use quorate_types::{ClientLabel, GroupId, Millis, NodeId, QueueName, Reason, Refusal, SessionId, VhostName};
 use quorate_wire::slow_transfer_time;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -159,6 +159,22 @@ impl VhostClient {
     /// positions again, but it also gives the virtual host a new group, and so its queues a new origin.
     pub fn queue_origin(&self, queue: &QueueName) -> Option<[u8; 16]> {
         self.local_group.queue_origin(self.gateway.cluster(), queue.as_str())
+    }
+
+    /// The nodes that have a replica of the virtual host, according to this node.
+    pub fn replicas(&self) -> Vec<NodeId> {
+        let placed = |machine: &Machine| Some(machine.system()?.placement(self.group)?.nodes.clone());
+
+        self.gateway
+            .local_group(GroupId::SYSTEM)
+            .ok()
+            .and_then(|system| system.group.read(placed))
+            .unwrap_or_default()
+    }
+
+    /// The node that leads the virtual host. During an election, it is this node.
+    pub fn leader(&self) -> NodeId {
+        self.local_group.group.leader_node().unwrap_or(self.gateway.me().node)
     }
 
     /// The log time of the local replica, which continues to advance while the virtual host is idle.

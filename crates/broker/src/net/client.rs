@@ -44,7 +44,7 @@ impl Client {
             caller,
             remote: details.origin.remote,
             name: details.client_name().into(),
-            protocol: if is_proxied { Protocol::GRPC } else { details.origin.protocol },
+            protocol: if is_proxied { Protocol::GRPC } else { details.protocol() },
             admission,
         }
     }

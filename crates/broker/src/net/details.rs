@@ -39,6 +39,8 @@ pub struct ConnectionDetails {
     /// Set when the connection is established, if clients authenticate.
     pub(super) user: OnceLock<String>,
     client_name: OnceLock<String>,
+    /// Set if the client speaks another protocol than the first one of its port.
+    chosen_protocol: OnceLock<Protocol>,
     opened_host: OnceLock<OpenedHost>,
     /// By the number in their ID, which is unique on this node.
     consumers: Mutex<BTreeMap<u64, Arc<ConsumerDetails>>>,
@@ -67,6 +69,7 @@ impl ConnectionDetails {
             opened_at: Instant::now(),
             user: OnceLock::new(),
             client_name: OnceLock::new(),
+            chosen_protocol: OnceLock::new(),
             opened_host: OnceLock::new(),
             consumers: Mutex::default(),
             publishing: Mutex::default(),
@@ -82,6 +85,16 @@ impl ConnectionDetails {
     /// The name that the client has given itself. Empty if it has given none.
     pub(crate) fn client_name(&self) -> &str {
         self.client_name.get().map_or("", String::as_str)
+    }
+
+    /// The protocol that the client speaks.
+    pub(crate) fn protocol(&self) -> Protocol {
+        self.chosen_protocol.get().copied().unwrap_or(self.origin.protocol)
+    }
+
+    /// Records the protocol that the client has chosen on a port that has several. Only the first call has an effect.
+    pub fn set_protocol(&self, protocol: Protocol) {
+        self.chosen_protocol.get_or_init(|| protocol);
     }
 
     /// Records the client's name. Only the first call has an effect.

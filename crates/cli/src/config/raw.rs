@@ -147,12 +147,12 @@ section! {
         /// The dashboard uses the certificate and the users of the client port.
         #[arg(id = "listen.dashboard", long = "listen-dashboard", value_name = "HOST:PORT", env = "QUORATE_LISTEN_DASHBOARD")]
         dashboard: String,
-        /// Address for AMQP 0-9-1 clients, or "off".
+        /// Address for AMQP clients, or "off".
         ///
         /// The usual port is 5672. It has no TLS, and uses the users of the client port.
         #[arg(id = "listen.amqp", long = "listen-amqp", value_name = "HOST:PORT", env = "QUORATE_LISTEN_AMQP")]
         amqp: String,
-        /// Address for AMQP 0-9-1 clients with TLS, or "off".
+        /// Address for AMQP clients with TLS, or "off".
         ///
         /// The usual port is 5671. It uses the certificate and the users of the client port.
         #[arg(id = "listen.amqps", long = "listen-amqps", value_name = "HOST:PORT", env = "QUORATE_LISTEN_AMQPS")]
@@ -259,7 +259,7 @@ section! {
 }
 
 section! {
-    /// The port for AMQP 0-9-1, the protocol of RabbitMQ.
+    /// The port for AMQP, the protocol of RabbitMQ.
     #[command(next_help_heading = "AMQP")]
     Amqp {
         /// Allow the AMQP port on the network, although it has no TLS.

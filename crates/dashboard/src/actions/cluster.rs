@@ -137,7 +137,7 @@ pub(super) async fn close_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         "proxy" => {
             "Another node forwards this user's calls over this connection, so several clients may be interrupted."
         }
-        "amqp" => {
+        "amqp" | "amqp10" => {
             "Its consumers are detached. Its exclusive and auto-delete queues are deleted with their messages."
         }
         "mqtt" => "Its will is published. A clean session is deleted with its messages.",

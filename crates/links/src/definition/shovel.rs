@@ -346,7 +346,7 @@ fn check_protocol(fields: &mut Fields, key: &str) -> Result<(), Refusal> {
     match fields.text(key)?.as_deref() {
         None | Some("amqp091" | "local") => Ok(()),
         Some("amqp10") => {
-            Err(invalid(key, "cannot be amqp10, because Quorate does not speak AMQP 1.0: use amqp091"))
+            Err(invalid(key, "cannot be amqp10, because shovels do not speak AMQP 1.0: use amqp091"))
         }
         Some(_) => Err(invalid(key, "must be amqp091 or local")),
     }

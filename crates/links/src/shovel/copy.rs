@@ -7,8 +7,8 @@ use crate::definition::shovel::{DestinationKind, Shovel, SourceKind};
 use crate::definition::uri::AmqpUri;
 use bytes::BytesMut;
 use quorate_amqp::client::Message;
-use quorate_amqp::codec::method::{BasicPublish, LinkAddress, LinkNative};
-use quorate_amqp::codec::{ArrayBuilder, Properties, Table, TableBuilder, Value};
+use quorate_amqp::codec::method::{BasicPublish, LinkAddress, LinkNative, LinkSkeleton};
+use quorate_amqp::codec::{ArrayBuilder, LongString, Properties, Table, TableBuilder, Value};
 use serde_json::{Map, Value as Json};
 
 /// RabbitMQ's headers for the shovels that a message has passed, and for the time of the last one.
@@ -65,6 +65,10 @@ impl<'a> Copier<'a> {
 
         if message.is_native && peer.is_quorate() {
             peer.send(LinkNative {});
+        }
+        // New properties would contradict the original encoding.
+        if !message.skeleton.is_empty() && peer.is_quorate() && destination.properties.is_empty() {
+            peer.send(LinkSkeleton { skeleton: LongString(&message.skeleton) });
         }
         if destination.keeps_address {
             peer.send(LinkAddress { exchange: &message.exchange, routing_key: &message.routing_key });

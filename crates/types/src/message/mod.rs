@@ -14,6 +14,6 @@ pub use headers::{
     ID_HEADER, ID_TTL_HEADER, KEY_HEADER, REPLY_TO_HEADER, amqp_properties, header_text, is_death_header,
     message_id, own_headers, parse_delay_ms, parse_id_ttl_ms, payload_bytes, visit_ids,
 };
-pub use properties::{EXPIRATION_MS_MAX, Properties};
+pub use properties::{ENCODED_BODY_TYPE, EXPIRATION_MS_MAX, Properties};
 pub use routing_keys::{BCC, CC, append_further_routing_keys, keys_in};
 pub use table::{Array, ArrayBuilder, Entry, Table, TableBuilder, Value};

@@ -8,6 +8,9 @@ use serde_json::{Map, Value as Json};
 /// The longest `expiration` that RabbitMQ accepts: ten years.
 pub const EXPIRATION_MS_MAX: u64 = 315_360_000_000;
 
+/// The property `type` of a message whose body is encoded as in AMQP 1.0, because it was no plain bytes there.
+pub const ENCODED_BODY_TYPE: &str = "amqp-1.0";
+
 /// Defines [`Properties`] from the bit and the type of each property, in their encoded order.
 macro_rules! properties {
     ($($(#[$doc:meta])* $bit:literal $name:ident: $type:ty,)*) => {

@@ -120,8 +120,14 @@ impl<'a> Field<'a> for Table<'a> {
 impl<'a> Array<'a> {
     /// Iterates over the values in order.
     pub fn values(self) -> impl Iterator<Item = Value<'a>> {
+        self.entries().map(|entry| entry.value)
+    }
+
+    /// Iterates over the values with their types. The names are empty.
+    pub fn entries(self) -> impl Iterator<Item = Entry<'a>> {
         let mut reader = Reader::new(self.0);
-        std::iter::from_fn(move || read_value(&[], &mut reader).ok().map(|entry| entry.value))
+
+        std::iter::from_fn(move || read_value(&[], &mut reader).ok())
     }
 }
 

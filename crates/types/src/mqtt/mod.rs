@@ -19,6 +19,9 @@ pub use topic_path::{MqttNameError, TopicPath, is_disallowed};
 /// The topic through which MQTT clients exchange messages with each other and with other protocols.
 pub const TOPIC: &str = "amq.topic";
 
+/// The header with the response topic, as a routing key.
+pub const RESPONSE_HEADER: &str = "x-reply-to-topic";
+
 /// The start of the name of a session's queue. It is RabbitMQ's, so that imported permissions and policies apply.
 pub const SESSION_PREFIX: &str = "mqtt-subscription-";
 

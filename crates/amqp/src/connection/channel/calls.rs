@@ -101,7 +101,7 @@ impl Channel {
             (Continuation::Publish { exchange }, Reply::Target(target)) => {
                 context.targets.insert(exchange, target)
             }
-            (Continuation::DeclareQueue(queue), Reply::Queue(QueueStatus { messages, consumers })) => {
+            (Continuation::DeclareQueue(queue), Reply::Queue(QueueStatus { messages, consumers, .. })) => {
                 let declare_ok = QueueDeclareOk {
                     queue: queue.as_str().as_bytes(),
                     message_count: to_count(messages),

@@ -3,9 +3,10 @@
 use super::calls::{Continuation, PendingCall, to_count};
 use super::consumers::{Consumer, Role};
 use super::{Channel, Context, Phase};
+use crate::codec::LongString;
 use crate::codec::method::{
     BasicCancel, BasicCancelOk, BasicConsume, BasicDeliver, BasicGet, BasicGetEmpty, BasicGetOk, LinkNative,
-    LinkPosition,
+    LinkPosition, LinkSkeleton,
 };
 use crate::exception::{Exception, ReplyCode};
 use crate::message::StoredMessage;
@@ -113,8 +114,8 @@ impl Channel {
         }
         for (delivery_tag, index) in (first_tag..).zip(0..deliveries.messages.len()) {
             let message = StoredMessage::delivered(deliveries, index)?;
-            if self.open.link.is_some() && message.is_native() {
-                context.send(self.number, LinkNative {});
+            if self.open.link.is_some() {
+                announce_form(self.number, &message, context);
             }
 
             let method = BasicDeliver {
@@ -127,11 +128,8 @@ impl Channel {
             context.send_message(self.number, method, &message);
         }
 
-        let no_ack = *no_ack;
-        let activity = if no_ack { Activity::DeliveredWithoutAck } else { Activity::DeliveredWithAck };
-        context.activity.count(activity, deliveries.messages.len() as u64);
-
-        self.record_sent(id, first_tag, deliveries, no_ack, context);
+        let activity = if *no_ack { Activity::DeliveredWithoutAck } else { Activity::DeliveredWithAck };
+        self.record_sent(id, first_tag, deliveries, activity, context);
         Ok(true)
     }
 
@@ -175,11 +173,8 @@ impl Channel {
             message_count: to_count(pulled.remaining),
         };
         context.send_message(self.number, method, &message);
-        context
-            .activity
-            .count(if no_ack { Activity::FetchedWithoutAck } else { Activity::FetchedWithAck }, 1);
-
-        self.record_sent(getter, method.delivery_tag, deliveries, no_ack, context);
+        let activity = if no_ack { Activity::FetchedWithoutAck } else { Activity::FetchedWithAck };
+        self.record_sent(getter, method.delivery_tag, deliveries, activity, context);
         Ok(())
     }
 
@@ -189,19 +184,15 @@ impl Channel {
         id: ConsumerId,
         first_tag: u64,
         deliveries: &Deliveries,
-        no_ack: bool,
+        activity: Activity,
         context: &mut Context,
     ) {
         let count = deliveries.messages.len() as u64;
         debug_assert!(count > 0, "the node delivers at least one message");
-        context.traffic.entry(self.number).or_default().delivered += count;
-
-        if deliveries.attempt > 1 {
-            context.activity.count(Activity::Redelivered, count);
-        }
-
         let run = TagRun::new(first_tag, id, deliveries, context.now);
-        if no_ack {
+        context.count_delivered(self.number, &run, activity);
+
+        if matches!(activity, Activity::DeliveredWithoutAck | Activity::FetchedWithoutAck) {
             context.operations.settle(self.number, id, run.settlement(Verdict::AutoAck));
         } else if let Some(consumer) = self.open.consumers.get_mut(id) {
             consumer.unsettled += count;
@@ -217,5 +208,20 @@ impl Channel {
                 self.add_unacked(TagRun { count: 1, priority, ..run.starting_at(tag) }, context);
             }
         }
+    }
+}
+
+/// Tells a link what the properties of the next message cannot express.
+fn announce_form(channel: u16, message: &StoredMessage<'_>, context: &mut Context) {
+    /// The size of a `link.skeleton` frame without the skeleton.
+    const OVERHEAD_BYTES: usize = 16;
+
+    if message.is_native() {
+        context.send(channel, LinkNative {});
+    }
+
+    let skeleton = message.skeleton();
+    if (1..=context.frame_max - OVERHEAD_BYTES).contains(&skeleton.len()) {
+        context.send(channel, LinkSkeleton { skeleton: LongString(skeleton) });
     }
 }

@@ -11,6 +11,7 @@
 //! - `link.address` gives the next message the exchange and routing key that its consumers will see. The user must be able
 //!   to publish with any address.
 //! - `link.native` precedes a message that was published without AMQP properties, in either direction. It is stored in that form again.
+//! - `link.skeleton` precedes a message from AMQP 1.0, in either direction. It has the original encoding, without the body.
 //! - The default exchange ignores `CC` and `BCC`, and an administrator may keep the `user_id` of a message.
 //! - With `must_store`, a commit is refused if one of its messages would reach no queue. With `forbids_eviction`, a commit that
 //!   settles a message is refused if it would evict another one.
@@ -34,6 +35,8 @@ pub(super) struct LinkMode {
     pub(super) address: Option<OriginalAddress>,
     /// Set by `link.native`, for the next message.
     pub(super) is_native: bool,
+    /// From `link.skeleton`, for the next message.
+    pub(super) skeleton: Vec<u8>,
 }
 
 /// The address under which a message was first published.
@@ -61,8 +64,13 @@ impl Channel {
 
         let mode = if method.forbids_eviction { ConsumerMode::Mover } else { ConsumerMode::Link };
         let consumer = LinkConsumer { token, mode };
-        self.open.link =
-            Some(LinkMode { consumer, must_store: method.must_store, address: None, is_native: false });
+        self.open.link = Some(LinkMode {
+            consumer,
+            must_store: method.must_store,
+            address: None,
+            is_native: false,
+            skeleton: Vec::new(),
+        });
         self.open.transaction.get_or_insert_default();
 
         context.send(self.number, LinkSelectOk {});

@@ -115,8 +115,9 @@ impl Channel {
 
     /// The memory of the incomplete message and of the open transaction, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
-        let OpenState { content, transaction, .. } = &self.open;
+        let OpenState { content, transaction, link, .. } = &self.open;
         content.as_ref().map_or(0, Content::memory_bytes)
+            + link.as_ref().map_or(0, |link| link.skeleton.len())
             + transaction.as_ref().map_or(0, Transaction::memory_bytes)
     }
 

@@ -142,6 +142,8 @@ impl Channel {
         let is_native = self.open.link.as_mut().is_some_and(|link| std::mem::take(&mut link.is_native));
         if let Some(link) = &mut self.open.link {
             message.target.may_impersonate |= message.target.is_administrator;
+            message.store_skeleton(&std::mem::take(&mut link.skeleton));
+
             if let Some(address) = link.address.take().filter(|_| method.exchange.is_empty()) {
                 if !message.target.may_set_address {
                     return Err(ReplyCode::AccessRefused.because(format_args!(

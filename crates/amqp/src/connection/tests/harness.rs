@@ -39,6 +39,8 @@ impl Harness {
             product: "RabbitMQ".to_owned(),
             version: "3.13.0".to_owned(),
             cluster_name: "test".to_owned(),
+            node_name: "node".to_owned(),
+            authenticates: true,
             limits: Limits::default(),
             transaction_bytes_max: 4 << 20,
             unanswered_bytes_max: 1 << 20,

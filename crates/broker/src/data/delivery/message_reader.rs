@@ -218,6 +218,8 @@ impl MessageReader {
     }
 
     fn convert_for_grpc(&self, run: &mut v1::Run, slice: &BlockSlice) {
+        run.messages.iter_mut().for_each(quorate_wire::remove_amqp10);
+
         let death = slice.provenance.as_deref().and_then(Provenance::death);
         let is_own_dead_letter = death.is_some_and(|death| Some(&death.queue) == self.queue.as_ref());
 

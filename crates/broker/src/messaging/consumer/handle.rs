@@ -242,6 +242,18 @@ impl Consumer {
             .read(|machine| machine.vhost().map_or(0, |state| state.outstanding_of(self.id())))
     }
 
+    /// Number of ready messages in the consumer's queue, according to the local replica.
+    pub fn queue_length(&self) -> u64 {
+        self.vhost.read(|state| state.ready_count(self.details().queue.as_str())).ok().flatten().unwrap_or(0)
+    }
+
+    /// Whether the consumer has sent all messages that the local replica can give it, however much credit it has. Takes time for each lease.
+    pub fn is_drained(&self) -> bool {
+        let now = self.vhost.log_time();
+
+        self.vhost.read(|state| state.is_drained(self.id(), self.sent(), now)) == Ok(true)
+    }
+
     fn has_room(&self) -> bool {
         self.vhost.client.admission.has_output_room()
     }

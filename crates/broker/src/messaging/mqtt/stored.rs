@@ -8,17 +8,17 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use quorate_machine::{MessageOptions, MqttOptions, RetainedChange};
 use quorate_types::message::{CORRELATION_DATA_HEADER, EXPIRATION_MS_MAX};
-use quorate_types::message::{Properties as AmqpProperties, TableBuilder, Value, own_headers};
-use quorate_types::mqtt::is_disallowed;
-use quorate_types::mqtt::{ClientId, Message, Properties, Qos, TopicPath};
+use quorate_types::message::{
+    ENCODED_BODY_TYPE, Properties as AmqpProperties, TableBuilder, Value, own_headers,
+};
+use quorate_types::mqtt::{
+    ClientId, Message, Properties, Qos, RESPONSE_HEADER, TOPIC, TopicPath, is_disallowed,
+};
 use quorate_types::{Millis, NAME_BYTES_MAX, Reason, Refusal, RoutingKey};
 use quorate_wire::{MessageView, v1};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
-
-/// The header with the response topic, as a routing key.
-const RESPONSE_HEADER: &str = "x-reply-to-topic";
 
 /// The size of all properties of a message. It bounds the memory for decoding them.
 const FIELD_BYTES_MAX: usize = 256 << 10;
@@ -28,6 +28,8 @@ const HEADER_BYTES_MAX: usize = 60_000;
 const HEADER_OVERHEAD_BYTES: usize = 6;
 /// MQTT counts expiry in seconds. A message with a shorter time to live is still sent if the group has leased it in time.
 const TTL_MIN: Duration = Duration::from_secs(1);
+/// RabbitMQ's content type for a body that is encoded as in AMQP 1.0.
+const ENCODED_CONTENT_TYPE: &str = "message/vnd.rabbitmq.amqp";
 /// The delivery mode of a message that need not survive a restart.
 const TRANSIENT: u8 = 1;
 
@@ -240,6 +242,13 @@ fn from_amqp(bytes: &[u8], view: &MessageView<'_>) -> MqttField {
         ..MqttField::default()
     };
 
+    if !view.amqp10.is_empty() {
+        field.response_topic = amqp.reply_to.and_then(topic_of_address);
+        if amqp.message_type == Some(ENCODED_BODY_TYPE.as_bytes()) {
+            field.content_type = Some(ENCODED_CONTENT_TYPE.to_owned());
+        }
+    }
+
     let own_names: BTreeSet<&[u8]> = own_headers(bytes).map(|(name, _)| name.as_bytes()).collect();
     for (name, value) in own_headers(bytes) {
         field.add_header(name.as_bytes(), value);
@@ -247,11 +256,21 @@ fn from_amqp(bytes: &[u8], view: &MessageView<'_>) -> MqttField {
 
     for entry in amqp.headers.into_iter().flat_map(|table| table.entries()) {
         let is_simple = !matches!(entry.value, Value::Array(_) | Value::Table(_));
-        if let Some(text) = entry.value.to_text().filter(|_| is_simple && !own_names.contains(entry.name)) {
+        // RabbitMQ keeps a null only if it comes from AMQP 1.0.
+        let text = entry.value.to_text().or_else(|| (!view.amqp10.is_empty()).then(Default::default));
+        if let Some(text) = text.filter(|_| is_simple && !own_names.contains(entry.name)) {
             field.add_header(entry.name, &text);
         }
     }
     field
+}
+
+/// The topic name in an address of AMQP 1.0, if that names the exchange of MQTT.
+fn topic_of_address(address: &[u8]) -> Option<String> {
+    let key = address.strip_prefix(b"/exchanges/")?.strip_prefix(TOPIC.as_bytes())?.strip_prefix(b"/")?;
+    let key = percent_encoding::percent_decode(key).decode_utf8().ok()?;
+
+    TopicPath::of_routing_key(&key).map(|topic| topic.as_str().to_owned())
 }
 
 impl MqttField {

@@ -19,7 +19,8 @@ use tokio::io::{AsyncWrite, AsyncWriteExt, BufWriter};
 
 const EXAMPLES: &str = "\
 Each line describes one message: its position, routing key, key, headers and payload. Binary data is written in
-base64. Only retained messages can be exported, and exporting changes nothing.
+base64. Only retained messages can be exported, and exporting changes nothing. A message from AMQP 1.0 is written
+as a client of AMQP 0-9-1 would receive it.
 
 Examples:
   quorate export orders --file orders.jsonl

@@ -86,6 +86,9 @@ fn add_to_runs<'a>(message: &'a Bytes, runs: &mut Vec<RunView<'a>>) -> Result<()
         return Err(Refusal::new(Reason::LimitReached, text));
     }
     amqp_properties::validate(view.amqp_properties)?;
+    if !view.amqp10.is_empty() {
+        return Err(Refusal::invalid("its field 12 is reserved for messages from AMQP 1.0: leave it out"));
+    }
 
     let options = publish_options(message, &view);
     match runs.last_mut() {

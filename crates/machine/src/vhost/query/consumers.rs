@@ -70,6 +70,16 @@ impl VhostState {
             .is_some_and(|consumer| consumer.send_window.needs_report(reported, sent))
     }
 
+    /// Whether a consumer has received all messages that its queue can give it now. `sent` counts the granted messages that it has
+    /// received, from the first. A consumer whose credit is used up is taken to wait for a higher one.
+    pub fn is_drained(&self, consumer: ConsumerId, sent: u64, now: Millis) -> bool {
+        let Some(consumer) = self.consumers.get(&consumer) else { return false };
+        let Some(queue) = self.queues.get(&consumer.queue) else { return false };
+
+        !queue.will_grant_more(consumer, &self.topics, now)
+            && queue.leases_of(consumer).iter().all(|lease| lease.granted_before + lease.count <= sent)
+    }
+
     /// Whether a message of a consumer's queue ends if it fails after this many attempts.
     pub fn is_last_attempt(&self, consumer: ConsumerId, attempts: u32) -> bool {
         let config = self.consumers.get(&consumer).and_then(|consumer| self.queue_config(consumer.queue));

@@ -3,14 +3,32 @@
 use crate::message::block_slice::BlockSlice;
 use crate::message::event::MessageRef;
 use crate::vhost::{Queue, Topic, TopicView, TraceRoute, VhostState};
-use quorate_topology::TopicConfig;
-use quorate_types::{Millis, QueueName, TopicId, TopicName};
+use quorate_topology::{Destination, TopicConfig};
+use quorate_types::{Millis, QueueName, Selector, TopicId, TopicName};
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// The most runs (ranges of messages in one state) that one trace visits across all queues, to bound its cost.
 const TRACED_RUNS_MAX: u32 = 100_000;
 
 impl VhostState {
+    /// The selectors of the bindings from a topic to a queue, or to another topic. Empty if one of the two does not exist.
+    pub fn selectors_between(&self, source: &str, destination: &Destination) -> Vec<&Selector> {
+        let Some(source) = self.find_topic(source) else { return Vec::new() };
+
+        match destination {
+            Destination::Queue(name) => self
+                .find_queue(name.as_str())
+                .into_iter()
+                .flat_map(|queue| source.selectors_for(queue.id()))
+                .collect(),
+            Destination::Exchange(name) => self
+                .find_topic(name.as_str())
+                .into_iter()
+                .flat_map(|topic| source.selectors_for_topic(topic.id()))
+                .collect(),
+        }
+    }
+
     /// Whether a topic exists.
     pub fn has_topic(&self, name: &TopicName) -> bool {
         self.topic_names.get(name.as_str()).is_some()

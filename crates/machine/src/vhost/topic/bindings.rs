@@ -24,6 +24,11 @@ impl Topic {
         self.bindings.get(&queue).into_iter().flat_map(|bound| bound.keys()).map(Arc::as_ref)
     }
 
+    /// The selectors of the bindings to another topic.
+    pub(crate) fn selectors_for_topic(&self, to: TopicId) -> impl Iterator<Item = &Selector> {
+        self.topic_bindings.get(&to).into_iter().flat_map(|bound| bound.keys()).map(Arc::as_ref)
+    }
+
     /// Whether the topic has a binding with this selector to a queue or to another topic.
     pub(crate) fn has_binding(&self, target: Target, selector: &Selector) -> bool {
         match target {

@@ -255,7 +255,7 @@ fn connection_to_proto(
         node: id.node.get(),
         user: connection.user().unwrap_or_default().to_owned(),
         address: connection.origin.remote.to_string(),
-        protocol: connection.origin.protocol.0.to_owned(),
+        protocol: connection.protocol().0.to_owned(),
         tls: connection.origin.tls,
         virtual_host: host.map(|host| host.virtual_host.clone()).unwrap_or_default(),
         name: connection.client_name().to_owned(),

@@ -1,11 +1,19 @@
 //! Writes the series of connections, channels and messages.
 
-use super::meter::AmqpTotals;
+use super::meter::{AmqpTotals, VersionTotals};
 use crate::observe::metrics::page::Page;
 use quorate_wire::{Activity, ActivityCounts};
 use std::fmt;
 
-const PROTOCOL: [(&str, &str); 1] = [("protocol", "amqp091")];
+/// The label of a series that RabbitMQ has for each version of AMQP.
+type Label = [(&'static str, &'static str); 1];
+
+fn by_protocol(
+    [amqp091, amqp10]: &[VersionTotals; 2],
+    value: impl Fn(&VersionTotals) -> u64,
+) -> [(Label, u64); 2] {
+    [([("protocol", "amqp091")], value(amqp091)), ([("protocol", "amqp10")], value(amqp10))]
+}
 
 /// One counter, which RabbitMQ serves under two names. Older dashboards and the usual alerts read the second.
 struct MessageCounter {
@@ -98,7 +106,10 @@ const DELIVERIES: [Activity; 4] = [
 ];
 
 pub(super) fn write(page: &mut Page<'_>, totals: &AmqpTotals) -> fmt::Result {
-    let AmqpTotals { connections, channels, consumers, publishers, activity } = *totals;
+    let AmqpTotals { connections, channels, by_version } = totals;
+    let consumers: u64 = by_version.iter().map(|version| version.consumers).sum();
+    let mut activity = ActivityCounts::default();
+    by_version.iter().for_each(|version| activity.add(&version.activity));
 
     page.gauge("rabbitmq_connections", "Open AMQP connections", connections.open())?;
     page.counter("rabbitmq_connections_opened", "AMQP connections opened", connections.opened)?;
@@ -111,33 +122,39 @@ pub(super) fn write(page: &mut Page<'_>, totals: &AmqpTotals) -> fmt::Result {
     let help = "AMQP consumers connected to this node";
     page.gauge("rabbitmq_consumers", help, consumers)?;
     page.gauge("rabbitmq_channel_consumers", help, consumers)?;
-    page.gauges("rabbitmq_global_consumers", help, [(PROTOCOL, consumers)])?;
-    page.gauges("rabbitmq_global_publishers", "Open channels that have published", [(PROTOCOL, publishers)])?;
+    page.gauges("rabbitmq_global_consumers", help, by_protocol(by_version, |version| version.consumers))?;
+    page.gauges(
+        "rabbitmq_global_publishers",
+        "Open channels that have published",
+        by_protocol(by_version, |version| version.publishers),
+    )?;
 
     page.counter(
         "rabbitmq_queues_declared",
         "Declarations of queues",
         activity.get(Activity::QueueDeclared),
     )?;
-    write_messages(page, &activity)
+    write_messages(page, &activity, by_version)
 }
 
-fn write_messages(page: &mut Page<'_>, counts: &ActivityCounts) -> fmt::Result {
+fn write_messages(
+    page: &mut Page<'_>,
+    counts: &ActivityCounts,
+    by_version: &[VersionTotals; 2],
+) -> fmt::Result {
     for MessageCounter { activity, global_name, older_name, help } in COUNTERS {
-        page.counters(global_name, help, [(PROTOCOL, counts.get(activity))])?;
+        page.counters(global_name, help, by_protocol(by_version, |version| version.activity.get(activity)))?;
         page.counter(older_name, help, counts.get(activity))?;
     }
 
     let help = "Messages received on channels with confirms";
-    let received = counts.get(Activity::ReceivedWithConfirms);
-    page.counters("rabbitmq_global_messages_received_confirm", help, [(PROTOCOL, received)])?;
+    let received = by_protocol(by_version, |version| version.activity.get(Activity::ReceivedWithConfirms));
+    page.counters("rabbitmq_global_messages_received_confirm", help, received)?;
 
-    let delivered: u64 = DELIVERIES.iter().map(|activity| counts.get(*activity)).sum();
-    page.counters(
-        "rabbitmq_global_messages_delivered",
-        "Messages delivered or fetched",
-        [(PROTOCOL, delivered)],
-    )?;
+    let delivered = by_protocol(by_version, |version| {
+        DELIVERIES.iter().map(|activity| version.activity.get(*activity)).sum()
+    });
+    page.counters("rabbitmq_global_messages_delivered", "Messages delivered or fetched", delivered)?;
 
     let bounds = ActivityCounts::BODY_BYTES_BOUNDS.iter().map(|bytes| *bytes as f64).chain([f64::INFINITY]);
     let buckets: Vec<(f64, u64)> = bounds.zip(counts.bodies_by_size).collect();

@@ -52,7 +52,7 @@ fn detailed_page_has_only_the_requested_series() {
 #[test]
 fn lost_connection_takes_its_channels_and_consumers_with_it() {
     let totals = Arc::new(Mutex::new(AmqpTotals::default()));
-    let mut meter = AmqpMeter::new(&totals);
+    let mut meter = AmqpMeter::new(&totals, crate::Protocol::AMQP10);
 
     meter.set_channel(1, Some(ChannelUse::default()));
     meter.set_channel(1, Some(ChannelUse { consumers: 2, is_publisher: true }));
@@ -60,10 +60,16 @@ fn lost_connection_takes_its_channels_and_consumers_with_it() {
     meter.set_channel(2, None);
     meter.set_channel(2, None);
     let open = *totals.lock();
-    assert_eq!([open.channels.open(), open.consumers, open.publishers], [1, 2, 1]);
+    assert_eq!(
+        [open.channels.open(), open.by_version[1].consumers, open.by_version[1].publishers],
+        [1, 2, 1]
+    );
 
     drop(meter);
     let closed = *totals.lock();
     assert_eq!(closed.channels, Churn { opened: 2, closed: 2 });
-    assert_eq!([closed.connections.open(), closed.consumers, closed.publishers], [0, 0, 0]);
+    assert_eq!(
+        [closed.connections.open(), closed.by_version[1].consumers, closed.by_version[1].publishers],
+        [0, 0, 0]
+    );
 }

@@ -2,8 +2,8 @@
 
 use crate::op::ConsumerMode;
 use crate::op::applied::LeaseRun;
-use crate::vhost::{Consumer, ConsumerView, Consumers, Queue};
-use quorate_types::{ConsumerId, SessionId};
+use crate::vhost::{Consumer, ConsumerView, Consumers, Queue, Topics};
+use quorate_types::{ConsumerId, Millis, SessionId};
 
 impl Queue {
     pub(crate) fn view_consumer(&self, consumer: &Consumer) -> ConsumerView {
@@ -63,6 +63,21 @@ impl Queue {
             Some(active) => credit(active),
             None => self.consumers.iter().copied().map(credit).sum(),
         }
+    }
+
+    /// Whether the queue has messages that a later entry can grant to the consumer, without a further publish or settlement.
+    pub(crate) fn will_grant_more(&self, consumer: &Consumer, topics: &Topics, now: Millis) -> bool {
+        if self.pause.is_some() {
+            return false;
+        }
+        if self.counters.ready == 0 {
+            return self
+                .topic_ids()
+                .filter_map(|id| topics.get(&id))
+                .any(|topic| topic.view_backfill(self).is_some());
+        }
+
+        self.has_deferred_grants || self.grants_are_blocked(now) || consumer.available_credit() == 0
     }
 
     /// A consumer's leases, in order of position.

@@ -1,12 +1,15 @@
 //! One attached consumer of an AMQP connection, and what it does in its turn.
 
+mod link_credit;
+
 use crate::event::{Attachment, Events, OpenEvent, Wait, wait_for};
 use crate::lines::Lines;
 use crate::virtual_host::deliveries_of;
 use futures::FutureExt;
+use link_credit::Drain;
 use quorate_amqp::Protocol;
 use quorate_broker::ReadLimits;
-use quorate_types::{ConsumerId, Refusal};
+use quorate_types::{ConsumerId, Refusal, simulation};
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -24,8 +27,11 @@ pub(crate) struct Slot {
     pub(crate) attachment: Attachment,
     pub(crate) mode: Mode,
 
-    /// The credit that was last submitted to the virtual host.
-    submitted_credit: u32,
+    /// The credit that was last submitted to the virtual host. `None` if that has failed.
+    submitted_credit: Option<u32>,
+    /// Number of unanswered changes of credit for which the consumer does not wait.
+    unanswered_credits: u32,
+    drain: Option<Drain>,
     /// Set until the local replica has applied `submitted_credit`. The consumer has no turn in that time: a release would miss
     /// the last grants, and those messages would then overtake the released ones.
     pub(crate) is_changing_credit: bool,
@@ -40,9 +46,9 @@ pub(crate) struct Slot {
 pub(crate) enum Mode {
     /// They are sent to the client.
     Active,
-    /// They wait for room on the channel.
+    /// They wait for room on the channel, or for link credit.
     Held,
-    /// They are released, and the credit is 0 until the channel has room.
+    /// They are released, and the credit is 0 until the channel has room, or the link has credit.
     Paused,
     /// They are released, and the credit is 0 until the node has memory for them.
     Stalled,
@@ -66,12 +72,14 @@ pub(crate) struct Turn<'a> {
 impl Slot {
     /// Creates a consumer that waits for its first messages.
     pub(crate) fn new(channel: u16, attachment: Attachment, mode: Mode, events: &Events) -> Self {
-        let submitted_credit = attachment.consumer.credit();
+        let submitted_credit = Some(attachment.consumer.credit());
         let mut slot = Self {
             channel,
             attachment,
             mode,
             submitted_credit,
+            unanswered_credits: 0,
+            drain: None,
             is_changing_credit: false,
             awaits_socket: false,
             wait: None,
@@ -95,11 +103,11 @@ impl Slot {
 
         self.check_memory();
 
-        let credit = self.wanted_credit();
-        if credit != self.submitted_credit && self.is_consuming() {
+        if self.must_submit_credit() {
+            let credit = self.wanted_credit();
             let consumer = self.id();
             let applied = self.attachment.consumer.change_credit(credit).await?;
-            self.submitted_credit = credit;
+            self.submitted_credit = Some(credit);
             self.is_changing_credit = true;
 
             wait_for(turn.events, applied.map(move |result| OpenEvent::CreditChanged { consumer, result }));
@@ -134,7 +142,19 @@ impl Slot {
     }
 
     fn wanted_credit(&self) -> u32 {
-        if matches!(self.mode, Mode::Paused | Mode::Stalled) { 0 } else { self.attachment.consumer.credit() }
+        let credit = self.attachment.consumer.credit();
+
+        match self.mode {
+            Mode::Paused | Mode::Stalled => 0,
+            _ if self.drain.as_ref().is_some_and(Drain::is_catching_up) => {
+                credit.min(self.submitted_credit.unwrap_or(0))
+            }
+            _ => credit,
+        }
+    }
+
+    fn must_submit_credit(&self) -> bool {
+        self.is_consuming() && self.submitted_credit != Some(self.wanted_credit())
     }
 
     async fn deliver_or_hold(&mut self, turn: &mut Turn<'_>) -> Result<bool, Refusal> {
@@ -146,15 +166,23 @@ impl Slot {
             return Ok(false);
         }
 
+        let own_room =
+            turn.protocol.link_credit(self.channel, consumer).unwrap_or(u64::MAX).min(TURN_MESSAGES_MAX);
         let room = match turn.protocol.room(self.channel, consumer) {
-            None => TURN_MESSAGES_MAX,
-            Some(room) if turn.lines.is_next(self.channel, consumer) => room.min(TURN_MESSAGES_MAX),
+            None => own_room,
+            Some(room) if turn.lines.is_next(self.channel, consumer) => room.min(own_room),
             Some(_) => 0,
         };
 
         if room == 0 && self.attachment.consumer.has_runs() {
             self.mode = Mode::Held;
-            turn.lines.join(self.channel, consumer);
+            // A consumer without link credit must not keep the others of its channel waiting.
+            if own_room > 0 {
+                turn.lines.join(self.channel, consumer);
+            } else {
+                simulation::reached("AMQP 1.0 leases wait for link credit");
+                turn.lines.leave(self.channel, consumer);
+            }
             self.wait(
                 turn.events,
                 tokio::time::sleep(HOLD_TIME).map(move |()| OpenEvent::HoldEnded(consumer)),
@@ -175,7 +203,7 @@ impl Slot {
 
         self.attachment.consumer.record_caught_up(|_| turn.protocol.unsettled(self.channel, consumer));
         self.wait_for_messages(turn.events);
-        Ok(self.wanted_credit() != self.submitted_credit)
+        Ok(self.must_submit_credit())
     }
 
     async fn deliver(&mut self, messages_max: u64, turn: &mut Turn<'_>) -> Result<(), Refusal> {

@@ -1,0 +1,114 @@
+//! Splits an encoded message into its sections (§3.2).
+
+use crate::codec::{Field, Header, Malformed, Properties, Reader, Section, Value};
+
+/// The sections of a message, of which all but the body are validated.
+#[derive(Debug, Default)]
+pub(crate) struct Sections<'a> {
+    pub(crate) header: Header<'a>,
+    /// A map, or null.
+    pub(crate) annotations: Value<'a>,
+    pub(crate) properties: Properties<'a>,
+    /// A map, or null.
+    pub(crate) application_properties: Value<'a>,
+    /// The encoded message annotations.
+    pub(super) encoded_annotations: &'a [u8],
+    /// The encoded properties and application properties.
+    pub(super) encoded_properties: &'a [u8],
+    /// The rest of the message, which should be the body and the footer.
+    pub(crate) body: &'a [u8],
+}
+
+impl<'a> Sections<'a> {
+    /// Reads the sections that precede the body. A repeated or misplaced section becomes a part of [`Self::body`], which is then invalid.
+    pub(crate) fn parse(bytes: &'a [u8]) -> Result<Self, Malformed> {
+        let mut reader = Reader::new(bytes);
+        let header = Option::from_value(read_section(&mut reader, Section::Header)?)?.unwrap_or_default();
+        let mut sections = Self { header, ..Self::default() };
+        read_map(&mut reader, Section::DeliveryAnnotations)?;
+
+        let start = reader;
+        sections.annotations = read_map(&mut reader, Section::MessageAnnotations)?;
+        sections.encoded_annotations = between(start, reader);
+
+        let start = reader;
+        sections.properties =
+            Option::from_value(read_section(&mut reader, Section::Properties)?)?.unwrap_or_default();
+        sections.application_properties = read_map(&mut reader, Section::ApplicationProperties)?;
+        sections.encoded_properties = between(start, reader);
+
+        sections.body = reader.rest();
+        Ok(sections)
+    }
+
+    /// The property `user-id`. Fails if it is neither binary nor a string, because a consumer may still take it for a name.
+    pub(super) fn user_id(&self) -> Result<Option<&'a [u8]>, Malformed> {
+        match self.properties.user_id {
+            // Qpid Proton sends an empty name if the application has set none.
+            Value::Null | Value::Binary([]) => Ok(None),
+            Value::Binary(name) | Value::String(name) => Ok(Some(name)),
+            _ => Err(Malformed),
+        }
+    }
+}
+
+/// The way in which a body is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BodyKind {
+    /// The body consists of data sections, whose contents are the payload.
+    Data,
+    /// The payload has the encoded body and footer.
+    Encoded,
+}
+
+impl BodyKind {
+    /// Validates a body with an optional footer. No other section may follow, because a consumer would trust its `user-id`.
+    pub(super) fn of(body: &[u8]) -> Result<Self, Malformed> {
+        let mut reader = Reader::new(body);
+        let mut kind = None;
+
+        while let Some(section @ (Section::Data | Section::Sequence | Section::Value)) =
+            Section::at(reader.rest())
+        {
+            let content = read_content(&mut reader, section)?;
+            let is_data = section == Section::Data && matches!(content, Value::Binary(_));
+
+            kind = Some(if is_data { kind.unwrap_or(Self::Data) } else { Self::Encoded });
+        }
+
+        check_footer(reader)?;
+        kind.ok_or(Malformed)
+    }
+}
+
+/// Checks that the rest of a message is empty or a footer.
+pub(super) fn check_footer(mut reader: Reader<'_>) -> Result<(), Malformed> {
+    read_map(&mut reader, Section::Footer)?;
+
+    if reader.rest().is_empty() { Ok(()) } else { Err(Malformed) }
+}
+
+/// The bytes that a reader has read since it was at `start`.
+pub(super) fn between<'a>(start: Reader<'a>, end: Reader<'a>) -> &'a [u8] {
+    &start.rest()[..start.rest().len() - end.rest().len()]
+}
+
+/// Reads the next section if it is of this kind. Returns null otherwise.
+fn read_section<'a>(reader: &mut Reader<'a>, kind: Section) -> Result<Value<'a>, Malformed> {
+    if Section::at(reader.rest()) == Some(kind) { reader.read() } else { Ok(Value::Null) }
+}
+
+/// Like [`read_section`], without the descriptor.
+fn read_content<'a>(reader: &mut Reader<'a>, kind: Section) -> Result<Value<'a>, Malformed> {
+    Ok(match read_section(reader, kind)? {
+        Value::Described(section) => section.value(),
+        _ => Value::Null,
+    })
+}
+
+fn read_map<'a>(reader: &mut Reader<'a>, kind: Section) -> Result<Value<'a>, Malformed> {
+    match read_content(reader, kind)? {
+        map @ (Value::Map(_) | Value::Null) => Ok(map),
+        _ => Err(Malformed),
+    }
+}
