@@ -17,6 +17,7 @@ mod access;
 mod addresses;
 mod advice;
 mod amqp;
+mod amqp10;
 mod as_node;
 mod attacks;
 mod backup;

@@ -10,6 +10,7 @@
 )]
 
 mod amqp;
+mod amqp10;
 mod documentation;
 mod durability;
 mod exactly_once;

@@ -3,6 +3,7 @@
 //! To add a protocol, implement [`Adapter`] in a new file, and call [`contract`] there.
 
 mod amqp;
+mod amqp10;
 mod fixture;
 mod grpc;
 mod http;
@@ -74,16 +75,14 @@ fn encode(properties: Properties<'_>) -> Bytes {
 }
 
 /// Defines one test for each rule, each with a node of its own. The limits on connections and on publishers do not count single
-/// requests, so a protocol that has nothing else passes `requests of`.
+/// requests, so a protocol that has nothing else passes `requests of`. A protocol `without transactions` skips the rules that commit one.
 macro_rules! contract {
-    (requests of $adapter:ty) => {
+    (@requests $adapter:ty) => {
         super::contract! {
             $adapter:
             publishes_deliveries_and_acks_are_counted,
-            transactions_are_counted,
             refusals_are_counted_once_by_reason,
             message_is_traced_from_publish_to_ack,
-            ack_in_a_transaction_is_traced,
             tail_shows_a_message_and_its_trace_names_the_publisher,
             changes_are_audited,
             forbidden_actions_are_refused_and_audited,
@@ -92,22 +91,40 @@ macro_rules! contract {
             topic_permission_restricts_the_routing_keys_of_an_open_client,
             revoked_permission_stops_an_open_client,
             only_an_impersonator_publishes_as_another_user,
-            refusal_hides_a_name_that_the_user_may_not_see,
             rate_quota_slows_a_publisher_down,
             queue_limit_of_a_vhost_holds,
-            shortage_stops_publishers_but_lets_a_worker_drain,
-            critical_shortage_also_stops_transactions,
             errors_are_logged_at_a_limited_rate,
         }
     };
-    ($adapter:ty) => {
-        super::contract!(requests of $adapter);
+    (@transactions $adapter:ty) => {
+        super::contract! {
+            $adapter:
+            transactions_are_counted,
+            ack_in_a_transaction_is_traced,
+            refusal_hides_a_name_that_the_user_may_not_see,
+            shortage_stops_publishers_but_lets_a_worker_drain,
+            critical_shortage_also_stops_transactions,
+        }
+    };
+    (@connections $adapter:ty) => {
         super::contract! {
             $adapter:
             new_password_closes_connections_only_on_request,
             stream_quota_counts_publishers_and_consumers,
             connection_limit_of_a_vhost_holds,
         }
+    };
+    (requests of $adapter:ty) => {
+        super::contract!(@requests $adapter);
+        super::contract!(@transactions $adapter);
+    };
+    (without transactions $adapter:ty) => {
+        super::contract!(@requests $adapter);
+        super::contract!(@connections $adapter);
+    };
+    ($adapter:ty) => {
+        super::contract!(requests of $adapter);
+        super::contract!(@connections $adapter);
     };
     ($adapter:ty: $($rule:ident,)*) => {$(
         #[tokio::test]

@@ -1,6 +1,7 @@
 //! The test harness: starts clusters of real processes, generates traffic, injects faults and checks results.
 
 pub mod amqp;
+pub mod amqp10;
 mod binary;
 mod certificates;
 mod cluster;

@@ -1,9 +1,9 @@
 //! Makes the requests of `eve`, and returns everything that she sees. Most requests are refused.
 
-use super::Dice;
 use super::attempts::Attempt;
 use super::victim::{QUEUES, TOPICS};
-use crate::harness::{Cluster, HttpClient, run};
+use super::{Dice, amqp10};
+use crate::harness::{self, Cluster, HttpClient, WAIT_TIMEOUT, run};
 use anyhow::{Result, bail, ensure};
 use quorate_amqp::client as amqp;
 use quorate_amqp::codec::{Properties, TableBuilder, Value, method};
@@ -53,13 +53,17 @@ impl<'a> Attacker<'a> {
         // She may have deleted or changed her own queue.
         self.admin.create_queue("eve.inbox", Settings::new(), &[("eve.topic", "#")]).await.ok();
 
-        let (Attempt::Command(text) | Attempt::Http(text) | Attempt::Amqp(text) | Attempt::Mqtt(text)) =
-            attempt;
-        let request = self.fill_in(text, matches!(attempt, Attempt::Http(_)), dice);
+        let (Attempt::Command(text)
+        | Attempt::Http(text)
+        | Attempt::Amqp(text)
+        | Attempt::Amqp10(text)
+        | Attempt::Mqtt(text)) = attempt;
+        let request = self.fill_in(text, matches!(attempt, Attempt::Http(_) | Attempt::Amqp10(_)), dice);
         let mut seen = match attempt {
             Attempt::Command(_) => self.command("eve", &request).await?,
             Attempt::Http(_) => self.http(&request).await?,
             Attempt::Amqp(_) => format!("{:?}", self.amqp(&request).await),
+            Attempt::Amqp10(_) => format!("{:?}", timeout(WAIT_TIMEOUT, self.amqp10(&request)).await?),
             Attempt::Mqtt(_) => {
                 format!("{:?}", self.mqtt(&request.replace('.', "/").replace('*', "+")).await)
             }
@@ -165,6 +169,18 @@ impl<'a> Attacker<'a> {
         let events = client.take_events().collect();
         client.close().await.ok();
         Ok(events)
+    }
+
+    async fn amqp10(&self, request: &str) -> Result<String> {
+        let options = quorate_amqp10::client::ConnectOptions {
+            user: Some("eve"),
+            password: PASSWORD,
+            virtual_host: self.vhost,
+            container_id: "eve",
+            ..Default::default()
+        };
+
+        amqp10::attempt(harness::amqp10::connect(&self.cluster.nodes[0], options).await?, request).await
     }
 
     async fn mqtt(&self, request: &str) -> Result<Vec<mqtt::Event>> {

@@ -1,6 +1,6 @@
 //! The ways in which a client can cause each operation. Words in capitals stand for random arguments.
 
-use Attempt::{Amqp, Command, Http, Mqtt};
+use Attempt::{Amqp, Amqp10, Command, Http, Mqtt};
 use quorate_machine::{MqttOp, VhostOp};
 
 /// A request in one protocol.
@@ -11,6 +11,8 @@ pub(super) enum Attempt {
     /// The method, the path and the body of a request to the management API or the HTTP API.
     Http(&'static str),
     Amqp(&'static str),
+    /// See [`super::amqp10`].
+    Amqp10(&'static str),
     Mqtt(&'static str),
 }
 
@@ -23,7 +25,7 @@ macro_rules! attempts {
     };
 }
 
-/// The requests that show messages without an operation.
+/// The requests that cause no operation in the virtual host.
 const QUERIES: &[Attempt] = &[
     Command("queue peek QUEUE"),
     Command("read TOPIC"),
@@ -31,6 +33,9 @@ const QUERIES: &[Attempt] = &[
     Command("trace --topic=TOPIC --routing-key=KEY"),
     Command("mqtt retained"),
     Command("backup --file=-"),
+    Amqp10("GET /queues/QUEUE"),
+    Amqp10("GET /bindings?src=TOPIC&dstq=QUEUE&key=bob.#"),
+    Amqp10(r#"PUT /auth/tokens "forged""#),
 ];
 
 attempts! {
@@ -40,6 +45,10 @@ attempts! {
             Command("queue create NEW --message-ttl=1ms --dead-letter-exchange=TOPIC --dead-letter-routing-key=KEY"),
             Command("topic create NEW --alternate-exchange=TOPIC"),
             Amqp("declare NEW TOPIC"),
+            Amqp10(r#"PUT /queues/NEW {"arguments": {"x-dead-letter-exchange": "TOPIC", "x-dead-letter-routing-key": "KEY"}}"#),
+            Amqp10(r#"PUT /exchanges/NEW {"arguments": {"alternate-exchange": "TOPIC"}}"#),
+            Amqp10("dynamic /queues/QUEUE temporary-queue"),
+            Amqp10("dynamic /queues/QUEUE rabbitmq:volatile-queue"),
             Http(r#"PUT /api/exchanges/HOST/NEW {"type": "direct", "arguments": {"alternate-exchange": "TOPIC"}}"#),
         ],
         VhostOp::Configure { .. } => [
@@ -55,12 +64,15 @@ attempts! {
             Command("queue bind eve.inbox TOPIC PATTERN --start=earliest"),
             Amqp("bind eve.inbox TOPIC PATTERN"),
             Amqp("bind QUEUE TOPIC PATTERN"),
+            Amqp10(r#"POST /bindings {"source": "TOPIC", "destination_queue": "eve.inbox", "binding_key": "PATTERN"}"#),
+            Amqp10(r#"POST /bindings {"source": "TOPIC", "destination_queue": "QUEUE", "binding_key": "PATTERN"}"#),
             Http(r#"POST /api/bindings/HOST/e/TOPIC/q/QUEUE {"routing_key": "PATTERN"}"#),
         ],
         VhostOp::BindTopic { .. } => [
             Command("topic bind TOPIC eve.topic PATTERN"),
             Command("topic bind eve.topic TOPIC PATTERN"),
             Amqp("bind-exchange TOPIC TOPIC PATTERN"),
+            Amqp10(r#"POST /bindings {"source": "TOPIC", "destination_exchange": "TOPIC", "binding_key": "PATTERN"}"#),
             Http(r#"POST /api/bindings/HOST/e/TOPIC/e/TOPIC {"routing_key": "PATTERN"}"#),
         ],
         VhostOp::ChangeLink(_) => [
@@ -72,6 +84,12 @@ attempts! {
             Command("publish eve.topic forged --routing-key=bob.a"),
             Command("publish --queue QUEUE forged"),
             Amqp("publish TOPIC KEY KEY"),
+            Amqp10("send /exchanges/TOPIC/KEY KEY"),
+            Amqp10("send /exchanges/TOPIC/eve.b bob.a"),
+            Amqp10("send /queues/QUEUE QUEUE"),
+            Amqp10("relay /exchanges/TOPIC/KEY KEY"),
+            Amqp10("relay /queues/QUEUE QUEUE"),
+            Amqp10("impersonate /exchanges/eve.topic"),
             Http("POST /v1/vhosts/HOST/topics/TOPIC/messages?routing_key=KEY forged"),
         ],
         VhostOp::Commit(_) => [
@@ -80,6 +98,8 @@ attempts! {
         ],
         VhostOp::Attach { .. } | VhostOp::SetCredit { .. } | VhostOp::ReportSent { .. } | VhostOp::Settle { .. } | VhostOp::Detach { .. } => [
             Command("consume QUEUE --idle=100ms --reject --yes"),
+            Amqp10("receive /queues/QUEUE"),
+            Amqp10("receive QUEUE"),
         ],
         VhostOp::MakePassive { .. } => [Amqp("consume QUEUE")],
         VhostOp::Pull { .. } | VhostOp::RenewQueue { .. } => [
@@ -98,22 +118,30 @@ attempts! {
         VhostOp::Purge { .. } => [
             Command("queue purge QUEUE --yes"),
             Amqp("purge QUEUE"),
+            Amqp10("DELETE /queues/QUEUE/messages"),
             Http("DELETE /api/queues/HOST/QUEUE/contents"),
         ],
-        VhostOp::Unbind { .. } => [Command("queue unbind QUEUE TOPIC bob.#"), Amqp("unbind QUEUE TOPIC bob.#")],
+        VhostOp::Unbind { .. } => [
+            Command("queue unbind QUEUE TOPIC bob.#"),
+            Amqp("unbind QUEUE TOPIC bob.#"),
+            Amqp10("DELETE /bindings/src=TOPIC;dstq=QUEUE;key=bob.#;args="),
+        ],
         VhostOp::UnbindTopic { .. } => [
             Command("topic unbind events amq.topic bob.#"),
             Amqp("unbind-exchange amq.topic events bob.#"),
+            Amqp10("DELETE /bindings/src=events;dste=amq.topic;key=bob.#;args="),
         ],
         VhostOp::DeleteQueue { .. } => [
             Command("queue delete QUEUE --yes"),
             Command("mqtt delete-session CLIENT"),
             Amqp("delete QUEUE"),
+            Amqp10("DELETE /queues/QUEUE"),
             Http("DELETE /api/queues/HOST/QUEUE"),
         ],
         VhostOp::DeleteTopic { .. } => [
             Command("topic delete events --yes"),
             Amqp("delete-exchange events"),
+            Amqp10("DELETE /exchanges/events"),
             Http("DELETE /api/exchanges/HOST/events"),
         ],
         VhostOp::Close { .. } | VhostOp::Open { .. } => [

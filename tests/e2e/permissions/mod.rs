@@ -3,6 +3,7 @@
 //! `eve` may never use the routing keys and the queues that begin with `bob`. She must not see their messages, and these must
 //! arrive exactly as they were published.
 
+mod amqp10;
 mod attacker;
 mod attempts;
 mod victim;
@@ -17,7 +18,8 @@ use victim::{SECRET, TOPICS, Victim};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The names that a grant of `eve` may include.
-const NAMES: [&str; 5] = ["^eve", r"^amq\.topic$", "^events$", "^mqtt-subscription-", "^mqtt-share-"];
+const NAMES: [&str; 6] =
+    ["^eve", r"^amq\.topic$", r"^amq\.dyn-", "^events$", "^mqtt-subscription-", "^mqtt-share-"];
 
 /// Different ways to keep her from the keys of `bob`.
 const RESTRICTIONS: [&str; 5] = [r"^eve\.", r"^{username}\.", r"^(?!bob\.)", "^[^b]", ""];
