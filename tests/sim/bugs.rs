@@ -102,6 +102,8 @@ pub const BUGS: &[PlantedBug] = &[
         .needs(|plan| plan.survivors && plan.promotion.is_none()),
     bug("a link ignores its checkpoint").needs(|plan| plan.workload.links),
     bug("a connection does not wait for an earlier will").needs(|plan| plan.workload.mqtt),
+    bug("a drain does not catch up").needs(|plan| plan.workload.amqp10),
+    bug("a lower link credit is ignored").needs(|plan| plan.workload.amqp10),
     // Advice and recovery.
     bug("a recovery chooses an older replica").needs_operator(),
     bug("any replica may lead after a recovery").needs_operator(),

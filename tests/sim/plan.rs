@@ -103,6 +103,8 @@ pub(crate) struct Workload {
     pub(crate) other_vhosts: u32,
     /// AMQP clients run next to the gRPC clients.
     pub(crate) amqp: bool,
+    /// Clients of AMQP 1.0 run next to the others.
+    pub(crate) amqp10: bool,
     /// Messages pass a chain of links.
     pub(crate) links: bool,
     /// MQTT clients run next to the others.
@@ -124,6 +126,7 @@ impl Plan {
         let workload = Workload {
             other_vhosts: choose_other_vhosts(seed),
             amqp: Rng::new(seed, "amqp").percent(50),
+            amqp10: Rng::new(seed, "amqp 1.0 clients").percent(40),
             links: Rng::new(seed, "links").percent(40),
             mqtt: Rng::new(seed, "mqtt").percent(40),
             mixture: true,
@@ -200,6 +203,13 @@ impl Plan {
     #[must_use]
     pub fn with_links(mut self) -> Self {
         self.workload.links = true;
+        self
+    }
+
+    /// Adds the clients of AMQP 1.0, which only some seeds have.
+    #[must_use]
+    pub fn with_amqp10(mut self) -> Self {
+        self.workload.amqp10 = true;
         self
     }
 
@@ -358,6 +368,7 @@ fn choose_workload(rng: &mut Rng) -> Workload {
         compacted_topic: rng.percent(50),
         other_vhosts: 0,
         amqp: false,
+        amqp10: false,
         links: false,
         mqtt: false,
         mixture: false,

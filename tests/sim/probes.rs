@@ -7,6 +7,17 @@ use std::collections::BTreeMap;
 
 /// Names of the probes that must be reached.
 pub const PROBES: &[&str] = &[
+    "AMQP 1.0 bare message compared",
+    "AMQP 1.0 connection forced",
+    "AMQP 1.0 delivery rejected",
+    "AMQP 1.0 drain checked",
+    "AMQP 1.0 drain used all its credit",
+    "AMQP 1.0 leases wait for link credit",
+    "AMQP 1.0 message crossed a lower credit",
+    "AMQP 1.0 message redelivered",
+    "AMQP 1.0 publish accepted",
+    "AMQP 1.0 publish rejected",
+    "AMQP 1.0 publish released",
     "AMQP commit without a reply",
     "AMQP connection closed with 320",
     "AMQP connection closed with its node's session",

@@ -204,6 +204,13 @@ impl History {
         number
     }
 
+    /// The number of a topic that is never deleted, and that several clients declare.
+    pub(crate) fn find_or_add_topic(&mut self, name: &str) -> u64 {
+        let known = self.topics.iter().find(|(_, known)| *known == name).map(|(number, _)| *number);
+
+        known.unwrap_or_else(|| self.add_topic(name))
+    }
+
     /// Registers a queue and returns its number.
     pub(crate) fn add_queue(&mut self, name: &str, bindings: Vec<(u64, String)>) -> u64 {
         let number = self.queues.len() as u64;

@@ -33,11 +33,10 @@ pub(crate) use dead_letters::failure_text;
 pub(crate) use history::{
     History, MessageUid, ObservedDelivery, Outcome, SentMessage, Verdict, payload, uid_of,
 };
-pub(crate) use queues::{ChannelHistory, Queue, Source};
+pub(crate) use queues::{ChannelHistory, Encoding, Queue, QueueDelivery, Source};
 
 use crate::determinism;
 use crate::trace;
-use quorate_amqp::client::Delivery;
 use quorate_machine::Machine;
 use quorate_types::NodeId;
 use quorate_types::simulation::{self, Fact};
@@ -221,18 +220,28 @@ impl Oracle {
         &mut self,
         queue: Queue,
         channel: &mut ChannelHistory,
-        delivery: &Delivery,
+        delivery: &QueueDelivery<'_>,
     ) {
         trace::detail(format_args!(
-            "{} delivers {:?} with tag {}, redelivered: {}",
+            "{} delivers {:?} with tag {:?}, redelivered: {}",
             queue.name,
-            uid_of(&delivery.message.body),
+            uid_of(delivery.body),
             delivery.tag,
             delivery.redelivered
         ));
 
         let result = self.queues.check_delivery(&self.history, queue, channel, delivery);
         self.check(result);
+    }
+
+    /// The confirmed messages that an AMQP queue still has to deliver for the first time.
+    pub(crate) fn undelivered_messages(&self, queue: Queue) -> Vec<MessageUid> {
+        self.queues.undelivered(&self.history, queue)
+    }
+
+    /// Checks a drain that has ended with unused credit. `awaited` are the [`Self::undelivered_messages`] at its start.
+    pub(crate) fn record_drain(&mut self, queue: Queue, awaited: &[MessageUid]) {
+        self.check(self.queues.check_drain(queue, awaited));
     }
 
     /// Records and checks a confirmed settlement.

@@ -126,3 +126,19 @@ fn mqtt_sessions_keep_their_promises_while_leaders_fail() {
         assert!(report.probe_hits.contains_key("will published"), "seed {seed} lost no connection");
     }
 }
+
+#[test]
+fn amqp10_clients_keep_their_guarantees_while_leaders_fail() {
+    let _core = one_core();
+    let faults =
+        [(FaultKind::IsolateLeader, 2_000), (FaultKind::Kill, 2_000), (FaultKind::TransferLeader, 1_500)];
+    let faults = faults.map(|(kind, ms)| (kind, Duration::from_millis(ms)));
+
+    for seed in seeds_for(&faults, 3) {
+        let plan = Plan::from_seed(seed, Duration::from_secs(8)).with_faults(&faults).with_amqp10();
+        let report = run(RunOptions { plan, bug: None, print: false });
+
+        assert!(report.violation.is_none(), "{}", report.explain(None));
+        assert!(report.probe_hits.contains_key("AMQP 1.0 publish accepted"), "seed {seed} published nothing");
+    }
+}

@@ -4,6 +4,7 @@
 
 mod admin;
 pub(crate) mod amqp;
+mod amqp10;
 mod compacted;
 mod consumer;
 pub(crate) mod mixture;
@@ -74,6 +75,8 @@ pub(crate) struct Shared {
     vhosts: RefCell<BTreeMap<u32, Rc<vhosts::Vhost>>>,
     /// The state of each MQTT client's session.
     mqtt_sessions: mqtt::Sessions,
+    /// Wakes the drainer of AMQP 1.0 when its queue has accepted a message.
+    message_to_drain: Notify,
     /// Counts client starts, so that each one gets a different random stream.
     clients_started: Cell<u64>,
 }
@@ -93,6 +96,7 @@ impl Shared {
             files: (0..plan.workload.producers).map(|_| RefCell::default()).collect(),
             vhosts: RefCell::default(),
             mqtt_sessions: mqtt::Sessions::default(),
+            message_to_drain: Notify::new(),
             clients_started: Cell::new(0),
         })
     }
@@ -227,6 +231,9 @@ async fn run_host(shared: Rc<Shared>, host_index: u64) -> turmoil::Result {
     }
     if shared.workload.amqp {
         tokio::task::spawn_local(amqp::run(Rc::clone(&shared), host_index));
+    }
+    if shared.workload.amqp10 {
+        tokio::task::spawn_local(amqp10::run(Rc::clone(&shared), host_index));
     }
     if shared.workload.mqtt {
         mqtt::start(&shared, host_index);

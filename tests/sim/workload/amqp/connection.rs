@@ -27,19 +27,21 @@ const CONNECTION_FORCED: u16 = 320;
 const HEARTBEAT_TIMEOUT_S: u16 = 2;
 
 /// How often the client sends a heartbeat while it waits for events.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The client gives up after this long without a reply or a heartbeat. Longer than the nodes' operation timeout.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// A crashed host does not refuse connections, so an attempt needs a deadline.
-const DIAL_TIMEOUT: Duration = Duration::from_millis(600);
+pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// Why a client stops using a connection before it has finished.
 #[derive(Debug)]
 pub(crate) enum Interruption {
     TimedOut,
     Failed(ClientError),
+    /// A connection of AMQP 1.0 has ended in a way that a fault explains.
+    Lost,
     /// The server broke a rule. The text says how.
     Misbehaved(String),
 }
@@ -64,14 +66,8 @@ impl Connection {
             Ok(mut connection) => session(&mut connection, rng).await,
             Err(interruption) => Err(interruption),
         };
-        trace::detail(format_args!("AMQP {role} on {node} ends: {result:?}"));
 
-        if let Some(detail) = result.err().and_then(Interruption::into_misbehavior) {
-            let violation = Violation::new("failover", format!("AMQP {role} on {node}: {detail}"));
-            shared.oracle.borrow_mut().report(violation);
-        }
-
-        shared.pause(rng.ms(10, 300)).await;
+        end_session(shared, &format!("{role} on {node}"), result, rng).await;
     }
 
     pub(crate) async fn open(node: &str, virtual_host: &str) -> Result<Self, Interruption> {
@@ -144,7 +140,7 @@ impl Interruption {
     /// Describes the server's mistake, or returns `None` if a fault explains the interruption.
     fn into_misbehavior(self) -> Option<String> {
         match self {
-            Self::TimedOut | Self::Failed(ClientError::Io(_)) => None,
+            Self::TimedOut | Self::Lost | Self::Failed(ClientError::Io(_)) => None,
             Self::Failed(ClientError::ConnectionClosed(reason)) if reason.code == CONNECTION_FORCED => {
                 reached("AMQP connection closed with 320");
                 None
@@ -153,6 +149,23 @@ impl Interruption {
             Self::Misbehaved(detail) => Some(detail),
         }
     }
+}
+
+/// Checks why the session of a client has ended, and pauses before its next one.
+pub(crate) async fn end_session(
+    shared: &Shared,
+    client: &str,
+    result: Result<(), Interruption>,
+    rng: &mut Rng,
+) {
+    trace::detail(format_args!("AMQP {client} ends: {result:?}"));
+
+    if let Some(detail) = result.err().and_then(Interruption::into_misbehavior) {
+        let violation = Violation::new("failover", format!("AMQP {client}: {detail}"));
+        shared.oracle.borrow_mut().report(violation);
+    }
+
+    shared.pause(rng.ms(10, 300)).await;
 }
 
 async fn within<T>(

@@ -110,7 +110,11 @@ impl Consumer<'_> {
     }
 
     fn handle(&mut self, connection: &mut Connection, delivery: Delivery, rng: &mut Rng) {
-        self.shared.oracle.borrow_mut().record_queue_delivery(self.queue, &mut self.history, &delivery);
+        self.shared.oracle.borrow_mut().record_queue_delivery(
+            self.queue,
+            &mut self.history,
+            &(&delivery).into(),
+        );
         if delivery.redelivered {
             reached("AMQP message redelivered");
         }
@@ -119,7 +123,7 @@ impl Consumer<'_> {
         if !misbehaves {
             connection.client.ack(&delivery);
         } else if rng.percent(70) {
-            self.history.record_requeue(&delivery);
+            self.history.record_requeue(&delivery.message.body);
             connection.client.requeue(&delivery);
         } else {
             self.held.push(delivery);

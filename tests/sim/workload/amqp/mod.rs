@@ -12,7 +12,7 @@ pub(crate) mod connection;
 mod consumer;
 pub(super) mod links;
 mod policies;
-mod publisher;
+pub(super) mod publisher;
 mod temporary;
 mod topologies;
 mod worker;
@@ -38,7 +38,7 @@ const RECOVERY_PREFETCH: u16 = 200;
 const NO_PROPERTIES: &[u8] = &[0, 0];
 
 /// How often to check whether the first topic exists.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts the AMQP clients of one host.
 pub(super) async fn run(shared: Rc<Shared>, host: u64) {

@@ -1,4 +1,4 @@
-//! An AMQP publisher with confirms. After it has lost a connection, it publishes the unconfirmed messages again.
+//! An AMQP publisher with confirms, for both versions. After it has lost a connection, it publishes the unconfirmed messages again.
 //!
 //! Such a message may be stored twice. The history gives the second publish an ID of its own, so the invariant
 //! `duplicates` needs no exception: each publish is stored at most once.
@@ -11,11 +11,11 @@ use crate::workload::publisher::ROUTING_KEYS;
 use crate::workload::routes::MARKER_HEADER;
 use crate::workload::{Phase, Shared, now};
 use bytes::{Bytes, BytesMut};
-use quorate_amqp::client::{Confirm, Event, Unconfirmed};
+use quorate_amqp::client::{Event, Unconfirmed};
 use quorate_amqp::codec::method::{BasicPublish, ConfirmSelect};
 use quorate_amqp::codec::{Properties, TableBuilder, Value};
 use quorate_types::simulation::reached;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -31,42 +31,64 @@ const BURST_MAX: u64 = 4;
 
 /// The fields that stay the same when a message is published again.
 #[derive(Clone)]
-struct Content {
+pub(crate) struct Content {
     topic: u64,
-    exchange: String,
-    routing_key: &'static str,
-    marked: bool,
-    padding: usize,
+    pub(crate) exchange: String,
+    pub(crate) routing_key: &'static str,
+    pub(crate) marked: bool,
+    pub(crate) padding: usize,
 }
 
 /// A message that is in the history.
-struct Publish {
-    uid: MessageUid,
-    content: Content,
+pub(crate) struct Publish {
+    pub(crate) uid: MessageUid,
+    pub(crate) content: Content,
 }
 
-struct Publisher<'a> {
+/// The messages that one answer of the server refers to, and their outcome.
+pub(crate) struct Resolved {
+    pub(crate) uids: Vec<MessageUid>,
+    pub(crate) outcome: Outcome,
+}
+
+/// The part of a publisher that depends on the version of AMQP. It ends with its connection.
+pub(crate) trait Sender {
+    /// Buffers a message, and tells the oracle its encoding.
+    fn send(&mut self, publish: &Publish);
+
+    /// Waits for the server's next answer. Returns `None` if none has arrived by `deadline`.
+    async fn next_outcome(&mut self, deadline: Instant) -> Result<Option<Resolved>, Interruption>;
+}
+
+/// The state of a publisher that outlives its connections.
+pub(crate) struct Publisher<'a> {
     shared: &'a Shared,
     host: u64,
     /// The oracle's number for the publisher. It changes with the connection, because AMQP keeps the order only within one.
     number: u64,
+    /// Number and name of a topic that gets half of the messages, and that other publishers do not know.
+    pub(crate) own_topic: Option<(u64, String)>,
     unsent: VecDeque<Publish>,
-    unconfirmed: Unconfirmed<Publish>,
+    unconfirmed: BTreeMap<MessageUid, Content>,
+}
+
+/// A channel of AMQP 0-9-1 with confirms.
+struct ConfirmChannel<'a> {
+    shared: &'a Shared,
+    connection: &'a mut Connection,
+    unconfirmed: Unconfirmed<MessageUid>,
 }
 
 pub(super) async fn run(shared: Rc<Shared>, host: u64, mut rng: Rng) {
-    let mut publisher = Publisher {
-        shared: &shared,
-        host,
-        number: 0,
-        unsent: VecDeque::new(),
-        unconfirmed: Unconfirmed::default(),
-    };
-    publisher.renumber(&mut rng);
+    let mut publisher = Publisher::new(&shared, host, &mut rng);
 
     loop {
         Connection::run(&shared, "publisher", &mut rng, async |connection, rng| {
-            publisher.publish(connection, rng).await
+            connection.call(ConfirmSelect::default()).await?;
+
+            let mut channel =
+                ConfirmChannel { shared: &shared, connection, unconfirmed: Unconfirmed::default() };
+            publisher.publish(&mut channel, rng).await
         })
         .await;
 
@@ -74,68 +96,66 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64, mut rng: Rng) {
     }
 }
 
-impl Publisher<'_> {
-    async fn publish(&mut self, connection: &mut Connection, rng: &mut Rng) -> Result<(), Interruption> {
-        connection.call(ConfirmSelect::default()).await?;
+impl<'a> Publisher<'a> {
+    pub(crate) fn new(shared: &'a Shared, host: u64, rng: &mut Rng) -> Self {
+        let mut publisher = Self {
+            shared,
+            host,
+            number: 0,
+            own_topic: None,
+            unsent: VecDeque::new(),
+            unconfirmed: BTreeMap::new(),
+        };
+
+        publisher.renumber(rng);
+        publisher
+    }
+
+    /// Publishes until the connection ends.
+    pub(crate) async fn publish(
+        &mut self,
+        sender: &mut impl Sender,
+        rng: &mut Rng,
+    ) -> Result<(), Interruption> {
         let window = rng.between(1, self.shared.workload.window);
 
         loop {
             while let Some(publish) = self.unsent.pop_front() {
-                self.send(connection, publish);
+                self.send(sender, publish);
             }
 
             let room = window.saturating_sub(self.unconfirmed.len() as u64);
             if self.shared.phase.get() < Phase::Draining {
                 for _ in 0..rng.between(1, BURST_MAX).min(room) {
                     let Some(content) = self.choose_content(rng) else { break };
-                    self.send(connection, self.record(content));
+                    self.send(sender, self.record(content));
                 }
             }
 
             let pause = self.shared.workload.publish_pause + rng.ms(0, 100);
-            self.receive_confirms(connection, pause).await?;
+            self.receive_outcomes(sender, pause).await?;
         }
     }
 
-    async fn receive_confirms(
+    async fn receive_outcomes(
         &mut self,
-        connection: &mut Connection,
+        sender: &mut impl Sender,
         time: Duration,
     ) -> Result<(), Interruption> {
         let deadline = Instant::now() + time;
 
-        while let Some(event) = connection.next_event(deadline).await? {
-            match event {
-                Event::Confirm(confirm) => self.report(confirm)?,
-                other => return Err(Interruption::Misbehaved(format!("a publisher received {other:?}"))),
+        while let Some(Resolved { uids, outcome }) = sender.next_outcome(deadline).await? {
+            for uid in uids {
+                trace::detail(format_args!("AMQP message {}: {outcome:?}", uid.0));
+                self.unconfirmed.remove(&uid);
+                self.shared.oracle.borrow_mut().record_outcome(uid, outcome);
             }
-        }
-        Ok(())
-    }
-
-    fn report(&mut self, confirm: Confirm) -> Result<(), Interruption> {
-        let publishes = self.unconfirmed.resolve(confirm);
-        if publishes.len() == 0 {
-            return Err(Interruption::Misbehaved(format!("{confirm:?} refers to no unconfirmed publish")));
-        }
-
-        let outcome = if confirm.is_ack {
-            Outcome::ConfirmedWithoutOffset
-        } else {
-            reached("AMQP publish nacked");
-            // The queues that had room have the message. The client with random topologies checks which ones.
-            Outcome::Unknown
-        };
-
-        for publish in publishes {
-            trace::detail(format_args!("AMQP message {}: {outcome:?}", publish.uid.0));
-            self.shared.oracle.borrow_mut().record_outcome(publish.uid, outcome);
         }
         Ok(())
     }
 
     /// Queues the unconfirmed messages of a lost connection. They enter the history now, so the run waits for their confirms.
-    fn prepare_to_publish_again(&mut self, rng: &mut Rng) {
+    pub(crate) fn prepare_to_publish_again(&mut self, rng: &mut Rng) {
         let unconfirmed = std::mem::take(&mut self.unconfirmed);
         if unconfirmed.is_empty() {
             return;
@@ -144,7 +164,7 @@ impl Publisher<'_> {
         reached("AMQP messages published again");
         self.renumber(rng);
 
-        for Publish { uid, content } in unconfirmed.into_values() {
+        for (uid, content) in unconfirmed {
             self.shared.oracle.borrow_mut().record_outcome(uid, Outcome::Unknown);
 
             let again = self.record(content);
@@ -160,7 +180,8 @@ impl Publisher<'_> {
 
     fn choose_content(&self, rng: &mut Rng) -> Option<Content> {
         let topics = self.shared.topics.borrow();
-        let (topic, exchange) = topics.get(rng.index(topics.len()))?.clone();
+        let own_topic = self.own_topic.as_ref().filter(|_| rng.percent(50));
+        let (topic, exchange) = own_topic.or_else(|| topics.get(rng.index(topics.len())))?.clone();
 
         let is_large = rng.below(LARGE_ONE_IN) == 0;
         let padding_max = if is_large { LARGE_BYTES_MAX } else { self.shared.workload.payload_bytes_max };
@@ -188,15 +209,22 @@ impl Publisher<'_> {
         Publish { uid: self.shared.oracle.borrow_mut().record_publish(sent), content }
     }
 
-    fn send(&mut self, connection: &mut Connection, publish: Publish) {
+    fn send(&mut self, sender: &mut impl Sender, publish: Publish) {
+        sender.send(&publish);
+        self.unconfirmed.insert(publish.uid, publish.content);
+    }
+}
+
+impl Sender for ConfirmChannel<'_> {
+    fn send(&mut self, publish: &Publish) {
         let content = &publish.content;
         let method = BasicPublish {
             exchange: content.exchange.as_bytes(),
             routing_key: content.routing_key.as_bytes(),
             ..Default::default()
         };
-        let properties = encode_properties(&publish);
-        connection.client.publish(
+        let properties = encode_properties(publish);
+        self.connection.client.publish(
             CHANNEL,
             method,
             &properties,
@@ -204,7 +232,29 @@ impl Publisher<'_> {
         );
 
         self.shared.oracle.borrow_mut().queues.properties.insert(publish.uid, properties);
-        self.unconfirmed.push(publish);
+        self.unconfirmed.push(publish.uid);
+    }
+
+    async fn next_outcome(&mut self, deadline: Instant) -> Result<Option<Resolved>, Interruption> {
+        let confirm = match self.connection.next_event(deadline).await? {
+            None => return Ok(None),
+            Some(Event::Confirm(confirm)) => confirm,
+            Some(other) => return Err(Interruption::Misbehaved(format!("a publisher received {other:?}"))),
+        };
+
+        let uids = Vec::from_iter(self.unconfirmed.resolve(confirm));
+        if uids.is_empty() {
+            return Err(Interruption::Misbehaved(format!("{confirm:?} refers to no unconfirmed publish")));
+        }
+
+        let outcome = if confirm.is_ack {
+            Outcome::ConfirmedWithoutOffset
+        } else {
+            reached("AMQP publish nacked");
+            // The queues that had room have the message. The client with random topologies checks which ones.
+            Outcome::Unknown
+        };
+        Ok(Some(Resolved { uids, outcome }))
     }
 }
 

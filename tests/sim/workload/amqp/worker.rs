@@ -49,7 +49,7 @@ async fn work(shared: &Shared, connection: &mut Connection, rng: &mut Rng) -> Re
                 return Err(Interruption::Misbehaved(format!("a worker received {event:?}")));
             };
 
-            shared.oracle.borrow_mut().record_queue_delivery(JOBS, &mut history, &job);
+            shared.oracle.borrow_mut().record_queue_delivery(JOBS, &mut history, &(&job).into());
             jobs.push(job);
         }
 
