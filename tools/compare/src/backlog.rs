@@ -7,7 +7,7 @@
 use crate::brokers::{Broker, Cluster, Paths};
 use crate::disk;
 use crate::measure::command_line;
-use crate::targets::{Floor, JetStream};
+use crate::targets::{Amqp10, Floor, JetStream};
 use anyhow::{Context, Error, Result};
 use quorate_bench::{Load, Quorate, Report, StageStats, StopCondition, Target, run};
 use quorate_client::{Client, ClientOptions};
@@ -120,6 +120,9 @@ pub(crate) async fn measure(broker: Broker, plan: Plan, paths: &Paths) -> Result
             run_backlog(&JetStream::new(addresses).publishing_to_leader(), plan, &cluster).await
         }
         Broker::Mosquitto => anyhow::bail!("Mosquitto speaks only MQTT"),
+        Broker::QuorateAmqp10 | Broker::RabbitmqAmqp10 => {
+            run_backlog(&Amqp10(cluster.amqp_target().await?), plan, &cluster).await
+        }
         Broker::QuorateAmqp | Broker::RabbitmqQuorum | Broker::RabbitmqStream => {
             run_backlog(&cluster.amqp_target().await?, plan, &cluster).await
         }
@@ -178,6 +181,7 @@ async fn run_backlog(target: &impl Target, plan: Plan, cluster: &Cluster) -> Res
 /// and the floor has no consumers.
 pub(crate) fn reclaims_disk_space(broker: Broker) -> bool {
     matches!(broker, Broker::Quorate | Broker::QuorateBaseline | Broker::QuorateAmqp | Broker::RabbitmqQuorum)
+        || broker.is_amqp10()
 }
 
 /// Waits until disk usage has fallen to the threshold and returns the elapsed seconds, or `None` on timeout.

@@ -31,6 +31,8 @@ pub(crate) enum Broker {
     QuorateBaseline,
     /// Quorate through its AMQP port, with the same client as RabbitMQ.
     QuorateAmqp,
+    /// Quorate over AMQP 1.0.
+    QuorateAmqp10,
     /// A minimal log that only appends and syncs on a majority.
     Floor,
     /// The floor with a growing file, as a baseline for backlogs.
@@ -41,6 +43,8 @@ pub(crate) enum Broker {
     Jetstream,
     /// RabbitMQ quorum queue, 3 replicas.
     RabbitmqQuorum,
+    /// The same queue over AMQP 1.0, with the same client as Quorate.
+    RabbitmqAmqp10,
     /// RabbitMQ stream, 3 replicas: does not sync.
     RabbitmqStream,
     /// Mosquitto: one process, which keeps messages in memory. Only `compare mqtt` measures it.
@@ -49,10 +53,18 @@ pub(crate) enum Broker {
 }
 
 impl Broker {
-    /// The default of `--brokers`: all except `FloorKeeping`, which applies only to backlogs, and `QuorateBaseline`,
-    /// which needs `--against`.
+    /// The default of `--brokers`: all except `FloorKeeping`, which applies only to backlogs, `QuorateBaseline`,
+    /// which needs `--against`, and the two for AMQP 1.0, which is a preview.
     pub(crate) fn defaults() -> impl Iterator<Item = Self> {
-        Self::value_variants().iter().copied().filter(|broker| *broker != Self::FloorKeeping)
+        Self::value_variants()
+            .iter()
+            .copied()
+            .filter(|broker| *broker != Self::FloorKeeping && !broker.is_amqp10())
+    }
+
+    /// Whether the clients speak AMQP 1.0.
+    pub(crate) fn is_amqp10(self) -> bool {
+        matches!(self, Self::QuorateAmqp10 | Self::RabbitmqAmqp10)
     }
 
     /// Whether this is a variant of the floor, which has no consumers and no elections.
@@ -66,11 +78,13 @@ impl Broker {
             Self::Quorate => "Quorate",
             Self::QuorateBaseline => "Quorate, baseline",
             Self::QuorateAmqp => "Quorate, AMQP 0-9-1",
+            Self::QuorateAmqp10 => "Quorate, AMQP 1.0",
             Self::Floor => "floor",
             Self::FloorKeeping => "floor, growing file",
             Self::JetstreamAlways => "JetStream, fsync always",
             Self::Jetstream => "JetStream, default",
             Self::RabbitmqQuorum => "RabbitMQ quorum queue",
+            Self::RabbitmqAmqp10 => "RabbitMQ quorum queue, AMQP 1.0",
             Self::RabbitmqStream => "RabbitMQ stream, AMQP 0-9-1",
             Self::Mosquitto => "Mosquitto, one node in memory",
         }
@@ -168,12 +182,12 @@ impl Cluster {
         };
         let root = paths.peers_root.as_deref();
         let started = match broker {
-            Broker::Quorate | Broker::QuorateBaseline | Broker::QuorateAmqp => {
+            Broker::Quorate | Broker::QuorateBaseline | Broker::QuorateAmqp | Broker::QuorateAmqp10 => {
                 cluster.start_quorate(paths).await
             }
             Broker::Floor | Broker::FloorKeeping => cluster.start_floor().await,
             Broker::JetstreamAlways | Broker::Jetstream => start_nats(&mut cluster, root).await,
-            Broker::RabbitmqQuorum | Broker::RabbitmqStream => {
+            Broker::RabbitmqQuorum | Broker::RabbitmqAmqp10 | Broker::RabbitmqStream => {
                 start_rabbitmq(&mut cluster, root, benchmark == mqtt::BENCHMARK).await
             }
             Broker::Mosquitto => start_mosquitto(&mut cluster).await,

@@ -51,11 +51,11 @@ impl Cluster {
     /// `queue`. For Quorate, both are ignored, and the leader is that of the default virtual host.
     pub(crate) async fn leader(&self, topic: &str, queue: &str) -> Result<usize> {
         match self.broker {
-            Broker::Quorate | Broker::QuorateBaseline | Broker::QuorateAmqp => {
+            Broker::Quorate | Broker::QuorateBaseline | Broker::QuorateAmqp | Broker::QuorateAmqp10 => {
                 quorate_leader(&self.addresses).await
             }
             Broker::JetstreamAlways | Broker::Jetstream => nats_leader(&self.addresses, topic).await,
-            Broker::RabbitmqQuorum | Broker::RabbitmqStream => {
+            Broker::RabbitmqQuorum | Broker::RabbitmqAmqp10 | Broker::RabbitmqStream => {
                 let rabbitmq = self.rabbitmq.as_ref().context("the cluster has no rabbitmqctl")?;
                 rabbitmq.leader(queue).await
             }

@@ -45,6 +45,7 @@ Examples:
   compare --rounds 1 --brokers quorate,floor
   compare --rounds 5 --peers-root /opt/peers --out docs/reference --commit 1a2b3c4d
   compare --workloads w64,w4096 --seconds 10
+  compare --brokers quorate-amqp,quorate-amqp10,rabbitmq-amqp10 --workloads w64,e2e
   compare --against /tmp/before/quorate --workloads w1,e2e
   compare --rounds 2 amqp
   compare --rounds 2 everyday

@@ -4,7 +4,7 @@
 use crate::brokers::{Broker, Cluster, Paths};
 use crate::disk;
 use crate::results::{Costs, Measurement, Results};
-use crate::targets::{Floor, JetStream};
+use crate::targets::{Amqp10, Floor, JetStream};
 use crate::workloads::{ConsumerPlacement, Workload};
 use anyhow::{Context, Error, Result, bail};
 use quorate_bench::{Quorate, Report, Target, run};
@@ -101,6 +101,9 @@ pub(crate) async fn measure_workload(cluster: &Cluster, workload: &Workload) -> 
             run_load(&JetStream::new(addresses).publishing_to_leader(), workload, &meter).await
         }
         Broker::Mosquitto => bail!("Mosquitto speaks only MQTT"),
+        Broker::QuorateAmqp10 | Broker::RabbitmqAmqp10 => {
+            run_load(&Amqp10(cluster.amqp_target().await?), workload, &meter).await
+        }
         Broker::QuorateAmqp | Broker::RabbitmqQuorum | Broker::RabbitmqStream => {
             run_load(&cluster.amqp_target().await?, workload, &meter).await
         }

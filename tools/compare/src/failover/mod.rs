@@ -103,6 +103,10 @@ pub(crate) async fn measure(broker: Broker, plan: Plan, paths: &Paths) -> Result
         eprintln!("SKIPPED: {}, failover: {why}", broker.title());
         return Ok(None);
     }
+    if broker.is_amqp10() {
+        eprintln!("SKIPPED: {}, failover: it is measured only over AMQP 0-9-1", broker.title());
+        return Ok(None);
+    }
     let Some(mut cluster) = Cluster::start(broker, paths, "failover").await? else { return Ok(None) };
     let addresses = cluster.addresses.clone();
     let outcome = match broker {

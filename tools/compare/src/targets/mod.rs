@@ -5,7 +5,7 @@ mod floor;
 mod jetstream;
 mod mqtt;
 
-pub(crate) use amqp::{Amqp, CHANNEL, Connection, QueueType};
+pub(crate) use amqp::{Amqp, Amqp10, CHANNEL, Connection, QueueType};
 pub(crate) use floor::{FLOOR_FILE_BYTES, Floor, FloorConfig, serve_floor};
 pub(crate) use jetstream::JetStream;
 pub(crate) use mqtt::Mqtt;

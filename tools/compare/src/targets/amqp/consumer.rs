@@ -10,7 +10,7 @@ use quorate_bench::{Consumer, DeliveredMessage};
 
 /// The maximum number of deliveries per ack. Much smaller than a typical credit, so that batching does not stall a
 /// consumer.
-const ACK_BATCH_MAX: u64 = 64;
+pub(super) const ACK_BATCH_MAX: u64 = 64;
 
 /// A connection with one consumer.
 pub(crate) struct AmqpConsumer {

@@ -8,12 +8,17 @@
 
 mod consumer;
 mod producer;
+mod publisher;
+mod version1;
+
+pub(crate) use version1::Amqp10;
 
 use super::topic_of;
 use anyhow::{Context, Result, ensure};
 use consumer::AmqpConsumer;
 use parking_lot::Mutex;
 use producer::AmqpProducer;
+use publisher::AmqpPublisher;
 use quorate_amqp::client::{Client, ConnectOptions};
 use quorate_amqp::codec::method::{
     BasicConsume, ConfirmSelect, ExchangeDeclare, ExchangeDelete, QueueDeclare, QueueDelete,
@@ -62,14 +67,18 @@ impl Amqp {
 
     /// Connects to the node that `index` selects, and opens [`CHANNEL`].
     pub(crate) async fn connect(&self, index: u32) -> Result<Connection> {
-        let address = pick_round_robin(&self.addresses, index).context("no node to connect to")?;
-        let socket = TcpStream::connect(address).await.with_context(|| format!("connecting to {address}"))?;
-        socket.set_nodelay(true)?;
-
         let options = ConnectOptions { virtual_host: &self.virtual_host, ..ConnectOptions::default() };
-        let mut connection = Client::connect(socket, options).await?;
+        let mut connection = Client::connect(self.socket(index).await?, options).await?;
         connection.open_channel(CHANNEL).await?;
         Ok(connection)
+    }
+
+    async fn socket(&self, index: u32) -> Result<TcpStream> {
+        let address = pick_round_robin(&self.addresses, index).context("no node to connect to")?;
+        let socket = TcpStream::connect(address).await.with_context(|| format!("connecting to {address}"))?;
+
+        socket.set_nodelay(true)?;
+        Ok(socket)
     }
 
     /// The queues of a topic.
@@ -131,7 +140,7 @@ impl Target for Amqp {
         let mut connection = self.connect(index).await?;
         connection.call(CHANNEL, ConfirmSelect::default()).await?;
 
-        Ok(AmqpProducer::start(connection, window as usize))
+        Ok(AmqpProducer::start(AmqpPublisher::new(connection), window))
     }
 
     async fn consumer(&self, queue: &str, index: u32, credit: u32) -> Result<AmqpConsumer> {

@@ -1,13 +1,9 @@
-//! A connection that publishes over AMQP. A task owns the connection, because confirms must be read while the producer
+//! A producer for either version of AMQP. A task owns the connection, because confirms must be read while the producer
 //! is not sending.
 
-use super::{CHANNEL, Connection};
 use anyhow::{Context, Result, anyhow, bail};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::future::{FutureExt, Map};
-use quorate_amqp::client::{ClientError, Confirm, Event, Unconfirmed};
-use quorate_amqp::codec::Properties;
-use quorate_amqp::codec::method::BasicPublish;
 use quorate_bench::Producer;
 use std::sync::Arc;
 use tokio::sync::oneshot::error::RecvError;
@@ -25,32 +21,43 @@ pub(crate) struct AmqpProducer {
     destination: Arc<Destination>,
 }
 
-#[derive(Default)]
-struct Destination {
-    exchange: String,
-    routing_key: String,
+/// The part of a producer that depends on the version of AMQP.
+pub(super) trait Publisher: Send + 'static {
+    /// Buffers a message.
+    fn publish(&mut self, publish: Publish) -> impl Future<Output = Result<()>> + Send;
+
+    /// Writes the buffered messages, and waits for an event. Returns the number of outcomes that it has reported. Cancel safe.
+    fn report_outcomes(&mut self) -> impl Future<Output = Result<usize>> + Send;
+
+    fn has_unconfirmed(&self) -> bool;
+
+    fn into_unconfirmed(self) -> impl Iterator<Item = OutcomeSender>;
+
+    fn close(self) -> impl Future<Output = Result<()>> + Send;
 }
 
-struct Publish {
-    destination: Arc<Destination>,
-    body: Bytes,
-    outcome: oneshot::Sender<Result<()>>,
+/// Its receiver may be gone, because the failover benchmark stops waiting for a confirm after a timeout.
+pub(super) type OutcomeSender = oneshot::Sender<Result<()>>;
+
+#[derive(Default, PartialEq, Eq)]
+pub(super) struct Destination {
+    pub(super) exchange: String,
+    pub(super) routing_key: String,
+}
+
+pub(super) struct Publish {
+    pub(super) destination: Arc<Destination>,
+    pub(super) body: Bytes,
+    pub(super) outcome: OutcomeSender,
 }
 
 impl AmqpProducer {
-    /// Starts the task for a connection whose channel is in confirm mode.
-    pub(super) fn start(connection: Connection, window: usize) -> Self {
+    /// Starts the task.
+    pub(super) fn start(publisher: impl Publisher, window: u32) -> Self {
         let (publishes, receiver) = mpsc::unbounded_channel();
-        let window = Arc::new(Semaphore::new(window));
+        let window = Arc::new(Semaphore::new(window as usize));
 
-        let mut properties = BytesMut::new();
-        Properties { delivery_mode: Some(Properties::PERSISTENT), ..Default::default() }
-            .encode(&mut properties);
-
-        let unconfirmed = Unconfirmed::default();
-        let task = ConnectionTask { connection, properties, unconfirmed, window: Arc::clone(&window) };
-        tokio::spawn(task.run(receiver));
-
+        tokio::spawn(run(publisher, receiver, Arc::clone(&window)));
         Self { publishes, window, destination: Arc::default() }
     }
 }
@@ -78,77 +85,46 @@ impl Producer for AmqpProducer {
     }
 }
 
-struct ConnectionTask {
-    connection: Connection,
-    /// The encoded properties of every message.
-    properties: BytesMut,
-    unconfirmed: Unconfirmed<oneshot::Sender<Result<()>>>,
+async fn run(
+    mut publisher: impl Publisher,
+    mut publishes: mpsc::UnboundedReceiver<Publish>,
     window: Arc<Semaphore>,
+) {
+    let result = publish_all(&mut publisher, &mut publishes, &window).await;
+    window.close();
+
+    match result {
+        // All messages are confirmed, so a failure to close does not affect the measurement.
+        Ok(()) => drop(publisher.close().await),
+        Err(error) => {
+            for outcome in publisher.into_unconfirmed() {
+                let _ = outcome.send(Err(anyhow!("{error}")));
+            }
+        }
+    }
 }
 
-impl ConnectionTask {
-    async fn run(mut self, mut publishes: mpsc::UnboundedReceiver<Publish>) {
-        let result = self.publish_all(&mut publishes).await;
-        self.window.close();
+async fn publish_all(
+    publisher: &mut impl Publisher,
+    publishes: &mut mpsc::UnboundedReceiver<Publish>,
+    window: &Semaphore,
+) -> Result<()> {
+    let mut batch = Vec::new();
+    let mut is_open = true;
 
-        match result {
-            // All messages are confirmed, so a failure to close does not affect the measurement.
-            Ok(()) => drop(self.connection.close().await),
-            Err(error) => {
-                for outcome in self.unconfirmed.into_values() {
-                    let _ = outcome.send(Err(anyhow!("{error}")));
+    while is_open || publisher.has_unconfirmed() {
+        // `report_outcomes` writes the publishes, so all that are queued go into one write.
+        tokio::select! {
+            biased;
+            count = publishes.recv_many(&mut batch, usize::MAX), if is_open => {
+                is_open = count > 0;
+                for publish in batch.drain(..) {
+                    publisher.publish(publish).await?;
                 }
             }
+            count = publisher.report_outcomes() => window.add_permits(count?),
         }
     }
 
-    async fn publish_all(
-        &mut self,
-        publishes: &mut mpsc::UnboundedReceiver<Publish>,
-    ) -> Result<(), ClientError> {
-        let mut batch = Vec::new();
-        let mut is_open = true;
-
-        while is_open || !self.unconfirmed.is_empty() {
-            // `next_event` writes the publishes, so all that are queued go into one write.
-            tokio::select! {
-                biased;
-                count = publishes.recv_many(&mut batch, usize::MAX), if is_open => {
-                    is_open = count > 0;
-                    batch.drain(..).for_each(|publish| self.publish(publish));
-                }
-                event = self.connection.next_event() => {
-                    if let Event::Confirm(confirm) = event? {
-                        self.report(confirm);
-                    }
-                }
-            }
-        }
-
-        Ok(())
-    }
-
-    fn publish(&mut self, publish: Publish) {
-        let method = BasicPublish {
-            exchange: publish.destination.exchange.as_bytes(),
-            routing_key: publish.destination.routing_key.as_bytes(),
-            ..Default::default()
-        };
-
-        self.connection.publish(CHANNEL, method, &self.properties, &publish.body);
-        self.unconfirmed.push(publish.outcome);
-    }
-
-    fn report(&mut self, confirm: Confirm) {
-        let outcomes = self.unconfirmed.resolve(confirm);
-        let count = outcomes.len();
-
-        for outcome in outcomes {
-            let result = if confirm.is_ack { Ok(()) } else { Err(anyhow!("the broker refused a message")) };
-            // The failover benchmark stops waiting for a confirm after a timeout.
-            let _ = outcome.send(result);
-        }
-
-        self.window.add_permits(count);
-    }
+    Ok(())
 }
