@@ -38,6 +38,11 @@ pub(crate) const GO: Tool = Tool {
 };
 pub(crate) const MAVEN: Tool =
     Tool { name: "JDK 25, Maven", probe: "javac --release 25 --version && command -v mvn", packages: &[] };
+pub(crate) const PROTON_BUILD: Tool = Tool {
+    name: "a C compiler, OpenSSL's headers",
+    probe: "command -v cc && pkg-config --exists openssl",
+    packages: &["gcc", "pkg-config", "libssl-dev"],
+};
 pub(crate) const HAPROXY: Tool =
     Tool { name: "HAProxy", probe: "command -v haproxy", packages: &["haproxy"] };
 pub(crate) const MOSQUITTO_CLIENTS: Tool =

@@ -139,7 +139,8 @@ class Cluster:
         command += f" -subj {subject} -keyout {name}.key -out {name}.crt"
         if authority:
             command += f" -CA {authority}.crt -CAkey {authority}.key"
-            command += " -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
+            # Qpid Proton can verify only host names.
+            command += " -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1,DNS:localhost"
 
         subprocess.run(command.split(), cwd=self.directory, capture_output=True, check=True)
 

@@ -24,6 +24,7 @@ TOOLS = {
     "java": Tool("JDK 25 with Maven", "command -v mvn && javac --release 25 --version"),
     "linux": Tool("Linux", 'test "$(uname)" = Linux'),
     "node": Tool("Node.js 26 with npm", "command -v npm && node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)'"),
+    "proton-build": Tool("a C compiler, pkg-config and OpenSSL's headers", "command -v cc && pkg-config --exists openssl"),
     "python": Tool("Python's module venv", f"'{sys.executable}' -c 'import ensurepip'"),
 }
 

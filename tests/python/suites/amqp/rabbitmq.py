@@ -17,24 +17,35 @@ class Reference(NamedTuple):
 
 
 @contextlib.contextmanager
-def rabbitmq(directory, certificate=None):
-    """Runs `rabbitmq-server` from the PATH on the loopback interface, with its files in the directory."""
+def rabbitmq(directory, certificate=None, plugins=(), settings=None, advanced="[]."):
+    """Runs `rabbitmq-server` from the PATH on the loopback interface, with its files in the directory.
+
+    The plugins are enabled in addition to the usual ones. The settings are further lines of `rabbitmq.conf`, and `advanced` is
+    the text of `advanced.config`.
+    """
     ports = free_ports()
     amqp, amqps, api, distribution, epmd = (next(ports) for _ in range(5))
     tls = (
-        f"listeners.ssl.1 = 127.0.0.1:{amqps}\nssl_options.verify = verify_none\n"
+        f"listeners.ssl.1 = 127.0.0.1:{amqps}\n"
         f"ssl_options.certfile = {certificate}.crt\nssl_options.keyfile = {certificate}.key\n"
     )
-    (directory / "enabled_plugins").write_text("[rabbitmq_management, rabbitmq_shovel].")
+    settings = ({"ssl_options.verify": "verify_none"} if certificate else {}) | (settings or {})
+    plugins = ["rabbitmq_management", "rabbitmq_shovel", *plugins]
+
+    (directory / "enabled_plugins").write_text(f"[{', '.join(plugins)}].")
+    (directory / "advanced.config").write_text(advanced)
     (directory / "rabbitmq.conf").write_text(
         f"listeners.tcp.1 = 127.0.0.1:{amqp}\n"
         f"management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {api}\n"
-        "distribution.listener.interface = 127.0.0.1\nlog.console.level = error\n" + (tls if certificate else "")
+        "distribution.listener.interface = 127.0.0.1\nlog.console.level = error\n"
+        + (tls if certificate else "")
+        + "".join(f"{name} = {value}\n" for name, value in settings.items())
     )
     environment = os.environ | {
         "HOME": str(directory),
         "ERL_EPMD_ADDRESS": "127.0.0.1",
         "ERL_EPMD_PORT": str(epmd),
+        "RABBITMQ_ADVANCED_CONFIG_FILE": str(directory / "advanced.config"),
         "RABBITMQ_CONFIG_FILE": str(directory / "rabbitmq.conf"),
         "RABBITMQ_DIST_PORT": str(distribution),
         "RABBITMQ_ENABLED_PLUGINS_FILE": str(directory / "enabled_plugins"),

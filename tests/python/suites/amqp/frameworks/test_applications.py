@@ -9,6 +9,7 @@ import subprocess
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import pika
 import pytest
 
 from support import tools
@@ -39,6 +40,8 @@ class Framework:
     variables: dict = field(default_factory=dict)
     # Such an application can resume only when the first node has restarted.
     uses_one_address: bool = False
+    # A queue that the test declares, because the framework cannot.
+    existing_queue: str = ""
 
 
 FRAMEWORKS = {
@@ -71,6 +74,19 @@ FRAMEWORKS = {
         worker="java -jar target/app.jar --spring.profiles.active=worker",
         publisher="java -jar target/app.jar --spring.profiles.active=publisher",
     ),
+    "spring-amqp10": Framework(
+        directory="spring-amqp10",
+        language="java",
+        worker="java -jar target/app.jar --spring.profiles.active=worker",
+        publisher="java -jar target/app.jar --spring.profiles.active=publisher",
+        existing_queue="tasks",
+    ),
+    "spring-amqp10-rabbitmq": Framework(
+        directory="spring-amqp10-rabbitmq",
+        language="java",
+        worker="java -jar target/app.jar --spring.profiles.active=worker",
+        publisher="java -jar target/app.jar --spring.profiles.active=publisher",
+    ),
     "nestjs": Framework(directory="nestjs", language="node", worker="node worker.mjs", publisher="node publisher.mjs"),
     "watermill": Framework(
         directory="watermill", language="go", worker="./app worker", publisher="./app publisher", uses_one_address=True
@@ -87,6 +103,9 @@ def cluster(start_cluster):
 @pytest.mark.parametrize("name", [pytest.param(name, marks=pytest.mark.needs(FRAMEWORKS[name].language)) for name in FRAMEWORKS])
 def test_every_confirmed_task_runs(cluster, name, cleanup):
     tools.build(FRAMEWORKS[name].language, HERE / FRAMEWORKS[name].directory)
+    if queue := FRAMEWORKS[name].existing_queue:
+        with pika.BlockingConnection(pika.URLParameters(cluster.nodes[0].url)) as connection:
+            connection.channel().queue_declare(queue, durable=True)
 
     application = Application(name, cluster, cleanup)
     application.wait_for_progress()

@@ -1,0 +1,1 @@
+"""Conformance cases and random programs for AMQP 1.0 servers."""

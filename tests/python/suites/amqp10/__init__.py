@@ -1,0 +1,1 @@
+"""Tests of AMQP 1.0."""
