@@ -13,6 +13,7 @@ pub const ALL: &[&str] = &[
     "journal",
     "wire",
     "amqp",
+    "amqp10",
     "mqtt",
     "consensus",
     "broker",
@@ -45,11 +46,12 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("journal", &["types", "machine", "storage"]),
     ("wire", &["types", "topology"]),
     ("amqp", &["types", "topology", "machine", "wire"]),
+    ("amqp10", &["types", "topology", "machine", "wire", "amqp"]),
     ("mqtt", &["types", "wire"]),
     ("consensus", &["types", "machine", "storage", "wire"]),
     ("broker", &["types", "topology", "machine", "storage", "journal", "wire", "consensus"]),
     ("grpc", &["types", "machine", "wire", "broker"]),
-    ("amqp-server", &["types", "topology", "machine", "wire", "amqp", "broker"]),
+    ("amqp-server", &["types", "topology", "machine", "wire", "amqp", "amqp10", "broker"]),
     ("http-api", &["types", "topology", "machine", "wire", "amqp", "broker"]),
     ("links", &["types", "topology", "machine", "wire", "amqp", "broker", "amqp-server", "http-api"]),
     ("mqtt-server", &["types", "wire", "mqtt", "broker"]),
@@ -80,7 +82,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     // Helpers shared by fuzz targets, independent of the formats under test.
     ("fuzz", &[]),
     ("tests", ALL),
-    ("compare", &["amqp", "mqtt", "client", "processes", "bench"]),
+    ("compare", &["amqp", "amqp10", "mqtt", "client", "processes", "bench"]),
     ("xtask", &[]),
 ];
 
