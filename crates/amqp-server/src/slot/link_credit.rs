@@ -1,6 +1,6 @@
 //! The flow control of a consumer of AMQP 1.0.
 //!
-//! Link credit counts the messages that may still be sent, and the credit in the virtual host counts those that a consumer may hold. The
+//! Link credit counts the messages that may still be sent, and the credit in the virtual host counts held messages. The
 //! protocol converts the one to the other, so the credit can change with every settle. A consumer therefore does not wait for a change.
 
 use super::{Mode, Slot, Turn};

@@ -22,7 +22,7 @@ pub struct ClientProperties {
 }
 
 impl ClientProperties {
-    /// Takes the names and values of the properties that are strings. Leaves out those that exceed the limits.
+    /// Takes the names and values of the properties that are strings. Leaves out properties that exceed the limits.
     pub fn new<'a>(connection_name: Option<&[u8]>, texts: impl Iterator<Item = [&'a [u8]; 2]>) -> Self {
         let mut room = TEXT_BYTES_MAX;
         let texts = texts.filter_map(|property| {

@@ -91,7 +91,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         number
     }
 
-    /// Allows the server to send `credit` messages after those that the client has read. This replaces the earlier credit.
+    /// Allows the server to send `credit` messages after the last one that the client has read. This replaces the earlier credit.
     pub fn flow(&mut self, link: LinkHandle, credit: u32) {
         self.send_flow(link, credit, false);
     }

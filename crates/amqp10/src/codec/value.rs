@@ -125,7 +125,7 @@ impl<'a> Value<'a> {
         std::iter::from_fn(move || values.next().zip(values.next()))
     }
 
-    /// The value of the first entry of a map whose key is this string or symbol. Null if there is none.
+    /// The value of the first entry of a map whose key is this string or symbol. Null if the key is missing.
     pub fn get(self, name: &str) -> Self {
         let found = self.entries().find(|(key, _)| key.as_text() == Some(name.as_bytes()));
 

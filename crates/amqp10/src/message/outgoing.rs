@@ -18,7 +18,7 @@ use quorate_types::mqtt::{RESPONSE_HEADER, TOPIC as MQTT_EXCHANGE};
 /// A message can span frames, so its properties have room for the whole history of a dead letter.
 const PROPERTIES_BYTES_MAX: usize = 1 << 20;
 
-/// The headers that queues and links add, apart from those of a dead letter. They become annotations.
+/// The headers that queues and links add, apart from the history of a dead letter. They become annotations.
 const ADDED_HEADERS: [&[u8]; 6] = [
     b"x-stream-offset",
     b"x-delivery-count",

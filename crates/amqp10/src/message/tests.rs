@@ -180,7 +180,7 @@ fn fuzz_amqp10_publish() {
     });
 }
 
-/// Whatever another protocol has stored, a consumer receives a valid message with the `user-id` that the protocol has checked.
+/// For any stored input, a consumer receives a valid message with the `user-id` that the protocol has checked.
 #[test]
 fn fuzz_amqp10_delivery() {
     run!(|source, stats| {

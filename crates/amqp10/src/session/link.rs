@@ -135,8 +135,8 @@ impl Sender {
         }
     }
 
-    /// Tells the node how many messages the consumer may hold: those that the client has not settled, and those for which it has
-    /// given credit. So a queue never leases a message that the link could not send.
+    /// Tells the node how many messages the consumer may hold: its unsettled messages plus its link credit. So a queue
+    /// never leases a message that the link could not send.
     pub(super) fn update_consumer_credit(&mut self, context: &mut Context) {
         let Origin::Queue(consumer) = &mut self.origin else { return };
         let is_withdrawn = self.report.is_some_and(|report| report.is_credit_withdrawn);

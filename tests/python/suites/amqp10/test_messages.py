@@ -127,7 +127,7 @@ def test_backup_and_restore_keep_the_bare_message(cluster, t, tmp_path):
     assert_unchanged(t.session(f"{t.url}/restored").receiver(address("queues", queue)))
 
 
-# MQTT. The expectations are those of RabbitMQ's plugin.
+# MQTT. The expectations come from RabbitMQ's plugin.
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-//! The consumers of AMQP 1.0. Those of [`WORK`] keep raising and lowering their credit. The *drainer* is the only consumer of
+//! The consumers of AMQP 1.0. On [`WORK`], they keep raising and lowering their credit. The *drainer* is the only consumer of
 //! [`DRAINED`], and receives its messages only through drains.
 
 use super::connection::Connection;
