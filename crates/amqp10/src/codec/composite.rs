@@ -53,7 +53,7 @@ impl<'a, T: Field<'a>> Field<'a> for Option<T> {
     fn write(self, bytes: &mut BytesMut) {
         match self {
             Some(field) => field.write(bytes),
-            None => Value::Null.write(bytes),
+            None => write_value(Value::Null, bytes),
         }
     }
 
@@ -73,7 +73,7 @@ impl<'a> Field<'a> for bool {
     }
 
     fn write(self, bytes: &mut BytesMut) {
-        Value::Bool(self).write(bytes);
+        write_value(Value::Bool(self), bytes);
     }
 }
 
@@ -96,7 +96,7 @@ macro_rules! integer_fields {
             }
 
             fn write(self, bytes: &mut BytesMut) {
-                Value::$variant(self).write(bytes);
+                write_value(Value::$variant(self), bytes);
             }
         }
     )*};
@@ -130,7 +130,7 @@ impl<'b> FieldWriter<'b> {
             return;
         }
 
-        (0..self.absent).for_each(|_| Value::Null.write(self.bytes));
+        (0..self.absent).for_each(|_| write_value(Value::Null, self.bytes));
         field.write(self.bytes);
         self.count += to_size(std::mem::take(&mut self.absent)) + 1;
     }

@@ -181,6 +181,7 @@ impl Section {
     ];
 
     /// The kind of the section with which `bytes` begin. `None` if they begin with no section.
+    #[inline]
     pub fn at(bytes: &[u8]) -> Option<Self> {
         let descriptor = Reader::new(bytes).read_descriptor().ok()?;
         let found = Self::NAMES.iter().find(|(section, name)| descriptor.is(*section as u64, name));

@@ -44,12 +44,13 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// The next value has no descriptor.
+    #[inline]
     pub fn read_descriptor(&mut self) -> Result<Descriptor<'a>, Malformed> {
-        let [DESCRIBED, code] = *self.array()? else { return Err(Malformed) };
-
-        match self.read_as(code)? {
-            Value::Ulong(code) => Ok(Descriptor::Code(code)),
-            Value::Symbol(name) => Ok(Descriptor::Name(name)),
+        match *self.array()? {
+            [DESCRIBED, 0x53] => Ok(Descriptor::Code(u8::from_be_bytes(*self.array()?).into())),
+            [DESCRIBED, 0x80] => Ok(Descriptor::Code(u64::from_be_bytes(*self.array()?))),
+            [DESCRIBED, 0x44] => Ok(Descriptor::Code(0)),
+            [DESCRIBED, code @ (0xa3 | 0xb3)] => Ok(Descriptor::Name(self.read_sized(code)?)),
             _ => Err(Malformed),
         }
     }
@@ -67,17 +68,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a value without looking at its elements.
     pub(super) fn read_unchecked(&mut self) -> Result<Value<'a>, Malformed> {
-        if self.0.first() != Some(&DESCRIBED) {
-            let [code] = *self.array()?;
-            return self.read_as(code);
-        }
-
-        let descriptor = self.read_descriptor()?;
-        let start = self.0;
-        let code = self.read_code()?;
-        self.read_as(code)?;
-
-        Ok(Value::Described(Described { descriptor, encoded: &start[..start.len() - self.0.len()] }))
+        self.read_element(None)
     }
 
     /// Reads the format code that precedes the elements of an array. The elements of other values have their own.
@@ -85,11 +76,25 @@ impl<'a> Reader<'a> {
         (items.is_array && !self.0.is_empty()).then(|| self.read_code()).transpose()
     }
 
+    /// This and [`Self::read_as`] are inlined, so that a caller builds only the values that it looks at.
+    #[inline(always)]
     pub(super) fn read_element(&mut self, shared_code: Option<u8>) -> Result<Value<'a>, Malformed> {
-        match shared_code {
-            Some(code) => self.read_as(code),
-            None => self.read_unchecked(),
-        }
+        let code = match shared_code {
+            Some(code) => code,
+            None if self.0.first() == Some(&DESCRIBED) => return self.read_described().map(Value::Described),
+            None => u8::from_be_bytes(*self.array()?),
+        };
+
+        self.read_as(code)
+    }
+
+    fn read_described(&mut self) -> Result<Described<'a>, Malformed> {
+        let descriptor = self.read_descriptor()?;
+        let start = self.0;
+        let code = self.read_code()?;
+        self.read_as(code)?;
+
+        Ok(Described { descriptor, encoded: &start[..start.len() - self.0.len()] })
     }
 
     /// Skips any descriptors, and reads a format code.
@@ -105,6 +110,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the bytes that follow a format code.
+    #[inline(always)]
     fn read_as(&mut self, code: u8) -> Result<Value<'a>, Malformed> {
         Ok(match code {
             0x40 => Value::Null,
@@ -173,8 +179,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The elements must fill their value exactly. Some clients read by the count, and would take surplus bytes for the next section of a
-/// message.
+#[inline(always)]
 fn validate(value: Value<'_>, depth_left: usize, elements_left: &mut usize) -> Result<(), Malformed> {
     let items = match value {
         Value::Described(described) => Items { count: 1, bytes: described.encoded, is_array: false },
@@ -182,6 +187,13 @@ fn validate(value: Value<'_>, depth_left: usize, elements_left: &mut usize) -> R
         Value::List(items) | Value::Map(items) | Value::Array(items) => items,
         _ => return Ok(()),
     };
+
+    validate_items(items, depth_left, elements_left)
+}
+
+/// The elements must fill their value exactly. Some clients read by the count, and would take surplus bytes for the next section of a
+/// message.
+fn validate_items(items: Items<'_>, depth_left: usize, elements_left: &mut usize) -> Result<(), Malformed> {
     let depth_left = depth_left.checked_sub(1).ok_or(Malformed)?;
     *elements_left = elements_left.checked_sub(items.count as usize).ok_or(Malformed)?;
 

@@ -1,7 +1,7 @@
 //! Encodes values (§1.6).
 
 use super::composite::Field;
-use super::value::{Descriptor, Items, Value};
+use super::value::{Described, Descriptor, Items, Value};
 use bytes::{BufMut, BytesMut};
 
 /// Encodes the elements of a list or a map.
@@ -88,15 +88,18 @@ impl ArrayBuilder {
 }
 
 /// Begins a described value. The caller appends the value itself.
+#[inline]
 pub fn write_descriptor(descriptor: Descriptor<'_>, bytes: &mut BytesMut) {
     bytes.put_u8(0x00);
 
     match descriptor {
         Descriptor::Code(code) => write_value(Value::Ulong(code), bytes),
-        Descriptor::Name(name) => write_value(Value::Symbol(name), bytes),
+        Descriptor::Name(name) => put_variable(0xa3, name, bytes),
     }
 }
 
+/// It is inlined, because most callers know the type of their value.
+#[inline(always)]
 pub(super) fn write_value(value: Value<'_>, bytes: &mut BytesMut) {
     match value {
         Value::Null => bytes.put_u8(0x40),
@@ -123,11 +126,14 @@ pub(super) fn write_value(value: Value<'_>, bytes: &mut BytesMut) {
         Value::List(items) => put_items(0xd0, items, bytes),
         Value::Map(items) => put_items(0xd1, items, bytes),
         Value::Array(items) => put_items(0xf0, items, bytes),
-        Value::Described(described) => {
-            write_descriptor(described.descriptor, bytes);
-            bytes.put_slice(described.encoded);
-        }
+        Value::Described(described) => put_described(described, bytes),
     }
+}
+
+#[inline(never)]
+fn put_described(described: Described<'_>, bytes: &mut BytesMut) {
+    write_descriptor(described.descriptor, bytes);
+    bytes.put_slice(described.encoded);
 }
 
 /// Converts a length. No value comes close to 4 GiB, because frames and messages are far smaller.
@@ -135,6 +141,7 @@ pub(super) fn to_size(length: usize) -> u32 {
     u32::try_from(length).unwrap_or(u32::MAX)
 }
 
+#[inline]
 fn put_fixed(code: u8, content: &[u8], bytes: &mut BytesMut) {
     bytes.put_u8(code);
     bytes.put_slice(content);

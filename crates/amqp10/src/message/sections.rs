@@ -3,7 +3,7 @@
 use crate::codec::{Field, Header, Malformed, Properties, Reader, Section, Value};
 
 /// The sections of a message, of which all but the body are validated.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Sections<'a> {
     pub(crate) header: Header<'a>,
     /// A map, or null.
@@ -23,22 +23,23 @@ impl<'a> Sections<'a> {
     /// Reads the sections that precede the body. A repeated or misplaced section becomes a part of [`Self::body`], which is then invalid.
     pub(crate) fn parse(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
-        let header = Option::from_value(read_section(&mut reader, Section::Header)?)?.unwrap_or_default();
-        let mut sections = Self { header, ..Self::default() };
+        let header = read_composite(&mut reader, Section::Header)?;
         read_map(&mut reader, Section::DeliveryAnnotations)?;
 
         let start = reader;
-        sections.annotations = read_map(&mut reader, Section::MessageAnnotations)?;
-        sections.encoded_annotations = between(start, reader);
+        let annotations = read_map(&mut reader, Section::MessageAnnotations)?;
+        let encoded_annotations = between(start, reader);
 
         let start = reader;
-        sections.properties =
-            Option::from_value(read_section(&mut reader, Section::Properties)?)?.unwrap_or_default();
-        sections.application_properties = read_map(&mut reader, Section::ApplicationProperties)?;
-        sections.encoded_properties = between(start, reader);
-
-        sections.body = reader.rest();
-        Ok(sections)
+        Ok(Self {
+            header,
+            annotations,
+            properties: read_composite(&mut reader, Section::Properties)?,
+            application_properties: read_map(&mut reader, Section::ApplicationProperties)?,
+            encoded_annotations,
+            encoded_properties: between(start, reader),
+            body: reader.rest(),
+        })
     }
 
     /// The property `user-id`. Fails if it is neither binary nor a string, because a consumer may still take it for a name.
@@ -93,19 +94,25 @@ pub(super) fn between<'a>(start: Reader<'a>, end: Reader<'a>) -> &'a [u8] {
     &start.rest()[..start.rest().len() - end.rest().len()]
 }
 
-/// Reads the next section if it is of this kind. Returns null otherwise.
-fn read_section<'a>(reader: &mut Reader<'a>, kind: Section) -> Result<Value<'a>, Malformed> {
-    if Section::at(reader.rest()) == Some(kind) { reader.read() } else { Ok(Value::Null) }
+/// Reads the next section if it is of this kind. Returns the default otherwise.
+#[inline]
+fn read_composite<'a, T: Field<'a> + Default>(
+    reader: &mut Reader<'a>,
+    kind: Section,
+) -> Result<T, Malformed> {
+    if Section::at(reader.rest()) == Some(kind) { T::from_value(reader.read()?) } else { Ok(T::default()) }
 }
 
-/// Like [`read_section`], without the descriptor.
+/// Like [`read_composite`], but returns the content of the section, or null.
+#[inline]
 fn read_content<'a>(reader: &mut Reader<'a>, kind: Section) -> Result<Value<'a>, Malformed> {
-    Ok(match read_section(reader, kind)? {
+    Ok(match read_composite(reader, kind)? {
         Value::Described(section) => section.value(),
         _ => Value::Null,
     })
 }
 
+#[inline]
 fn read_map<'a>(reader: &mut Reader<'a>, kind: Section) -> Result<Value<'a>, Malformed> {
     match read_content(reader, kind)? {
         map @ (Value::Map(_) | Value::Null) => Ok(map),
