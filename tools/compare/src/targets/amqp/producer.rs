@@ -39,7 +39,7 @@ pub(super) trait Publisher: Send + 'static {
 /// Its receiver may be gone, because the failover benchmark stops waiting for a confirm after a timeout.
 pub(super) type OutcomeSender = oneshot::Sender<Result<()>>;
 
-#[derive(Default, PartialEq, Eq)]
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Destination {
     pub(super) exchange: String,
     pub(super) routing_key: String,

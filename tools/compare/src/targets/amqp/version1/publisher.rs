@@ -1,7 +1,7 @@
 //! A connection that publishes over AMQP 1.0.
 //!
-//! The first destination gets a link of its own, as in a typical application. All others share an anonymous link, because a session has
-//! at most 256 links.
+//! A destination gets a link of its own, as in a typical application. A session has at most 256 links, so further destinations share an
+//! anonymous link.
 
 use super::Connection;
 use crate::targets::amqp::producer::{Destination, OutcomeSender, Publish, Publisher};
@@ -11,9 +11,11 @@ use quorate_amqp10::codec::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+const DESTINATION_LINKS_MAX: usize = 200;
+
 pub(super) struct Amqp10Publisher {
     connection: Connection,
-    first: Option<(Arc<Destination>, LinkHandle)>,
+    links: BTreeMap<Arc<Destination>, LinkHandle>,
     anonymous: LinkHandle,
     /// By the numbers of their messages.
     unconfirmed: BTreeMap<u64, OutcomeSender>,
@@ -23,21 +25,21 @@ impl Amqp10Publisher {
     pub(super) async fn new(mut connection: Connection) -> Result<Self> {
         let anonymous = connection.attach_sender(None).await?;
 
-        Ok(Self { connection, first: None, anonymous, unconfirmed: BTreeMap::new() })
+        Ok(Self { connection, links: BTreeMap::new(), anonymous, unconfirmed: BTreeMap::new() })
     }
 }
 
 impl Publisher for Amqp10Publisher {
     async fn publish(&mut self, Publish { destination, body, outcome }: Publish) -> Result<()> {
-        if self.first.is_none() {
+        if self.links.len() < DESTINATION_LINKS_MAX && !self.links.contains_key(&destination) {
             let link = self.connection.attach_sender(Some(&address_of(&destination))).await?;
-            self.first = Some((Arc::clone(&destination), link));
+            self.links.insert(Arc::clone(&destination), link);
         }
 
         let mut message = Message::new(&body);
-        let number = match &self.first {
-            Some((first, link)) if *first == destination => self.connection.send(*link, message.encode()),
-            _ => {
+        let number = match self.links.get(&destination) {
+            Some(link) => self.connection.send(*link, message.encode()),
+            None => {
                 let address = address_of(&destination);
                 message.properties.to = Value::string(&address);
                 self.connection.send(self.anonymous, message.encode())
