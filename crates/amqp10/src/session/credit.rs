@@ -8,11 +8,11 @@ use quorate_amqp::Request;
 use quorate_amqp::protocol::Context;
 use quorate_types::ConsumerId;
 
-/// The credit that a publisher gets. It is renewed when half of it is used.
-const PUBLISHER_CREDIT: u32 = 256;
+/// The credit that a publisher gets. It is renewed when half of it is used. With less, a fast publisher would wait for most flows.
+const PUBLISHER_CREDIT: u32 = 4_096;
 
 /// A publisher gets no new credit while this many of its messages have no outcome. That fills the batches of a busy node.
-const UNANSWERED_MAX: u32 = 4_096;
+const UNANSWERED_MAX: u32 = 8_192;
 
 /// A session closes its window when it holds this many bytes. Credit counts messages, so it does not limit a publisher of large ones.
 const OPEN_HELD_BYTES_MAX: usize = 1 << 20;

@@ -79,10 +79,9 @@ pub(super) fn source_of<'a>(attach: &Attach<'a>) -> Result<Source<'a>, Fault> {
 
 pub(super) fn target_of<'a>(attach: &Attach<'a>) -> Result<Target<'a>, Fault> {
     Target::from_value(attach.target).map_err(|_| match attach.target {
-        Value::Described(target) if target.descriptor.is(0x30, "amqp:coordinator:list") => Fault::new(
-            NOT_IMPLEMENTED,
-            "transactions are not supported over AMQP 1.0: use AMQP 0-9-1",
-        ),
+        Value::Described(target) if target.descriptor.is(0x30, "amqp:coordinator:list") => {
+            Fault::new(NOT_IMPLEMENTED, "transactions are not supported over AMQP 1.0: use AMQP 0-9-1")
+        }
         _ => Fault::new(INVALID_FIELD, "the link needs a target, whose address may be null"),
     })
 }

@@ -227,7 +227,7 @@ def test_transfers_beyond_the_credit_get_an_error(cluster, session):
 
     # Without a majority, no outcome arrives, so the server soon stops renewing the credit.
     with cluster.nodes[1].frozen(), cluster.nodes[2].frozen():
-        for _ in range(5_000):
+        for _ in range(13_000):
             sender.credit += 1
             sender.transfer(encode_message("m"))
 

@@ -79,15 +79,15 @@ fn shortage_holds_messages_and_credit_but_no_settlement() {
     harness.output();
 
     harness.connection.set_blocked(SHORTAGE);
-    (0..256).for_each(|id| harness.publish(id, b"m"));
+    (0..2_100).for_each(|id| harness.publish(id, b"m"));
     harness.send(settle(0, 0, Outcome::Accepted));
     assert!(harness.connection.wants_input());
     assert_eq!(harness.requests(), ["credit 0", "consumer 1: Ack 7..=7"]);
     assert!(harness.output().is_empty());
 
     harness.connection.set_blocked(None);
-    assert_eq!(harness.requests(), ["publish 256"]);
-    assert_eq!(harness.output(), ["flow 256+256"]);
+    assert_eq!(harness.requests(), ["publish 1000", "publish 1000", "publish 100"]);
+    assert_eq!(harness.output(), ["flow 2100+4096"]);
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn message_without_credit_closes_its_link() {
     let mut harness = publisher();
     harness.connection.set_blocked(SHORTAGE);
 
-    (0..300).for_each(|id| harness.publish(id, b"m"));
+    (0..4_100).for_each(|id| harness.publish(id, b"m"));
 
     assert_eq!(harness.output(), ["detach amqp:link:transfer-limit-exceeded"]);
 }
