@@ -221,16 +221,21 @@ def test_links_are_limited(session):
         session.sender(None)
 
 
-def test_transfers_beyond_the_credit_get_an_error(cluster, session):
+def test_transfers_beyond_the_credit_get_an_error(cluster, session, monkeypatch):
     sender = session.sender(QUEUE)
     assert sender.send("the exchange is known now") == "accepted"
 
-    # Without a majority, no outcome arrives, so the server soon stops renewing the credit.
-    with cluster.nodes[1].frozen(), cluster.nodes[2].frozen():
+    # The frames are encoded in advance, because the node waits only a few seconds for a majority.
+    frames = []
+    with monkeypatch.context() as patch:
+        patch.setattr(session.connection, "write", frames.append)
         for _ in range(13_000):
             sender.credit += 1
             sender.transfer(encode_message("m"))
 
+    # Without a majority, no outcome arrives, so the server stops renewing the credit.
+    with cluster.nodes[1].frozen(), cluster.nodes[2].frozen():
+        session.connection.write(b"".join(frames))
         assert sender.wait_for_error().endswith("amqp:link:transfer-limit-exceeded")
 
 
