@@ -82,7 +82,7 @@ async fn draining_node_sends_the_outstanding_outcomes_before_it_closes() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn drain_of_an_empty_queue_writes_nothing_to_the_log() -> Result<()> {
+async fn idle_drain_appends_no_log_entry() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     cluster.create_subscribed_topic("jobs").await?;
     let applied_index =
