@@ -98,6 +98,7 @@ impl Delivery {
     ///
     /// # Errors
     /// The message is malformed.
+    #[inline]
     pub fn message(&self) -> Result<Message<'_>, Malformed> {
         Message::parse(&self.encoded)
     }

@@ -2,7 +2,7 @@
 
 use super::{Client, ClientError, Delivery, Event, FRAME_BYTES_MAX, LinkHandle, Verdict};
 use crate::codec::{Attach, Close, Detach, Disposition, Flow, Frame, Outcome, Performative, Transfer, Value};
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
@@ -44,9 +44,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
                 continue;
             };
 
-            let frame_bytes = frame.encoded.len();
-            let body_start = frame_bytes - frame.body.len();
-            let body = self.transport.input.split_to(frame_bytes).freeze().split_off(body_start);
+            let body_bytes = frame.body.len();
+            self.transport.input.advance(frame.encoded.len() - body_bytes);
+
+            let body = self.transport.input.split_to(body_bytes).freeze();
             self.frames_received += 1;
             if !body.is_empty() {
                 return Ok(body);

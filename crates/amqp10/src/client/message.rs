@@ -72,14 +72,19 @@ impl<'a> Message<'a> {
         bytes.freeze()
     }
 
+    #[inline]
     pub(super) fn parse(encoded: &'a [u8]) -> Result<Self, Malformed> {
         let Sections { header, annotations, properties, application_properties, body, .. } =
             Sections::parse(encoded)?;
-        let Value::Described(section) = Reader::new(body).read()? else { return Err(Malformed) };
+        let mut reader = Reader::new(body);
+        let is_data = Section::Data.enter(&mut reader);
+        if !is_data {
+            reader.read_descriptor()?;
+        }
 
-        let body = match (Section::at(body), section.value()) {
-            (Some(Section::Data), Value::Binary(data)) => Body::Data(data),
-            (_, value) => Body::Value(value),
+        let body = match reader.read_content()? {
+            Value::Binary(data) if is_data => Body::Data(data),
+            value => Body::Value(value),
         };
         Ok(Self { header, annotations, properties, application_properties, body })
     }

@@ -140,6 +140,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         }
     }
 
+    /// Takes the next event if the client has already read it.
+    pub fn try_next_event(&mut self) -> Option<Event> {
+        self.events.pop_front()
+    }
+
     /// Writes all buffered frames. Messages that have no credit keep waiting. Cancel safe.
     ///
     /// # Errors

@@ -91,10 +91,12 @@ impl<'a> Field<'a> for &'a str {
 macro_rules! integer_fields {
     ($($type:ty => $variant:ident),*) => {$(
         impl<'a> Field<'a> for $type {
+            #[inline]
             fn from_value(value: Value<'a>) -> Result<Self, Malformed> {
                 value.as_integer().and_then(|number| number.try_into().ok()).ok_or(Malformed)
             }
 
+            #[inline]
             fn write(self, bytes: &mut BytesMut) {
                 write_value(Value::$variant(self), bytes);
             }
@@ -143,17 +145,12 @@ impl<'b> FieldWriter<'b> {
     }
 }
 
-/// Iterates over the fields of a value of the composite type with this code and name.
-pub(super) fn fields_of<'a>(
-    value: Value<'a>,
-    code: u64,
-    name: &str,
-) -> Result<impl Iterator<Item = Value<'a>> + use<'a>, Malformed> {
+/// Returns a reader for the fields of a value of the composite type with this code and name.
+pub(super) fn fields_of<'a>(value: Value<'a>, code: u64, name: &str) -> Result<Reader<'a>, Malformed> {
     match value {
-        Value::Described(described) if described.descriptor.is(code, name) => match described.value() {
-            Value::List(items) => Ok(items.values()),
-            _ => Err(Malformed),
-        },
+        Value::Described(described) if described.descriptor.is(code, name) => {
+            Ok(Reader::new(described.encoded))
+        }
         _ => Err(Malformed),
     }
 }
@@ -167,18 +164,24 @@ macro_rules! composites {
             $(#[doc = concat!("The field `", stringify!($field), "` of `", $name, "`.")] pub $field: $field_type,)*
         }
 
-        impl $type<'_> {
+        impl<'a> $type<'a> {
             /// Whether a value with this descriptor has this type.
             pub fn is_described_by(descriptor: Descriptor<'_>) -> bool {
                 descriptor.is($code, $name)
+            }
+
+            /// Reads and validates the list that follows the descriptor.
+            #[inline]
+            pub(crate) fn read_fields(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+                let [$($field),*] = reader.read_fields()?;
+
+                Ok(Self { $($field: Field::from_value($field)?,)* })
             }
         }
 
         impl<'a> Field<'a> for $type<'a> {
             fn from_value(value: Value<'a>) -> Result<Self, Malformed> {
-                let mut fields = fields_of(value, $code, $name)?;
-
-                Ok(Self { $($field: Field::from_value(fields.next().unwrap_or_default())?,)* })
+                Self::read_fields(&mut fields_of(value, $code, $name)?)
             }
 
             fn write(self, bytes: &mut BytesMut) {

@@ -106,10 +106,10 @@ macro_rules! performatives {
             /// The body is malformed, or begins with no performative.
             pub fn decode(body: &'a [u8]) -> Result<(Self, &'a [u8]), Malformed> {
                 let mut reader = Reader::new(body);
-                let value @ Value::Described(described) = reader.read()? else { return Err(Malformed) };
+                let descriptor = reader.read_descriptor()?;
 
-                $(if $type::is_described_by(described.descriptor) {
-                    return Ok((Self::$type($type::from_value(value)?), reader.rest()));
+                $(if $type::is_described_by(descriptor) {
+                    return Ok((Self::$type($type::read_fields(&mut reader)?), reader.rest()));
                 })*
                 Err(Malformed)
             }
@@ -145,7 +145,7 @@ performatives!(
 );
 
 /// The kinds of sections, in the order in which a message must have them (§3.2). The numbers are their descriptors.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Section {
     /// See [`Header`].
     Header = 0x70,
@@ -168,30 +168,36 @@ pub enum Section {
 }
 
 impl Section {
-    const NAMES: [(Self, &'static str); 9] = [
-        (Self::Header, "amqp:header:list"),
-        (Self::DeliveryAnnotations, "amqp:delivery-annotations:map"),
-        (Self::MessageAnnotations, "amqp:message-annotations:map"),
-        (Self::Properties, "amqp:properties:list"),
-        (Self::ApplicationProperties, "amqp:application-properties:map"),
-        (Self::Data, "amqp:data:binary"),
-        (Self::Sequence, "amqp:amqp-sequence:list"),
-        (Self::Value, "amqp:amqp-value:*"),
-        (Self::Footer, "amqp:footer:map"),
-    ];
-
-    /// The kind of the section with which `bytes` begin. `None` if they begin with no section.
+    /// Reads the descriptor of the next section if it is of this kind, and returns whether it is.
     #[inline]
-    pub fn at(bytes: &[u8]) -> Option<Self> {
-        let descriptor = Reader::new(bytes).read_descriptor().ok()?;
-        let found = Self::NAMES.iter().find(|(section, name)| descriptor.is(*section as u64, name));
+    pub fn enter(self, reader: &mut Reader<'_>) -> bool {
+        let mut content = *reader;
+        let is_next =
+            content.read_descriptor().is_ok_and(|descriptor| descriptor.is(self as u64, self.name()));
 
-        found.map(|(section, _)| *section)
+        if is_next {
+            *reader = content;
+        }
+        is_next
     }
 
     /// Appends a section of this kind. [`Header`] and [`Properties`] write their own descriptor.
     pub fn write(self, content: Value<'_>, bytes: &mut BytesMut) {
         super::write_descriptor(Descriptor::Code(self as u64), bytes);
         content.write(bytes);
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Header => "amqp:header:list",
+            Self::DeliveryAnnotations => "amqp:delivery-annotations:map",
+            Self::MessageAnnotations => "amqp:message-annotations:map",
+            Self::Properties => "amqp:properties:list",
+            Self::ApplicationProperties => "amqp:application-properties:map",
+            Self::Data => "amqp:data:binary",
+            Self::Sequence => "amqp:amqp-sequence:list",
+            Self::Value => "amqp:amqp-value:*",
+            Self::Footer => "amqp:footer:map",
+        }
     }
 }

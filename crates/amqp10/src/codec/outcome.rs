@@ -42,14 +42,15 @@ impl<'a> Field<'a> for Outcome<'a> {
         let mut outcomes = (ACCEPTED..).zip(Self::NAMES);
         let found = outcomes.find_map(|(code, name)| Some((code, fields_of(value, code, name).ok()?)));
         let Some((code, mut fields)) = found else { return Ok(Self::Other(value)) };
+        let [first, second] = fields.read_fields()?;
 
         Ok(match code {
             ACCEPTED => Self::Accepted,
-            REJECTED => Self::Rejected(Field::from_value(fields.next().unwrap_or_default())?),
+            REJECTED => Self::Rejected(Field::from_value(first)?),
             RELEASED => Self::Released,
             _ => Self::Modified {
-                delivery_failed: Field::from_value(fields.next().unwrap_or_default())?,
-                undeliverable_here: Field::from_value(fields.next().unwrap_or_default())?,
+                delivery_failed: Field::from_value(first)?,
+                undeliverable_here: Field::from_value(second)?,
             },
         })
     }

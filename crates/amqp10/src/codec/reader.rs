@@ -32,12 +32,27 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// The value is truncated, has an unknown type, has elements that do not fill it exactly, or exceeds a limit.
     pub fn read(&mut self) -> Result<Value<'a>, Malformed> {
-        let start = self.0.len();
-        let value = self.read_unchecked()?;
+        self.read_validated(DEPTH_MAX)
+    }
 
-        let mut elements_left = start - self.0.len() + SPARE_ELEMENTS;
-        validate(value, DEPTH_MAX, &mut elements_left)?;
-        Ok(value)
+    /// Like [`Self::read`], for the value that follows a descriptor.
+    pub(crate) fn read_content(&mut self) -> Result<Value<'a>, Malformed> {
+        self.read_validated(DEPTH_MAX - 1)
+    }
+
+    /// Like [`Self::read_content`], for a list. Returns its first elements, with nulls for the missing ones.
+    #[inline]
+    pub(super) fn read_fields<const N: usize>(&mut self) -> Result<[Value<'a>; N], Malformed> {
+        let items = match *self.array()? {
+            [0x45] => Items::default(),
+            [code @ (0xc0 | 0xd0)] => self.read_items(code)?,
+            _ => return Err(Malformed),
+        };
+
+        let mut fields = [Value::Null; N];
+        let mut elements_left = items.bytes.len() + SPARE_ELEMENTS;
+        validate_items(items, DEPTH_MAX - 1, &mut elements_left, &mut fields)?;
+        Ok(fields)
     }
 
     /// Reads only the descriptor of a described value.
@@ -86,6 +101,15 @@ impl<'a> Reader<'a> {
         };
 
         self.read_as(code)
+    }
+
+    fn read_validated(&mut self, depth_left: usize) -> Result<Value<'a>, Malformed> {
+        let start = self.0.len();
+        let value = self.read_element(None)?;
+
+        let mut elements_left = start - self.0.len() + SPARE_ELEMENTS;
+        validate(value, depth_left, &mut elements_left)?;
+        Ok(value)
     }
 
     fn read_described(&mut self) -> Result<Described<'a>, Malformed> {
@@ -149,6 +173,7 @@ impl<'a> Reader<'a> {
         })
     }
 
+    #[inline]
     fn read_items(&mut self, code: u8) -> Result<Items<'a>, Malformed> {
         let mut content = Self(self.read_sized(code)?);
         let count = content.read_size(code)?;
@@ -188,19 +213,31 @@ fn validate(value: Value<'_>, depth_left: usize, elements_left: &mut usize) -> R
         _ => return Ok(()),
     };
 
-    validate_items(items, depth_left, elements_left)
+    validate_items(items, depth_left, elements_left, &mut [])
 }
 
+/// Also stores the first elements in `first`, so that the fields of a composite type are decoded only once.
+///
 /// The elements must fill their value exactly. Some clients read by the count, and would take surplus bytes for the next section of a
 /// message.
-fn validate_items(items: Items<'_>, depth_left: usize, elements_left: &mut usize) -> Result<(), Malformed> {
+fn validate_items<'a>(
+    items: Items<'a>,
+    depth_left: usize,
+    elements_left: &mut usize,
+    first: &mut [Value<'a>],
+) -> Result<(), Malformed> {
     let depth_left = depth_left.checked_sub(1).ok_or(Malformed)?;
     *elements_left = elements_left.checked_sub(items.count as usize).ok_or(Malformed)?;
 
     let mut reader = Reader::new(items.bytes);
     let shared_code = reader.read_shared_code(items)?;
-    for _ in 0..items.count {
-        validate(reader.read_element(shared_code)?, depth_left, elements_left)?;
+    for index in 0..items.count as usize {
+        let element = reader.read_element(shared_code)?;
+
+        validate(element, depth_left, elements_left)?;
+        if let Some(slot) = first.get_mut(index) {
+            *slot = element;
+        }
     }
 
     if reader.0.is_empty() { Ok(()) } else { Err(Malformed) }

@@ -62,6 +62,13 @@ fn performative_may_have_a_symbolic_descriptor_and_omit_fields() {
 }
 
 #[test]
+fn fields_that_the_server_ignores_are_validated_too() {
+    assert!(Performative::decode(b"\0\x53\x18\xc0\x04\x03\x40\x40\x40").is_ok());
+    assert_eq!(Performative::decode(b"\0\x53\x18\xc0\x04\x03\x40\x40\xff"), Err(Malformed));
+    assert_eq!(Performative::decode(b"\0\x53\x18\xc0\x04\x02\x40\x40\x40"), Err(Malformed));
+}
+
+#[test]
 fn array_of_four_billion_nulls_is_refused() {
     assert!(read(b"\xf0\0\0\0\x05\0\0\0\x09\x40").is_ok());
     assert_eq!(read(b"\xf0\0\0\0\x05\xff\xff\xff\xff\x40"), Err(Malformed));

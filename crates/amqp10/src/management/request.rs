@@ -28,10 +28,12 @@ impl<'a> Request<'a> {
         let mut request = Self::default();
 
         while !reader.rest().is_empty() {
-            match (Section::at(reader.rest()), reader.read()?) {
-                (Some(Section::Properties), section) => request.properties = Properties::from_value(section)?,
-                (Some(Section::Value), Value::Described(section)) => request.body = section.value(),
-                _ => {}
+            if Section::Properties.enter(&mut reader) {
+                request.properties = Properties::read_fields(&mut reader)?;
+            } else if Section::Value.enter(&mut reader) {
+                request.body = reader.read_content()?;
+            } else {
+                reader.read()?;
             }
         }
         Ok(request)

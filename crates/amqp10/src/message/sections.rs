@@ -1,6 +1,9 @@
 //! Splits an encoded message into its sections (§3.2).
 
-use crate::codec::{Field, Header, Malformed, Properties, Reader, Section, Value};
+use crate::codec::{Header, Malformed, Properties, Reader, Section, Value};
+
+/// The sections of which a body consists.
+const BODY_SECTIONS: [Section; 3] = [Section::Data, Section::Sequence, Section::Value];
 
 /// The sections of a message, of which all but the body are validated.
 #[derive(Debug)]
@@ -23,7 +26,7 @@ impl<'a> Sections<'a> {
     /// Reads the sections that precede the body. A repeated or misplaced section becomes a part of [`Self::body`], which is then invalid.
     pub(crate) fn parse(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
-        let header = read_composite(&mut reader, Section::Header)?;
+        let header = read_section(&mut reader, Section::Header, Header::read_fields)?;
         read_map(&mut reader, Section::DeliveryAnnotations)?;
 
         let start = reader;
@@ -34,7 +37,7 @@ impl<'a> Sections<'a> {
         Ok(Self {
             header,
             annotations,
-            properties: read_composite(&mut reader, Section::Properties)?,
+            properties: read_section(&mut reader, Section::Properties, Properties::read_fields)?,
             application_properties: read_map(&mut reader, Section::ApplicationProperties)?,
             encoded_annotations,
             encoded_properties: between(start, reader),
@@ -68,10 +71,8 @@ impl BodyKind {
         let mut reader = Reader::new(body);
         let mut kind = None;
 
-        while let Some(section @ (Section::Data | Section::Sequence | Section::Value)) =
-            Section::at(reader.rest())
-        {
-            let content = read_content(&mut reader, section)?;
+        while let Some(section) = BODY_SECTIONS.into_iter().find(|section| section.enter(&mut reader)) {
+            let content = reader.read_content()?;
             let is_data = section == Section::Data && matches!(content, Value::Binary(_));
 
             kind = Some(if is_data { kind.unwrap_or(Self::Data) } else { Self::Encoded });
@@ -96,26 +97,19 @@ pub(super) fn between<'a>(start: Reader<'a>, end: Reader<'a>) -> &'a [u8] {
 
 /// Reads the next section if it is of this kind. Returns the default otherwise.
 #[inline]
-fn read_composite<'a, T: Field<'a> + Default>(
+fn read_section<'a, T: Default>(
     reader: &mut Reader<'a>,
     kind: Section,
+    read_content: impl FnOnce(&mut Reader<'a>) -> Result<T, Malformed>,
 ) -> Result<T, Malformed> {
-    if Section::at(reader.rest()) == Some(kind) { T::from_value(reader.read()?) } else { Ok(T::default()) }
+    if kind.enter(reader) { read_content(reader) } else { Ok(T::default()) }
 }
 
-/// Like [`read_composite`], but returns the content of the section, or null.
-#[inline]
-fn read_content<'a>(reader: &mut Reader<'a>, kind: Section) -> Result<Value<'a>, Malformed> {
-    Ok(match read_composite(reader, kind)? {
-        Value::Described(section) => section.value(),
-        _ => Value::Null,
-    })
-}
-
+/// Like [`read_section`], for a map. Its default is null.
 #[inline]
 fn read_map<'a>(reader: &mut Reader<'a>, kind: Section) -> Result<Value<'a>, Malformed> {
-    match read_content(reader, kind)? {
+    read_section(reader, kind, |reader| match reader.read_content()? {
         map @ (Value::Map(_) | Value::Null) => Ok(map),
         _ => Err(Malformed),
-    }
+    })
 }

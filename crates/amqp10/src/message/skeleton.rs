@@ -93,13 +93,13 @@ struct DataStart<'a> {
 
 impl<'a> DataStart<'a> {
     /// Returns `None` unless a data section follows.
+    #[inline]
     fn read(reader: &mut Reader<'a>) -> Result<Option<Self>, Malformed> {
-        if Section::at(reader.rest()) != Some(Section::Data) {
+        let start = *reader;
+        if !Section::Data.enter(reader) {
             return Ok(None);
         }
 
-        let start = *reader;
-        reader.read_descriptor()?;
         let length = reader.read_binary_length()?;
         Ok(Some(Self { encoded: between(start, *reader), length }))
     }

@@ -176,8 +176,10 @@ fn observe(delivery: &Delivery) -> Result<QueueDelivery<'_>, Malformed> {
     let message = delivery.message()?;
 
     let mut reader = Reader::new(&delivery.encoded);
-    while Section::at(reader.rest()).is_some_and(|section| section < Section::Properties) {
-        reader.read()?;
+    for section in [Section::Header, Section::DeliveryAnnotations, Section::MessageAnnotations] {
+        if section.enter(&mut reader) {
+            reader.read()?;
+        }
     }
 
     Ok(QueueDelivery {
