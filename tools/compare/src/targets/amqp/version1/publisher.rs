@@ -9,6 +9,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use quorate_amqp10::client::{Event, LinkHandle, Message, Verdict};
 use quorate_amqp10::codec::Value;
 use std::collections::BTreeMap;
+use std::iter;
 use std::sync::Arc;
 
 const DESTINATION_LINKS_MAX: usize = 200;
@@ -51,15 +52,22 @@ impl Publisher for Amqp10Publisher {
     }
 
     async fn report_outcomes(&mut self) -> Result<usize> {
-        let (number, result) = match self.connection.next_event().await? {
-            Event::Outcome { number, verdict: Verdict::Accepted } => (number, Ok(())),
-            Event::Outcome { number, verdict } => (number, Err(anyhow!("the broker answered {verdict:?}"))),
-            other => bail!("expected an outcome, got {other:?}"),
-        };
+        let first = self.connection.next_event().await?;
+        let waiting_before = self.unconfirmed.len();
 
-        let outcome = self.unconfirmed.remove(&number).context("an outcome for an unknown message")?;
-        let _ = outcome.send(result);
-        Ok(1)
+        // One disposition has the outcomes of many messages.
+        for event in iter::once(first).chain(iter::from_fn(|| self.connection.try_next_event())) {
+            let Event::Outcome { number, verdict } = event else {
+                bail!("expected an outcome, got {event:?}")
+            };
+            let outcome = self.unconfirmed.remove(&number).context("an outcome for an unknown message")?;
+
+            let _ = outcome.send(match verdict {
+                Verdict::Accepted => Ok(()),
+                _ => Err(anyhow!("the broker answered {verdict:?}")),
+            });
+        }
+        Ok(waiting_before - self.unconfirmed.len())
     }
 
     fn has_unconfirmed(&self) -> bool {
