@@ -136,7 +136,7 @@ for (const [name, variant] of Object.entries(VARIANTS)) {
 
 test("pages report that their own node is gone, and that the majority is lost", async (t) => {
   const [first, second, third] = cluster.nodes;
-  const group = await eventually(() => cluster.groupOf("traffic"));
+  const group = await cluster.groupOf("traffic");
   const [orphan, survivor] = [await newTab(t, traffic, { node: first }), await newTab(t, traffic, { node: third })];
   for (const tab of [orphan, survivor]) await tab.open("/", { heading: /^The cluster is healthy/ });
   assert.ok(await orphan.page.locator("#gone").isHidden());

@@ -89,9 +89,9 @@ export class Cluster {
     this.#run("openssl", `req -x509 -days 365 -subj /CN=${name} ${key} -out ${name}.crt ${signer ? signed : ""}`);
   }
 
-  /** Fails while the cluster has a serious problem, such as a node that is down. */
+  /** Waits until the cluster has no serious problem. A group has no leader for a moment whenever the nodes move it. */
   async status() {
-    return (await this.cli.run("cluster status"))[0];
+    return (await eventually(() => this.cli.run("cluster status")))[0];
   }
 
   async groupOf(vhost) {
