@@ -97,7 +97,8 @@ attempts! {
             Http(r#"POST /v1/vhosts/HOST/queues/eve.inbox/settle {"publish": [{"topic": "TOPIC", "routing_key": "KEY", "payload": ""}]}"#),
         ],
         VhostOp::Attach { .. } | VhostOp::SetCredit { .. } | VhostOp::ReportSent { .. } | VhostOp::Settle { .. } | VhostOp::Detach { .. } => [
-            Command("consume QUEUE --idle=100ms --reject --yes"),
+            // A queue that receives its own dead letters is never idle.
+            Command("consume QUEUE --idle=100ms --count=1000 --reject --yes"),
             Amqp10("receive /queues/QUEUE"),
             Amqp10("receive QUEUE"),
         ],
