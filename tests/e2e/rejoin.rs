@@ -106,7 +106,7 @@ async fn single_node_of_a_stateful_set_grows_before_its_restart() -> Result<()> 
 async fn wait_for_three_voters(cluster: &Cluster) -> Result<()> {
     wait_until("all nodes to vote", async || {
         let status = cluster.status().await?;
-        ensure!(status.groups.iter().all(|group| group.voters.len() == 3), "{status:?}");
+        ensure!(status.groups.iter().all(|group| group.voters.len() == 3 && !group.moving), "{status:?}");
         Ok(())
     })
     .await
