@@ -56,7 +56,7 @@ pub struct Machine {
 impl Machine {
     /// The newest version of the state machine that this binary supports. Each group has its own version
     /// ([`Self::version`]), so that its replicas make the same decisions while their nodes run different binaries.
-    pub const VERSION: u32 = 2;
+    pub const VERSION: u32 = 3;
     /// The version of a new group. Its leader raises it ([`Op::RaiseVersion`]) once all nodes of the group support a
     /// newer one.
     ///
