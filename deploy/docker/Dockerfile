@@ -1,7 +1,7 @@
 # The image contains one static binary. By default it runs one node in the place of RabbitMQ.
 # Build it from the root of the repository:
 #
-#   docker build -f deploy/docker/Dockerfile -t quorate:0.1.0 .
+#   docker build -f deploy/docker/Dockerfile -t quorate:0.2.0 .
 FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .

@@ -18,7 +18,7 @@ x-environment: &environment
   QUORATE_LISTEN_MANAGEMENT: "[::]:15672"
 
 x-node: &node
-  image: quorate:0.1.0
+  image: quorate:0.2.0
   build: { context: ../.., dockerfile: deploy/docker/Dockerfile }
   # Without the settings for a single node, which the image uses by default.
   command: [serve]
