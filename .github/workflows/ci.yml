@@ -48,6 +48,11 @@ jobs:
           mvn --batch-mode --quiet dependency:unpack -Dartifact=org.apache.maven:apache-maven:3.10.3:tar.gz:bin -DoutputDirectory="$RUNNER_TEMP"
           echo "$RUNNER_TEMP/apache-maven-3.10.3/bin" >> "$GITHUB_PATH"
 
+      # The suite `linters` installs ShellCheck with it, because the runner's is older.
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+
       - name: Install the tools that the runner lacks
         run: |
           sudo apt-get update
@@ -63,3 +68,22 @@ jobs:
         run: |
           sudo git config --system --add safe.directory '*'
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run --strict
+
+  # This suite builds the last release from its commit, so it cannot be part of .ci/run, which must not need the history.
+  upgrade:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+
+      - name: Install the oldest supported Rust
+        run: |
+          version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+          rustup toolchain install "$version" --profile minimal
+          rustup default "$version"
+
+      - name: Upgrade a cluster of the last release
+        run: cargo xtask check --strict upgrade

@@ -92,8 +92,9 @@ impl Job {
 
 /// Builds and installs everything that a suite needs, and returns its command.
 fn prepare(suite: &Suite, arguments: &[&str]) -> io::Result<Command> {
-    if suite.tools.contains(&NODE) && NODE.is_installed() {
-        workspace::install_node_packages()?;
+    let is_linters = matches!(suite.program, Program::Linters);
+    if !is_linters && suite.tools.contains(&NODE) && NODE.is_installed() {
+        workspace::install_node_packages(BROWSER_TESTS)?;
     }
 
     let mut prepared;
@@ -119,6 +120,10 @@ fn prepare(suite: &Suite, arguments: &[&str]) -> io::Result<Command> {
             prepared.args(["clippy", "--workspace", "--locked", "--features=quorate-compare/binary"]);
             prepared.args(words.split(' ')).args(["--", "-D", "warnings"]);
             prepared.env("CARGO_TARGET_DIR", workspace::target_directory()?.join("lint"));
+        }
+        Program::Linters => {
+            prepared = command("cargo");
+            prepared.args(["xtask", "linters"]);
         }
         Program::Pytest(build, words) => {
             prepared = command(workspace::install_python_packages()?);

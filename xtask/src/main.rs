@@ -1,6 +1,7 @@
 //! The commands for working on this repository. `suites.rs` has the table of all checks.
 
 mod check;
+mod linters;
 mod options;
 mod suites;
 mod tools;
@@ -20,6 +21,7 @@ Usage:
   cargo xtask check SUITE...           Run these suites
   cargo xtask check SUITE -- ARGS...   Pass arguments to one suite, such as the name of a test
   cargo xtask check --list             Show all suites, with their times and tools
+  cargo xtask linters                  Check the code in other languages than Rust
   cargo xtask build                    Build target/debug/quorate as the tests do
   cargo dev [ARGS...]                  Build it, and run `quorate dev`
 
@@ -39,6 +41,7 @@ fn main() -> ExitCode {
     let result = match words.as_slice() {
         [] | ["--help" | "-h"] | ["check", "--help" | "-h"] => print(USAGE),
         ["build"] => Build::Test.compile().map(drop),
+        ["linters"] => linters::run(),
         ["dev", ..] => start_cluster(&words),
         ["check", "--list"] => print(&suites::format_table()),
         ["check", rest @ ..] => match Options::parse(rest) {

@@ -2,7 +2,7 @@
 
 use crate::tools::*;
 use crate::workspace::Build;
-use Program::{Cargo, Clippy, Node, Pytest, Run, Test};
+use Program::{Cargo, Clippy, Linters, Node, Pytest, Run, Test};
 
 /// A check that has a name on the command line.
 pub(crate) struct Suite {
@@ -36,6 +36,8 @@ pub(crate) enum Program {
     Test(Schedule, &'static str),
     /// The targets to check.
     Clippy(&'static str),
+    /// `cargo xtask linters`.
+    Linters,
     /// Runs in `tests/python`.
     Pytest(Build, &'static str),
     /// Runs in `tests/browser`.
@@ -63,6 +65,14 @@ pub(crate) const SUITES: &[Suite] = &[
         minutes: 1,
         tools: &[],
         program: Cargo("fmt --all --check"),
+    },
+    Suite {
+        name: "linters",
+        checks: "Python, Go, Java, JavaScript and shell files that are not exempt",
+        due: Due::Merge,
+        minutes: 1,
+        tools: &[PYTHON, GO, MAVEN, NODE, MICROMAMBA],
+        program: Linters,
     },
     Suite {
         name: "licences",
@@ -466,6 +476,8 @@ impl Suite {
     pub(crate) fn essential_tools(&self) -> &'static [Tool] {
         match self.program {
             Pytest(..) => &[PYTHON, OPENSSL],
+            // A missing tool is a failure there, but only if a file needs the tool.
+            Linters => &[],
             Test(..) if self.tools == [IPTABLES] => &[],
             _ => self.tools,
         }

@@ -38,6 +38,8 @@ pub(crate) const GO: Tool = Tool {
 };
 pub(crate) const MAVEN: Tool =
     Tool { name: "JDK 25, Maven", probe: "javac --release 25 --version && command -v mvn", packages: &[] };
+pub(crate) const MICROMAMBA: Tool =
+    Tool { name: "micromamba (for ShellCheck)", probe: "command -v micromamba", packages: &[] };
 pub(crate) const PROTON_BUILD: Tool = Tool {
     name: "a C compiler, OpenSSL's headers",
     probe: "command -v cc && pkg-config --exists openssl",
@@ -78,6 +80,14 @@ pub(crate) const ADVISORIES: Tool = Tool {
 impl Tool {
     pub(crate) fn is_installed(&self) -> bool {
         command("sh").args(["-c", self.probe]).output().is_ok_and(|output| output.status.success())
+    }
+
+    /// Fails unless the tool is usable.
+    pub(crate) fn require(&self) -> io::Result<()> {
+        if self.is_installed() {
+            return Ok(());
+        }
+        Err(io::Error::other(format!("{} is missing: install it", self.name)))
     }
 }
 

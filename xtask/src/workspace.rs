@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::{env, fs, io};
 
 pub(crate) const PYTHON_TESTS: &str = "tests/python";
@@ -68,32 +68,49 @@ pub(crate) fn execute(command: &mut Command) -> io::Result<()> {
         Ok(status) => status.to_string(),
         Err(error) => error.to_string(),
     };
-    Err(io::Error::other(format!("{} has failed: {problem}", command.get_program().display())))
+    Err(failure(command, &problem))
+}
+
+/// Runs a command, and returns its standard output if it succeeds.
+pub(crate) fn read_output(command: &mut Command) -> io::Result<Vec<u8>> {
+    let problem = match command.stderr(Stdio::inherit()).output() {
+        Ok(output) if output.status.success() => return Ok(output.stdout),
+        Ok(output) => output.status.to_string(),
+        Err(error) => error.to_string(),
+    };
+    Err(failure(command, &problem))
+}
+
+fn failure(command: &Command, problem: &str) -> io::Error {
+    io::Error::other(format!("{} has failed: {problem}", command.get_program().display()))
 }
 
 /// Brings the environment of all Python tests up to date, and returns its interpreter.
 pub(crate) fn install_python_packages() -> io::Result<PathBuf> {
-    let environment = target_directory()?.join("python");
+    install_python_environment(PYTHON_TESTS, &target_directory()?.join("python"))
+}
+
+/// Installs the `requirements.txt` of a directory into a virtual environment, and returns its interpreter.
+pub(crate) fn install_python_environment(directory: &str, environment: &Path) -> io::Result<PathBuf> {
     let python = environment.join("bin/python");
-    let tests = root().join(PYTHON_TESTS);
 
     if !environment.join("bin/pip").exists() {
-        execute(command("python3").args(["-m", "venv"]).arg(&environment))?;
+        execute(command("python3").args(["-m", "venv"]).arg(environment))?;
     }
 
     // Most modules of these packages are never imported, so compiling them would waste time.
     let install =
         "-m pip install --quiet --disable-pip-version-check --no-compile --requirement requirements.txt";
-    execute(command(&python).args(install.split(' ')).current_dir(tests))?;
+    execute(command(&python).args(install.split(' ')).current_dir(root().join(directory)))?;
     Ok(python)
 }
 
-/// Installs the packages of the browser tests, unless they are newer than their list.
-pub(crate) fn install_node_packages() -> io::Result<()> {
-    let tests = root().join(BROWSER_TESTS);
-    let listed_at = fs::metadata(tests.join("package-lock.json"))?.modified()?;
+/// Installs the packages of a directory, unless they are newer than their list.
+pub(crate) fn install_node_packages(directory: &str) -> io::Result<()> {
+    let project = root().join(directory);
+    let listed_at = fs::metadata(project.join("package-lock.json"))?.modified()?;
     let installed_at =
-        fs::metadata(tests.join("node_modules/.package-lock.json")).and_then(|file| file.modified());
+        fs::metadata(project.join("node_modules/.package-lock.json")).and_then(|file| file.modified());
 
     if installed_at.is_ok_and(|time| time > listed_at) {
         return Ok(());
@@ -101,6 +118,6 @@ pub(crate) fn install_node_packages() -> io::Result<()> {
     execute(
         command("npm")
             .args("ci --silent --ignore-scripts --no-audit --no-fund".split(' '))
-            .current_dir(tests),
+            .current_dir(project),
     )
 }
