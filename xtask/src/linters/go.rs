@@ -14,29 +14,30 @@ pub(super) fn check(files: &[&Path], all_files: &[PathBuf]) -> io::Result<()> {
     for (directory, new_files) in group(files, directory_of) {
         let new_names = Vec::from_iter(new_files.iter().filter_map(|file| file.file_name()?.to_str()));
         let is_in_module = project_of(new_files[0], "go.mod", all_files).is_some();
-        let package = if is_in_module { list_package(directory)? } else { Vec::new() };
+        let listing = if is_in_module { list_package(directory)? } else { String::new() };
+        let package = Vec::from_iter(listing.lines());
+
+        let exempt_names = Vec::from_iter(package.iter().copied().filter(|name| !new_names.contains(name)));
+        if exempt_names.len() < package.len() {
+            results.push(vet(directory, ".", &exempt_names));
+        }
 
         // `go vet .` skips a file outside any module, and one that a build constraint excludes.
-        let (members, others): (Vec<_>, Vec<_>) =
-            new_names.iter().partition(|name| package.iter().any(|member| member == **name));
-        results.extend(others.into_iter().map(|name: &str| vet(directory, name, &[])));
-
-        if !members.is_empty() {
-            let names = package.iter().map(String::as_str);
-            results.push(vet(directory, ".", &Vec::from_iter(names.filter(|name| !members.contains(name)))));
+        for name in new_names.iter().filter(|name| !package.contains(name)) {
+            results.push(vet(directory, name, &[]));
         }
     }
     all_passed(results)
 }
 
-/// Returns the names of the files that Go builds in a directory, with its tests.
-fn list_package(directory: &Path) -> io::Result<Vec<String>> {
+/// Returns the names of the files that Go builds in a directory, with its tests, one per line.
+fn list_package(directory: &Path) -> io::Result<String> {
     let lists = ["GoFiles", "CgoFiles", "TestGoFiles", "XTestGoFiles"];
     let template = lists.map(|list| ["{{range .", list, "}}{{println .}}{{end}}"].concat()).concat();
 
     let mut list = command("go");
     list.args(["list", "-e", "-f", &template, "."]).current_dir(root().join(directory));
-    Ok(Vec::from_iter(String::from_utf8_lossy(&read_output(&mut list)?).lines().map(str::to_owned)))
+    Ok(String::from_utf8_lossy(&read_output(&mut list)?).into_owned())
 }
 
 /// `go vet` analyses a whole package, so its findings in exempt files are dropped afterwards.

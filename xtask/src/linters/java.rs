@@ -1,4 +1,7 @@
 //! Checks Java with `javac -Xlint:all -Werror`.
+//!
+//! A warning `[classfile]` means that a library uses annotations that are not on the class path. Add their artifact to
+//! `pom.xml`, with the scope `provided`.
 
 use super::files::{directory_of, group, project_of};
 use super::language::Language;
