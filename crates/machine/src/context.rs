@@ -41,6 +41,8 @@ pub(crate) struct Context {
     /// Log time.
     pub(crate) now: Millis,
     pub(crate) limits: Limits,
+    /// The [version](crate::Machine::version) of the group. A rule that differs from that of a release must ask it.
+    pub(crate) version: u32,
     /// Rows that changed since the last checkpoint. The state machine takes them back at the end of the entry.
     pub(crate) dirty: DirtyRows,
     pub(crate) effects: Vec<Effect>,
@@ -111,7 +113,7 @@ pub(crate) struct BlockChange {
 }
 
 impl Context {
-    pub(crate) fn new(id: LogId, now: Millis, limits: Limits, dirty: DirtyRows) -> Self {
+    pub(crate) fn new(id: LogId, now: Millis, version: u32, limits: Limits, dirty: DirtyRows) -> Self {
         let budget = Budget::new(limits.transitions_max.max(TRANSITIONS_MIN));
         let evictions = u64::from(limits.steps_max) / STEPS_PER_LEASE;
         Self {
@@ -124,6 +126,7 @@ impl Context {
             has_step_limit: true,
             id,
             now,
+            version,
             limits,
             dirty,
             ..Self::default()

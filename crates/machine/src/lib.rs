@@ -33,6 +33,7 @@ mod sessions;
 mod source_entry;
 mod system;
 mod timer_queue;
+mod version;
 mod vhost;
 
 pub use backup::{ExtractedEntry, VhostBackup};
@@ -86,6 +87,7 @@ pub use system::users::{
     UserRecord,
 };
 pub use system::{Drain, Move, NodeStatus, Placement, RecoveredCluster, ReplicaCount, System, VhostView};
+pub use version::ADDED_VARIANTS;
 pub use vhost::mqtt::{
     DeviceUsage, DueWill, MqttFilters, MqttMatch, MqttSessionView, MqttStats, RetainedView,
     SESSION_PACKET_IDS, UnknownIds, session_packet_id,

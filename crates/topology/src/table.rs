@@ -1,7 +1,6 @@
 //! Every setting of a queue or a topic. Arguments, policy keys, flags, forms, gRPC and the reference all come from this table.
 //!
-//! A new setting needs its row here, its field in [`QueueConfig`](crate::QueueConfig) or [`TopicConfig`](crate::TopicConfig), and
-//! its use. Where RabbitMQ has the setting, it has RabbitMQ's name and meaning.
+//! CONTRIBUTING.md has the recipe for a new setting. Where RabbitMQ has the setting, it has RabbitMQ's name and meaning.
 
 use crate::ObjectType::{self, Classic, Quorum, Standard, Stream, Topic};
 use crate::ValueKind::{self, Age, Choice, Count, Flag, Name, RoutingKey, Size, Time};
@@ -41,6 +40,7 @@ const USUAL: Setting = Setting {
     compare: Compare::IfGiven,
     is_fixed: false,
     reach: Reach::Object,
+    since: Setting::SINCE_FIRST,
 };
 
 /// The keys with which a policy tunes how RabbitMQ stores and places a queue. They have no effect, except that the policy is
@@ -61,22 +61,24 @@ pub const IGNORED_POLICY_KEYS: &[(&str, &[ObjectType])] = &[
 
 /// Defines a constant and a method of [`Settings`] for each row, and the list of all rows.
 macro_rules! settings {
-    ($($name:ident, $method:ident($value:ty) {
+    ($($(#[$condition:meta])? $name:ident, $method:ident($value:ty) {
         key: $key:literal,
         summary: $summary:literal, reach: $reach:ident,
         $($column:ident: $cell:expr,)*
     })*) => {
         $(
             #[doc = concat!($summary, ".")]
+            $(#[$condition])?
             pub const $name: &Setting = &Setting { key: $key, summary: $summary, reach: Reach::$reach, $($column: $cell,)* ..USUAL };
         )*
 
         /// All rows, in the order in which they are shown.
-        pub static ALL: &[&Setting] = &[$($name),*];
+        pub static ALL: &[&Setting] = &[$($(#[$condition])? $name),*];
 
         impl Settings {$(
             #[doc = concat!("`", $key, "`: ", $summary, ".")]
             #[must_use]
+            $(#[$condition])?
             pub fn $method(self, value: $value) -> Self {
                 self.with($key, value)
             }
@@ -498,5 +500,17 @@ settings! {
         types: &[Standard, Classic, Quorum, Topic],
         form: Form::Policy,
         policy: Some(Combine::Own),
+    }
+
+    // The unit tests need a setting that is newer than every release.
+    #[cfg(test)]
+    LATER, later(bool) {
+        key: "later",
+        summary: "A setting of a later release",
+        reach: Object,
+        kind: Flag,
+        default: "false",
+        compare: Compare::Always,
+        since: 1_000,
     }
 }

@@ -5,6 +5,7 @@
 //! - A *planted bug* ([`bug_enabled`]) is a deliberate mistake that the simulator can turn on, to verify that its
 //!   checks detect the mistake.
 //! - A *small page* ([`page_size`]) holds only a few records, so that a short run fills many rows.
+//! - A *held version* ([`held_version`]) lets one node pose as an older release, so that the cluster stays at that version.
 //! - A *fact* ([`record`]) reports an event to the simulator's invariant checks.
 //!
 //! Without debug assertions the hooks compile to nothing. With them, their state is thread-local: each simulation
@@ -24,6 +25,7 @@ const SMALL_PAGE_SIZE: u64 = 4;
 thread_local! {
     static BUG: Cell<Option<&'static str>> = const { Cell::new(None) };
     static SMALL_PAGES: Cell<bool> = const { Cell::new(false) };
+    static HELD_VERSION: Cell<Option<(NodeId, u32)>> = const { Cell::new(None) };
     static BUG_HITS: Cell<u64> = const { Cell::new(0) };
     static PROBE_HITS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
     static FACTS: RefCell<Option<Vec<Fact>>> = const { RefCell::new(None) };
@@ -198,6 +200,14 @@ pub fn page_size(usual: u64) -> u64 {
     if ENABLED && SMALL_PAGES.get() { SMALL_PAGE_SIZE } else { usual }
 }
 
+/// The version of the state machine that a node claims to support, if the simulation has set one.
+#[inline(always)]
+pub fn held_version(node: NodeId) -> Option<u32> {
+    let (held, version) = ENABLED.then(|| HELD_VERSION.get())??;
+
+    (held == node).then_some(version)
+}
+
 /// Records a fact if a simulation is running on this thread.
 #[inline(always)]
 pub fn record(fact: impl FnOnce() -> Fact) {
@@ -223,6 +233,11 @@ pub fn start(bug: Option<&'static str>) {
 /// Makes all pages on this thread small. Call this before any state is written.
 pub fn use_small_pages() {
     SMALL_PAGES.set(true);
+}
+
+/// Lets a node claim to support only an older version of the state machine. `None` ends that.
+pub fn hold_version(held: Option<(NodeId, u32)>) {
+    HELD_VERSION.set(held);
 }
 
 /// Removes and returns the facts recorded since the last call.

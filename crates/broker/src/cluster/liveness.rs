@@ -43,21 +43,12 @@ struct Inner {
     leader_index: BTreeMap<GroupId, (u64, Instant)>,
     /// For each group: the lowest of those indexes since this node started.
     index_at_start: BTreeMap<GroupId, u64>,
-    /// The last heartbeat received from each node. Used when this node leads a group.
-    heartbeats: BTreeMap<NodeId, LastHeartbeat>,
+    /// When the last heartbeat of each node arrived. Used when this node leads a group.
+    heartbeats: BTreeMap<NodeId, Instant>,
     /// When this node, as a group's leader, last allowed another node to deliver.
     renewals: BTreeMap<(GroupId, NodeId), Instant>,
     /// See [`Liveness::cut_off`].
     cut_off: BTreeMap<GroupId, CancellationToken>,
-}
-
-/// A node's last heartbeat.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct LastHeartbeat {
-    /// When the heartbeat arrived.
-    pub(crate) received_at: Instant,
-    /// The newest state machine version that the node supports.
-    pub(crate) machine_version: u32,
 }
 
 impl Liveness {
@@ -185,14 +176,13 @@ impl Liveness {
     }
 
     /// Records the arrival of a heartbeat from `node`.
-    pub(crate) fn record_heartbeat(&self, node: NodeId, machine_version: u32) {
-        let heartbeat = LastHeartbeat { received_at: Instant::now(), machine_version };
-        self.inner.lock().heartbeats.insert(node, heartbeat);
+    pub(crate) fn record_heartbeat(&self, node: NodeId) {
+        self.inner.lock().heartbeats.insert(node, Instant::now());
     }
 
     /// Returns when the last heartbeat of `node` arrived, or `None` if none has arrived since this node started.
     pub(crate) fn last_heartbeat_at(&self, node: NodeId) -> Option<Instant> {
-        self.last_heartbeat(node).map(|heartbeat| heartbeat.received_at)
+        self.inner.lock().heartbeats.get(&node).copied()
     }
 
     /// Returns whether the last heartbeat of `node` arrived less than `age` ago.
@@ -220,11 +210,6 @@ impl Liveness {
             () = work => {}
             () = silence => {}
         }
-    }
-
-    /// Returns the last heartbeat received from `node`.
-    pub(crate) fn last_heartbeat(&self, node: NodeId) -> Option<LastHeartbeat> {
-        self.inner.lock().heartbeats.get(&node).copied()
     }
 }
 
@@ -262,7 +247,7 @@ mod tests {
 
         let work = async {
             sleep_until(started_at + Duration::from_secs(7)).await;
-            liveness.record_heartbeat(NodeId::new(2), 1);
+            liveness.record_heartbeat(NodeId::new(2));
             std::future::pending().await
         };
         liveness.run_while_heard(NodeId::new(2), work).await;

@@ -4,3 +4,4 @@ pub(crate) mod batcher;
 pub(crate) mod delivery;
 pub(crate) mod forwarder;
 pub(crate) mod gateway;
+pub(crate) mod group_version;

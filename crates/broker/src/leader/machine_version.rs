@@ -1,37 +1,71 @@
-//! Raises a group's state machine version once all nodes with a replica support a newer one.
+//! Raises the version of a group's state machine at the end of an upgrade.
 //!
-//! A cluster is upgraded node by node. Until the last node runs the new binary, the group keeps its version, so that
-//! all replicas compute the same results. A node that is downgraded afterwards stops, because it does not support the
-//! version. The version is not raised while a node is down, because that node may restart with the old binary.
+//! The system group is raised once every node of the cluster supports a newer version, and the other groups follow it. Nodes
+//! without a replica count too, because they forward operations and can receive a replica. A node that is down prevents the raise,
+//! because it may restart with the old binary.
 
-use crate::cluster::liveness::Liveness;
-use crate::data::gateway::Gateway;
-use quorate_consensus::Group;
-use quorate_machine::{Machine, Op};
-use quorate_types::NodeId;
+use super::block_work::LeaderTerm;
+use super::tasks::next_maintenance;
+use crate::data::gateway::{Gateway, own_version, version_of_peer};
+use futures::future::join_all;
+use quorate_consensus::{Group, TickSchedule};
+use quorate_machine::{Machine, NodeRecord, Op, System};
+use quorate_types::{GroupId, NodeId, simulation};
+use quorate_wire::peer::IdentifyRequest;
+use std::time::Duration;
+use tokio::time::{sleep_until, timeout};
 
-/// Proposes the newest version that all nodes of the group support, if it is newer than the current one.
-pub(crate) async fn raise(group: &Group, gateway: &Gateway) {
-    let version = group.read(Machine::version);
-    if version >= Machine::VERSION {
+/// A node that takes longer to name its version is asked again later. The formation of a cluster waits for this long at most.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Raises the group whenever that is possible, until it has the version of this binary.
+pub(super) async fn run(term: &LeaderTerm, schedule: TickSchedule) {
+    let LeaderTerm { group, gateway, .. } = term;
+
+    while group.read(Machine::version) < Machine::VERSION {
+        if group.id() == GroupId::SYSTEM {
+            let nodes = group.read(|machine| machine.system().map(System::nodes)).unwrap_or_default();
+            raise_cluster(group, gateway, &nodes).await;
+        } else {
+            raise(group, gateway, gateway.cluster_version()).await;
+        }
+        sleep_until(next_maintenance(group, schedule)).await;
+    }
+}
+
+/// Raises the system group to the newest version that all of these nodes support. Does nothing unless all of them answer.
+pub(super) async fn raise_cluster(system: &Group, gateway: &Gateway, nodes: &[NodeRecord]) {
+    let answers = join_all(nodes.iter().map(|record| supported_by(gateway, record.node))).await;
+
+    let supported = if simulation::bug_enabled("the version is raised before all nodes support it") {
+        answers.into_iter().max()
+    } else {
+        answers.into_iter().min()
+    };
+
+    if let Some(version) = supported.flatten() {
+        raise(system, gateway, version).await;
+    }
+}
+
+async fn raise(group: &Group, gateway: &Gateway, to: u32) {
+    let from = group.read(Machine::version);
+    if to <= from {
         return;
     }
-    let members = group.members();
-    let others = members.voters.iter().chain(&members.learners).map(|member| member.node);
-    let supported =
-        others.filter(|node| *node != gateway.me().node).map(|node| supported_by(gateway.liveness(), node));
-    let Some(to) = supported.chain([Some(Machine::VERSION)]).min().flatten() else { return };
-    if to <= version {
-        return;
-    }
-    tracing::info!(group = %group.id(), from = version, to, "raising the group's state machine version: all its nodes support the newer one");
+
+    tracing::info!(group = %group.id(), from, to, "raising the group's state machine version: all nodes support the newer one");
     if let Err(refusal) = gateway.propose_as_leader(group.id(), Op::RaiseVersion { to }).await {
         tracing::debug!(group = %group.id(), %refusal, "the version was not raised: retrying");
     }
 }
 
-/// Returns the newest version that a node supports, or `None` if it has sent no recent heartbeat.
-fn supported_by(liveness: &Liveness, node: NodeId) -> Option<u32> {
-    let heartbeat = liveness.last_heartbeat(node)?;
-    (heartbeat.received_at.elapsed() < liveness.session_timeout()).then_some(heartbeat.machine_version)
+/// Asks a node for the newest version that it supports. An earlier answer would not do, because the node may have gone back since.
+async fn supported_by(gateway: &Gateway, node: NodeId) -> Option<u32> {
+    if node == gateway.me().node {
+        return Some(own_version(node));
+    }
+
+    let answer = timeout(ANSWER_TIMEOUT, gateway.peer(node).identify(IdentifyRequest {})).await.ok()?.ok()?;
+    Some(version_of_peer(answer.get_ref().machine_version).min(Machine::VERSION))
 }

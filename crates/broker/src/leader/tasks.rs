@@ -71,7 +71,7 @@ impl LeaderTasks {
             let term = LeaderTerm { gateway: self.gateway.clone(), group: group.clone(), number, messages };
             let background = join5(
                 join(self.hand_over_when_unfit(&group), node_sessions::run(&term, self.tick_schedule)),
-                backfill::run(&term),
+                join(machine_version::run(&term, self.tick_schedule), backfill::run(&term)),
                 join(dead_letters::run(&term), wills::run(&term)),
                 join(policies::run(&term), links::run(&term, &self.run_links)),
                 rewrite::run(&term, &self.config),
@@ -106,7 +106,6 @@ impl LeaderTasks {
                 if group.id() == GroupId::SYSTEM {
                     self.move_groups(group, term_start).await;
                 }
-                machine_version::raise(group, &self.gateway).await;
                 self.hand_over_if_skewed(group).await;
                 self.hand_over_if_draining(group).await;
                 self.balance(group, &mut last_balanced).await;
@@ -125,10 +124,12 @@ impl LeaderTasks {
         }
     }
 
-    /// Proposes the first entry of a new cluster, which names its nodes.
+    /// Proposes the first entries of a new cluster, which set its version and name its nodes.
     async fn form_cluster(&self, group: &Group) {
         let is_unformed = group.read(|m| m.system().is_some_and(|s| s.nodes().is_empty()));
         if is_unformed && !self.founders.is_empty() {
+            machine_version::raise_cluster(group, &self.gateway, &self.founders).await;
+
             let op = Op::System(SystemOp::FormCluster { nodes: self.founders.clone() });
             if let Err(refusal) = self.gateway.propose_as_leader(group.id(), op).await {
                 tracing::debug!(%refusal, "the cluster was not formed: retrying");

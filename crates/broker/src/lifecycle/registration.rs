@@ -7,7 +7,7 @@ use crate::admin::read_system;
 use crate::cluster::formation::record_to_proto;
 use crate::cluster::halt::Halt;
 use crate::cluster::state::ClusterState;
-use crate::data::gateway::Gateway;
+use crate::data::gateway::{Gateway, own_version};
 use quorate_machine::{NodeRecord, System};
 use quorate_types::ClusterId;
 use quorate_wire::peer::RegisterRequest;
@@ -98,6 +98,7 @@ pub(super) fn register_request(cluster: ClusterId, me: &NodeRecord, zone: &str) 
         cluster_id: cluster.to_string(),
         node,
         zone: zone.to_owned(),
+        machine_version: own_version(me.node),
         ..RegisterRequest::default()
     }
 }

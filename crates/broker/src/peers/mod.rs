@@ -22,6 +22,7 @@ use crate::cluster::identity::Identity;
 use crate::cluster::liveness::has_fresh_quorum;
 use crate::cluster::recovery::Coordinator;
 use crate::cluster::survey::Surveyor;
+use crate::data::gateway::own_version;
 use crate::limits::pressure::Shortage;
 use forward::forward;
 use futures::stream::BoxStream;
@@ -169,6 +170,7 @@ impl Peers for PeersService {
         let mut response = peer::IdentifyResponse {
             self_: Some(record_to_proto(&self.me)),
             configured_peers: format_peer_list(&self.peer_list),
+            machine_version: own_version(self.me.node),
             ..peer::IdentifyResponse::default()
         };
         if let Some(identity) = self.identity.get() {
@@ -208,6 +210,7 @@ impl Peers for PeersService {
         }
         let record = request.node.as_ref().and_then(record_from_proto);
         let node = record.ok_or_else(|| refuse(Reason::InvalidArgument, "the request names no node"))?;
+        local.gateway.check_node_version(node.node, request.machine_version).map_err(|r| status_of(&r))?;
         if request.join {
             self.check_may_join(local, node.node, &request).map_err(|r| status_of(&r))?;
         }
@@ -246,7 +249,7 @@ impl Peers for PeersService {
     ) -> RpcResult<peer::HeartbeatResponse> {
         let request = request.into_inner();
         let (local, from) = self.admit(request.link.as_ref())?;
-        local.gateway.liveness().record_heartbeat(from, request.machine_version);
+        local.gateway.liveness().record_heartbeat(from);
         if local.state.is_within_region(local.me(), from) {
             local.gateway.health().record_heartbeat(from, request.health.unwrap_or_default());
         }

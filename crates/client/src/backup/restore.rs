@@ -88,10 +88,15 @@ impl RestoreJob<'_> {
         mut progress: impl FnMut(u64),
     ) -> Result<Vec<VhostSummary>, RestoreError> {
         let mut parts = 0;
+        let mut current = String::new();
+
         loop {
             match backup.next().await? {
-                BackupItem::Vhost { vhost } => self.begin(vhost).await?,
+                BackupItem::Vhost { vhost } => current = vhost,
                 BackupItem::Part(part) => {
+                    if let Some(Part::Header(header)) = &part.part {
+                        self.begin(std::mem::take(&mut current), header.machine_version).await?;
+                    }
                     self.send_part(part).await?;
                     parts += 1;
                     progress(parts);
@@ -107,7 +112,7 @@ impl RestoreJob<'_> {
         }
     }
 
-    async fn begin(&mut self, vhost: String) -> Result<(), RestoreError> {
+    async fn begin(&mut self, vhost: String, machine_version: u32) -> Result<(), RestoreError> {
         self.current = None;
         let name = if self.names.is_empty() { Some(&vhost) } else { self.names.get(&vhost) };
         let Some(name) = name.cloned() else { return Ok(()) };
@@ -120,8 +125,12 @@ impl RestoreJob<'_> {
                 Err(error) => return Err(error.into()),
             };
 
-        let request =
-            v1::BeginRestoreRequest { vhost: name.clone(), token: self.token.clone(), dry_run: false };
+        let request = v1::BeginRestoreRequest {
+            vhost: name.clone(),
+            token: self.token.clone(),
+            dry_run: false,
+            machine_version,
+        };
         self.client.call(request, async |node, r| node.backup().begin_restore(r).await).await?;
 
         if exists {

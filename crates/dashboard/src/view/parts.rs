@@ -153,7 +153,7 @@ impl Fact {
         for (name, text) in declaration.current.annotations() {
             facts.push(
                 Self::new("Annotation", Sentence::default().code(format!("{name}={text}")))
-                    .note("No effect."),
+                    .note(declaration.remark_on_annotation(family, name)),
             );
         }
         facts

@@ -19,6 +19,7 @@ use crate::op_error::{OpError, RestoreError, refuse_if};
 use crate::paged::RowSource;
 use crate::rows::{self, LoadError, RowKey};
 use crate::sessions::{Session, SessionKind};
+use crate::version::since;
 use crate::vhost::Block;
 use bytes::Bytes;
 use quorate_types::{Millis, SessionId, simulation};
@@ -101,7 +102,10 @@ impl Machine {
     }
 
     fn restore_row(&mut self, row: &EncodedRow, ctx: &mut Context) -> Result<(), OpError> {
-        let key = RowKey::decode(&row.key).ok_or_else(|| unreadable_row(row.key.clone()))?;
+        // A replica that runs the release of this version cannot read a newer row, so no replica may.
+        let key = RowKey::decode(&row.key).filter(|key| since(key) <= ctx.version);
+        let key = key.ok_or_else(|| unreadable_row(row.key.clone()))?;
+
         let local_key = match key {
             RowKey::Session(number) => self.restore_producer(number, &row.value, ctx.now)?,
             RowKey::ReplyPage(number, first) => {

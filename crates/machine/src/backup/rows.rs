@@ -24,6 +24,8 @@ const BLOCKS_PER_BATCH: u64 = 16_384;
 pub struct VhostBackup {
     /// The last log entry that the backup includes.
     pub log_id: LogId,
+    /// The version of the group. A cluster with an older version refuses the backup.
+    pub version: u32,
     /// The data for the first step of a restore.
     pub header: VhostHeader,
     /// The rows of each producer, then the rows of topics and queues and their dependent rows in key order.
@@ -53,11 +55,12 @@ impl Machine {
     pub fn into_backup(mut self) -> Option<VhostBackup> {
         let log_id = self.applied()?;
         let now = self.now();
+        let version = self.version();
         let producers = self.numbered_producers();
 
         // No tick follows, so the messages of deleted queues must be removed at once.
         let limits = Limits { transitions_max: u32::MAX, ..self.limits().clone() };
-        let mut ctx = Context::new(log_id, now, limits, DirtyRows::default());
+        let mut ctx = Context::new(log_id, now, version, limits, DirtyRows::default());
         let vhost = self.vhost_mut().filter(|vhost| !vhost.is_restoring())?;
         vhost.detach_all_consumers(&mut ctx);
         vhost.end_mqtt_connections(&mut ctx);
@@ -65,7 +68,7 @@ impl Machine {
         vhost.pause_links();
 
         let header = vhost.backup_header(now, producers.len() as u64);
-        let mut backup = VhostBackup { log_id, header, ..VhostBackup::default() };
+        let mut backup = VhostBackup { log_id, version, header, ..VhostBackup::default() };
         for (number, session) in producers {
             backup.add_producer(number, &session);
         }

@@ -50,18 +50,15 @@ pub struct Machine {
     state: GroupState,
     limits: Limits,
     /// Rows that changed since the last [`Self::take_changes`].
-    dirty: DirtyRows,
+    pub(crate) dirty: DirtyRows,
 }
 
 impl Machine {
     /// The newest version of the state machine that this binary supports. Each group has its own version
     /// ([`Self::version`]), so that its replicas make the same decisions while their nodes run different binaries.
     pub const VERSION: u32 = 3;
-    /// The version of a new group. Its leader raises it ([`Op::RaiseVersion`]) once all nodes of the group support a
-    /// newer one.
-    ///
-    /// No decision depends on the version yet: this version behaves like [`Self::VERSION`]. New groups start below the
-    /// newest version so that every cluster test covers the step that all groups take after an upgrade.
+    /// The version of a new group, which every binary must agree on. The group is [raised](Op::RaiseVersion) to the version of
+    /// the cluster before it opens. It behaves like version 2, which is that of release 0.1.0.
     pub const VERSION_FIRST: u32 = 1;
 
     /// Creates the state before the first log entry, with the default limits.
@@ -96,7 +93,8 @@ impl Machine {
     pub fn apply(&mut self, id: LogId, batch: &Batch) -> Applied {
         let previous_time = self.now;
         self.now = self.now.max(batch.timestamp);
-        let mut ctx = Context::new(id, self.now, self.limits.clone(), std::mem::take(&mut self.dirty));
+        let dirty = std::mem::take(&mut self.dirty);
+        let mut ctx = Context::new(id, self.now, self.version, self.limits.clone(), dirty);
         ctx.block = batch.block.clone();
         if let Some(vhost) = self.vhost_mut() {
             vhost.discount_outage(previous_time, &mut ctx);
@@ -129,6 +127,7 @@ impl Machine {
             events,
         };
         self.advance(id, Some(AppliedBatch { batch, applied: &applied, replies: &encoded }));
+        self.debug_assert_nothing_newer(batch, &applied);
         applied
     }
 

@@ -1,7 +1,7 @@
 //! [`Op`]: all operations of the state machine. Their implementations are in the folders `commands` of `vhost`, `system` and `machine`.
 //!
-//! All durations are measured in log time. Variants are encoded by their position, so inserting or reordering them
-//! replaces the format of the log.
+//! All durations are measured in log time. Variants are encoded by their position, so a new one goes at the end
+//! ([`crate::ADDED_VARIANTS`]).
 
 pub(crate) mod applied;
 pub(crate) mod batch;
@@ -58,8 +58,8 @@ pub enum Op {
     System(SystemOp),
     /// Runs the timer tasks that are due at the current log time, within the entry's work budget.
     Tick,
-    /// Raises the group's version of the state machine. Only the leader proposes it, and only when every node with a
-    /// replica supports the version: a node that does not support it must stop at this entry.
+    /// Raises the group's version of the state machine. It is proposed without a session, and only when every node of the
+    /// cluster supports the version: a node that does not support it must stop at this entry.
     RaiseVersion {
         /// The new version. It is ignored unless it is higher than the group's version.
         to: u32,

@@ -88,7 +88,13 @@ struct Replica {
 impl Replica {
     fn new() -> Self {
         let limits = Limits { page_records_max: 4, ..Limits::default() };
-        let ctx = Context::new(LogId::default(), Millis::default(), limits, DirtyRows::default());
+        let ctx = Context::new(
+            LogId::default(),
+            Millis::default(),
+            crate::Machine::VERSION,
+            limits,
+            DirtyRows::default(),
+        );
 
         Self { map: PagedMap::new(0), ctx, rows: BTreeMap::new() }
     }

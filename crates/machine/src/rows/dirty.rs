@@ -33,6 +33,11 @@ impl DirtyRows {
         self.len
     }
 
+    /// The keys other than those of topics and queues.
+    pub(crate) fn other_keys(&self) -> impl Iterator<Item = RowKey> {
+        self.others.iter().copied()
+    }
+
     /// Returns all keys in ascending order.
     pub(crate) fn into_keys(self) -> BTreeSet<RowKey> {
         let mut keys = self.others;

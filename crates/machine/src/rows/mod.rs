@@ -66,7 +66,8 @@ impl LoadError {
     }
 }
 
-/// The key of a row. Its kind is encoded as the position of its variant, so add new variants at the end.
+/// The key of a row. Its kind is encoded as the position of its variant, so add new variants at the end
+/// ([`crate::ADDED_VARIANTS`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum RowKey {
     /// Log time, the hash chain, the last applied log id, and the id counters.

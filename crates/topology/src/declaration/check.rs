@@ -21,6 +21,14 @@ impl Declaration {
     /// # Errors
     /// The first setting that is unknown, invalid, or does not fit the others.
     pub fn check(&self, family: Family) -> Result<(), SettingError> {
+        self.check_at(family, u32::MAX)
+    }
+
+    /// Like [`Self::check`], with only the settings that the state machine has at `version`.
+    ///
+    /// # Errors
+    /// As for [`Self::check`].
+    pub fn check_at(&self, family: Family, version: u32) -> Result<(), SettingError> {
         // A client's type is in `first` too, where these are refused.
         let has_internal_type = match family {
             Family::Queue => self.queue_type().is_internal(),
@@ -30,7 +38,7 @@ impl Declaration {
             self.current.iter().filter(|(key, _)| !(has_internal_type && *key == table::QUEUE_TYPE.key));
 
         for (key, value) in self.first.iter().chain(current) {
-            self.check_entry(family, key, value)?;
+            self.check_entry(family, key, value, version)?;
         }
         self.check_combination(family)
     }
@@ -40,12 +48,20 @@ impl Declaration {
     /// # Errors
     /// As for [`Self::check`], or if a fixed setting would get another value.
     pub fn changed_by(&self, family: Family, changes: &Settings) -> Result<Self, SettingError> {
+        self.changed_at(family, changes, u32::MAX)
+    }
+
+    /// Like [`Self::changed_by`], with only the settings that the state machine has at `version`.
+    ///
+    /// # Errors
+    /// As for [`Self::changed_by`].
+    pub fn changed_at(&self, family: Family, changes: &Settings, version: u32) -> Result<Self, SettingError> {
         let family = self.object_type(family).family();
         let changed =
             Self { current: self.current.changed_by(&changes.without_default_fields()), ..self.clone() };
 
         for (key, value) in changes.iter() {
-            let fixed = self.check_entry(family, key, value)?.filter(|setting| setting.is_fixed);
+            let fixed = self.check_entry(family, key, value, version)?.filter(|setting| setting.is_fixed);
             if fixed.is_some_and(|setting| {
                 changed.own_values(family).get(setting) != self.own_values(family).get(setting)
             }) {
@@ -76,12 +92,13 @@ impl Declaration {
         family: Family,
         key: &str,
         value: &SettingValue,
+        version: u32,
     ) -> Result<Option<&'static Setting>, SettingError> {
         let object = self.object_type(family);
 
         if let Some(name) = key.strip_prefix(Settings::ANNOTATION_PREFIX) {
             return match value {
-                _ if object.setting_of_argument(name).is_some() => {
+                _ if object.setting_of_argument(name).is_some_and(|setting| !setting.is_later()) => {
                     Err(family.error(key, Problem::NamesSetting))
                 }
                 SettingValue::Text(_) | SettingValue::Unset => Ok(None),
@@ -89,7 +106,7 @@ impl Declaration {
             };
         }
 
-        let setting = family.check(key, value)?;
+        let setting = family.check(key, value, version)?;
         if setting.types.contains(&object) {
             Ok(Some(setting))
         } else {

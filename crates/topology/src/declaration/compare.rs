@@ -36,7 +36,8 @@ impl Declaration {
         let object = self.object_type(family);
         let is_lenient = object == ObjectType::Standard
             || received.current.text(QUEUE_TYPE) == Some(QueueType::Standard.name());
-        let comparison = Comparison { object, received: &received.first, is_lenient, is_exclusive };
+        let comparison =
+            Comparison { existing: self, object, received: &received.first, is_lenient, is_exclusive };
 
         // After an operator's change, an application still has the first settings, and a tool reads the current ones.
         comparison.check(&self.first).or_else(|_| comparison.check(&self.current))
@@ -44,6 +45,7 @@ impl Declaration {
 }
 
 struct Comparison<'a> {
+    existing: &'a Declaration,
     object: ObjectType,
     received: &'a Settings,
     /// Whether the declaration may omit settings, and may repeat defaults.
@@ -79,6 +81,7 @@ impl Comparison<'_> {
     fn rule_for(&self, setting: &Setting) -> Compare {
         match setting.key {
             key if key == QUEUE_TYPE.key => Compare::Never,
+            _ if self.existing.has_annotation_for(setting) => Compare::Never,
             // RabbitMQ makes every exclusive queue transient, so it accepts either value.
             key if key == DURABLE.key && (self.is_exclusive || self.object == ObjectType::Standard) => {
                 Compare::Never

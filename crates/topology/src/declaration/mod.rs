@@ -2,6 +2,7 @@
 
 mod check;
 mod compare;
+mod later_settings;
 mod shown;
 #[cfg(test)]
 mod tests;

@@ -11,7 +11,8 @@ impl Settings {
     /// Reads the arguments of a declaration.
     ///
     /// # Errors
-    /// If the argument of a setting has an invalid value.
+    /// If the argument of a setting has an invalid value. An object of an earlier release may have such an argument of a later
+    /// setting, so that one becomes an annotation, which the state machine refuses for a new object.
     pub fn from_arguments(family: Family, arguments: &Arguments) -> Result<Self, SettingError> {
         let is_stream = arguments
             .iter()
@@ -25,13 +26,15 @@ impl Settings {
         let mut entries = Vec::new();
 
         for (name, json) in arguments {
-            entries.push(match object.setting_of_argument(name) {
-                Some(setting) => {
-                    let value =
-                        read_argument(setting, json).map_err(|problem| family.error(setting.key, problem))?;
-                    (setting.key.to_owned(), value)
+            let read =
+                object.setting_of_argument(name).map(|setting| (setting, read_argument(setting, json)));
+
+            entries.push(match read {
+                Some((setting, Ok(value))) => (setting.key.to_owned(), value),
+                Some((setting, Err(problem))) if !setting.is_later() => {
+                    return Err(family.error(setting.key, problem));
                 }
-                None => (format!("{}{name}", Self::ANNOTATION_PREFIX), annotation_text(json).as_str().into()),
+                _ => (format!("{}{name}", Self::ANNOTATION_PREFIX), annotation_text(json).as_str().into()),
             });
         }
         Ok(entries.into_iter().collect())
@@ -69,6 +72,19 @@ impl ObjectType {
     pub(crate) fn setting_of_argument(self, name: &str) -> Option<&'static Setting> {
         let setting = self.family().settings().find(|setting| setting.has_argument(name))?;
         (setting.types.contains(&self) || setting.compare != Compare::Never).then_some(setting)
+    }
+}
+
+/// The error for an annotation that is the argument of a setting.
+pub(crate) fn problem_with_annotation(
+    family: Family,
+    setting: &Setting,
+    name: &str,
+    text: &str,
+) -> SettingError {
+    match read_argument(setting, &annotation_json(text)) {
+        Ok(_) => family.error(&format!("{}{name}", Settings::ANNOTATION_PREFIX), Problem::NamesSetting),
+        Err(problem) => family.error(setting.key, problem),
     }
 }
 

@@ -7,6 +7,7 @@ mod text;
 mod value;
 
 pub use arguments::Arguments;
+pub(crate) use arguments::problem_with_annotation;
 pub use error::{Problem, SettingError};
 pub use setting::{Combine, Compare, Family, Form, ObjectType, Reach, Setting, ValueKind};
 pub use text::{parse_age, parse_duration, parse_size};

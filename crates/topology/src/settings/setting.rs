@@ -36,6 +36,8 @@ pub struct Setting {
     pub is_fixed: bool,
     /// Decides the permissions that a user needs to set it.
     pub reach: Reach,
+    /// The version of the state machine that has introduced it. At earlier versions its key is unknown.
+    pub since: u32,
 }
 
 /// The things that a setting affects.
@@ -181,8 +183,13 @@ impl Family {
     }
 
     /// Checks the key and the value of a setting that an object is to have itself.
-    pub(crate) fn check(self, key: &str, value: &SettingValue) -> Result<&'static Setting, SettingError> {
-        let checked = match self.setting(key) {
+    pub(crate) fn check(
+        self,
+        key: &str,
+        value: &SettingValue,
+        version: u32,
+    ) -> Result<&'static Setting, SettingError> {
+        let checked = match self.setting(key).filter(|setting| setting.since <= version) {
             None => Err(Problem::Unknown),
             Some(setting) if setting.form == Form::Policy => Err(Problem::OnlyInPolicies),
             Some(setting) => setting.check(value).map(|()| setting),
@@ -192,6 +199,9 @@ impl Family {
 }
 
 impl Setting {
+    /// The [version](Self::since) of the settings of the first release.
+    pub const SINCE_FIRST: u32 = 1;
+
     /// The default for a type, as people type it.
     pub fn default_text(&self, object: ObjectType) -> &'static str {
         self.default_of.iter().find(|(other, _)| *other == object).map_or(self.default, |(_, text)| text)
@@ -230,6 +240,11 @@ impl Setting {
 
         let SettingValue::Integer(number) = *value else { return Err(Problem::WrongType) };
         allowed.contains(&number).then_some(()).ok_or(Problem::OutOfRange(number))
+    }
+
+    /// Whether an earlier release may have stored its argument as an annotation.
+    pub(crate) fn is_later(&self) -> bool {
+        self.since > Self::SINCE_FIRST
     }
 
     pub(crate) fn has_argument(&self, name: &str) -> bool {

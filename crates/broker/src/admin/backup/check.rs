@@ -1,8 +1,8 @@
 //! [`BackupCheck`]: tests that a backup can be restored, without a cluster.
 
 use super::parts::{hash_to_proto, parse_part};
-use quorate_machine::{Answer, Batch, Envelope, Machine, Origin, Restore, RestoreStep, VhostOp};
-use quorate_types::{GroupId, LogId, Millis, Refusal, Rope};
+use quorate_machine::{Answer, Batch, Envelope, Machine, Op, Origin, Restore, RestoreStep, VhostOp};
+use quorate_types::{GroupId, LogId, Millis, Reason, Refusal, Rope};
 use quorate_wire::v1::{self, backup_part::Part};
 
 /// Restores a backup into a state machine in memory, with the code that a cluster uses. It holds the state of one
@@ -26,12 +26,17 @@ impl BackupCheck {
     /// The refusal that a restore would receive, or `INVALID_ARGUMENT` if a virtual host does not match its content hash.
     pub fn add(&mut self, part: v1::BackupPart) -> Result<(), Refusal> {
         let expected_hash = match &part.part {
+            Some(Part::Header(header)) if header.machine_version > Machine::VERSION => {
+                let text = "it is from a newer release than this binary: use a newer quorate";
+                return Err(Refusal::new(Reason::Upgrading, text));
+            }
             Some(Part::Trailer(trailer)) => Some(trailer.content_hash.clone()),
             _ => None,
         };
         let (step, payload) = parse_part(part)?;
         if matches!(step, RestoreStep::Begin(_)) {
             *self = Self::default();
+            self.apply(Op::RaiseVersion { to: Machine::VERSION }, &Rope::new())?;
             self.apply(VhostOp::Open { revision: 1 }, &Rope::new())?;
         }
 
@@ -45,7 +50,7 @@ impl BackupCheck {
         }
     }
 
-    fn apply(&mut self, op: VhostOp, payload: &Rope) -> Result<Option<Answer>, Refusal> {
+    fn apply(&mut self, op: impl Into<Op>, payload: &Rope) -> Result<Option<Answer>, Refusal> {
         let index = self.machine.applied().map_or(0, |applied| applied.index) + 1;
         let ops = vec![Envelope { origin: Origin::Unnumbered, op: op.into() }];
         let batch = Batch { timestamp: Millis::default(), ops, block: payload.parts().concat().into() };

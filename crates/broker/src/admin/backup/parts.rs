@@ -22,6 +22,7 @@ pub(crate) fn header_part(backup: &VhostBackup) -> Part {
     let counters = || state.all_queue_stats().map(|queue| queue.counters);
 
     Part::Header(v1::BackupHeader {
+        machine_version: backup.version,
         now_ms: head.now.get(),
         term: backup.log_id.term,
         index: backup.log_id.index,

@@ -13,12 +13,14 @@ use crate::data::gateway::{Gateway, unexpected_answer};
 use quorate_machine::{Answer, Op, Restore, RestoreStep, SystemOp, VhostOp, VhostRestore, VhostView};
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::peer::query_request::Target;
+use quorate_wire::v1::backup_part::Part;
 use quorate_wire::{self as wire, v1};
 
 pub(crate) async fn begin_restore(
     gateway: &Gateway,
     request: &v1::BeginRestoreRequest,
 ) -> Result<v1::BeginRestoreResponse, Refusal> {
+    gateway.check_backup_version(request.machine_version).await?;
     if request.dry_run {
         return close_existing_vhost(gateway, request).await.map(|_| v1::BeginRestoreResponse {});
     }
@@ -41,7 +43,12 @@ pub(crate) async fn restore_part(
     request: v1::RestorePartRequest,
 ) -> Result<v1::RestorePartResponse, Refusal> {
     let token = parse_restore_token(&request.token)?;
-    let (step, payload) = parse_part(request.part.ok_or_else(|| invalid_restore("the part is missing"))?)?;
+    let part = request.part.ok_or_else(|| invalid_restore("the part is missing"))?;
+    if let Some(Part::Header(header)) = &part.part {
+        gateway.check_backup_version(header.machine_version).await?;
+    }
+
+    let (step, payload) = parse_part(part)?;
     let (view, is_restoring) = gateway.vhost_including_restoring(&request.vhost).await?;
     if !is_restoring {
         let text = format!("virtual host {} is not being restored", request.vhost);
@@ -56,8 +63,11 @@ pub(crate) async fn restore_part(
     restore.links().try_for_each(|link| links::check_may_restore(gateway, caller, &link))?;
 
     let op = Op::Vhost(VhostOp::Restore(Box::new(restore)));
+    let local_group = gateway.serving_group(group)?;
+    gateway.raise_for(&op, &local_group, gateway.deadline()).await?;
+
     let operation = Operation::new(Numbering::Gateway, op, payload);
-    let answer = gateway.serving_group(group)?.forwarder.call(operation, gateway.deadline()).await?.reply?;
+    let answer = local_group.forwarder.call(operation, gateway.deadline()).await?.reply?;
     let Answer::Restored { hash, .. } = answer else { return Err(unexpected_answer(&answer)) };
     Ok(v1::RestorePartResponse { content_hash: hash_to_proto(hash) })
 }

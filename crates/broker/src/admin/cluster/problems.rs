@@ -3,6 +3,7 @@
 use super::definitions_problems::definitions_problems;
 use super::mqtt_problems::mqtt_problems;
 use super::standby_problems::standby_problems;
+use super::version_problems::unfinished_upgrade;
 use crate::cluster::drain_wait::WAITING_TO_DRAIN;
 use crate::cluster::health::Fault;
 use crate::cluster::leader_clock::SLOWDOWN_DIVISOR;
@@ -38,7 +39,7 @@ pub(crate) fn problems(status: &StatusResponse, now: Millis) -> Vec<Problem> {
     }
     problems.extend(too_few_replicas(status));
     problems.extend(definitions_problems(&status.nodes));
-    problems.extend(mixed_versions(status));
+    problems.extend(unfinished_upgrade(status));
     problems.extend(uneven_zones(status, &nodes_by_id));
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
     problems
@@ -352,21 +353,6 @@ fn state_mismatch(group: &Group, name: &str, step: &str) -> Option<Problem> {
     let text =
         format!("replicas of {name} have different states after entry {index}: this must never happen");
     Some(problem(Severity::Critical, "STATE_DIFFERS", text, step))
-}
-
-fn mixed_versions(status: &StatusResponse) -> Option<Problem> {
-    let reachable = || status.nodes.iter().filter(|node| node.reachable);
-    let versions: BTreeSet<(&str, u32)> =
-        reachable().map(|node| (node.version.as_str(), node.machine_version)).collect();
-    if versions.len() < 2 {
-        return None;
-    }
-    let descriptions: Vec<String> = reachable()
-        .map(|node| format!("node {}: {} (machine {})", node.id, node.version, node.machine_version))
-        .collect();
-    let text = format!("the nodes run different versions: {}", descriptions.join(", "));
-    let advice = "finish the upgrade: features of the newer version are refused until then";
-    Some(problem(Severity::Notice, "VERSIONS_MIXED", text, advice))
 }
 
 /// Reports groups that have several replicas in one zone while another zone has none.

@@ -6,7 +6,7 @@ use quorate_wire::v1::Step;
 const NOW: Millis = Millis::new(1_000_000);
 
 fn node(id: u64) -> Node {
-    Node { id, reachable: true, version: "1".to_owned(), machine_version: 2, ..Node::default() }
+    Node { id, reachable: true, version: "1.0.0".to_owned(), machine_version: 2, ..Node::default() }
 }
 
 fn replica(node: u64, role: Role) -> Replica {
@@ -88,7 +88,7 @@ fn each_problem_has_its_code() {
     assert_eq!(codes(|s| s.groups[0].replicas[0].set_role(Role::Follower)), ["NO_LEADER"]);
     assert_eq!(codes(|s| s.groups[0].replicas[1].lag = LAG_MAX + 1), ["LAGGING"]);
     assert_eq!(codes(|s| s.groups[0].replicas[1].state_hash = 8), ["STATE_DIFFERS"]);
-    assert_eq!(codes(|s| s.nodes[1].version = "2".to_owned()), ["VERSIONS_MIXED"]);
+    assert_eq!(codes(|s| s.nodes[1].version = "2.0.0".to_owned()), ["VERSIONS_MIXED"]);
     let zones = codes(|s| {
         s.nodes.push(node(4));
         s.nodes.iter_mut().zip(["a", "a", "b", "c"]).for_each(|(node, zone)| zone.clone_into(&mut node.zone));

@@ -4,6 +4,7 @@
 use crate::admin::node_status::NodeStatus;
 use crate::admin::stalls::stall_to_proto;
 use crate::admin::{RpcResult, millis, remote_result};
+use crate::data::gateway::own_version;
 use crate::vhost::links::LinkReport;
 use futures::future::join_all;
 use quorate_consensus::Role;
@@ -174,7 +175,7 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
         lost_entries: status.storage.stats().lost_entries,
         diverged_groups: status.registry.diverged().borrow().iter().map(|group| group.get()).collect(),
         replicas: replicas.collect(),
-        machine_version: Machine::VERSION,
+        machine_version: own_version(status.me()),
         not_ready_reason: status.drain_wait.describe(status.unready_reason()),
         certificate_expires_at_ms: status.certificate_expires_at_ms(),
         certificate_error: status.certificate_error().unwrap_or_default(),

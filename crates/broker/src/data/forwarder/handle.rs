@@ -8,6 +8,7 @@ use super::budget::{Budget, Permits};
 use super::link::Routes;
 use super::task::Task;
 use crate::cluster::identity::BootCounter;
+use crate::data::group_version::check_supported;
 use crate::observe::metrics::DataMetrics;
 use parking_lot::Mutex;
 use quorate_consensus::spawn_supervised;
@@ -66,7 +67,7 @@ pub(crate) enum Numbering {
         /// The sequence number in that session.
         sequence: u64,
     },
-    /// The operation has no sequence number, because it opens or closes a session.
+    /// The operation has no sequence number, because it opens or closes a session, or raises the version.
     None,
 }
 
@@ -143,6 +144,7 @@ pub(super) struct Command {
 #[derive(Clone)]
 pub(crate) struct Forwarder {
     group: GroupId,
+    routes: Arc<dyn Routes>,
     tx: mpsc::Sender<Command>,
     budget: Budget,
     session: watch::Receiver<Option<SessionId>>,
@@ -186,6 +188,7 @@ impl Forwarder {
         let backlog = Arc::<Backlog>::default();
         let handle = Self {
             group: parts.group,
+            routes: Arc::clone(&parts.routes),
             tx,
             budget: Budget::new(&parts.options, Arc::clone(&parts.node_budget)),
             session,
@@ -207,7 +210,8 @@ impl Forwarder {
     /// it may then be discarded while the leader is unknown or sends no replies.
     ///
     /// # Errors
-    /// `OVERLOADED` if the queue or the node's budget is full; `UNAVAILABLE` if the group has stopped on this node.
+    /// `OVERLOADED` if the queue or the node's budget is full; `UNAVAILABLE` if the group has stopped on this node;
+    /// `UPGRADING` if the version of the group lacks the operation.
     pub(crate) fn submit(&self, operation: Operation) -> Submitted {
         self.enqueue(operation, OnCallerGone::Send)
     }
@@ -227,8 +231,10 @@ impl Forwarder {
     /// If the future is dropped before it completes, the operation is not queued.
     ///
     /// # Errors
-    /// `OVERLOADED` if there is still no room at the deadline; `UNAVAILABLE` if the group has stopped on this node.
+    /// `OVERLOADED` if there is still no room at the deadline; otherwise as `submit`.
     pub(crate) async fn submit_when_room(&self, operation: Operation, deadline: Instant) -> Submitted {
+        check_supported(&operation.op, self.routes.machine_version())?;
+
         let room = async { Some((self.budget.acquire(&operation).await?, self.tx.reserve().await.ok()?)) };
         let room = timeout_at(deadline, room).await.map_err(|_| overloaded(self.group))?;
         let (permits, slot) = room.ok_or_else(|| stopped(self.group))?;
@@ -237,6 +243,8 @@ impl Forwarder {
     }
 
     fn enqueue(&self, operation: Operation, on_caller_gone: OnCallerGone) -> Submitted {
+        check_supported(&operation.op, self.routes.machine_version())?;
+
         let permits = self.budget.try_acquire(&operation).ok_or_else(|| overloaded(self.group))?;
         let slot = self.tx.try_reserve().map_err(|error| match error {
             mpsc::error::TrySendError::Full(()) => overloaded(self.group),

@@ -30,6 +30,9 @@ pub(crate) trait Routes: Send + Sync + 'static {
     /// Returns the highest boot ID among this node's sessions in the local replica. A new session needs a higher one.
     fn newest_boot(&self) -> Option<BootId>;
 
+    /// Returns the version of the local replica's state machine.
+    fn machine_version(&self) -> u32;
+
     /// Returns a watch that is notified whenever the route may have changed.
     fn changed(&self) -> watch::Receiver<Leadership>;
 

@@ -84,6 +84,10 @@ impl Routes for ToBatcher {
         None
     }
 
+    fn machine_version(&self) -> u32 {
+        quorate_machine::Machine::VERSION
+    }
+
     fn changed(&self) -> watch::Receiver<Leadership> {
         self.leadership.subscribe()
     }

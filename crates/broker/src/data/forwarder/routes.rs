@@ -4,6 +4,7 @@
 use super::link::{Link, LinkEvents, Request, Route, Routes, TaskGuard, link_lost, link_response};
 use crate::cluster::peer_pool::PeerPool;
 use crate::data::batcher::{Batcher, Outcome};
+use crate::data::group_version::GroupVersion;
 use futures::StreamExt;
 use quorate_consensus::spawn_supervised;
 use quorate_consensus::{Group, Leadership};
@@ -20,6 +21,8 @@ use tonic::{Status, Streaming};
 pub(crate) struct GroupRoutes {
     /// The local replica.
     pub(crate) group: Group,
+    /// The version of that replica.
+    pub(crate) version: GroupVersion,
     /// The local batcher, used while this node leads.
     pub(crate) batcher: Batcher,
     /// Connections to the other nodes.
@@ -46,6 +49,10 @@ impl Routes for GroupRoutes {
         let newest_own_boot =
             |m: &Machine| m.node_sessions().iter().filter(|s| s.node == self.me.node).map(|s| s.boot).max();
         self.group.read(newest_own_boot)
+    }
+
+    fn machine_version(&self) -> u32 {
+        self.version.get()
     }
 
     fn changed(&self) -> watch::Receiver<Leadership> {

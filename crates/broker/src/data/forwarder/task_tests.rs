@@ -39,6 +39,25 @@ async fn broken_link_is_replaced_and_operations_are_resent_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn operation_that_the_version_of_the_group_lacks_is_not_sent_and_uses_no_number() {
+    let mut fixture = Fixture::new(Some(remote(2)));
+    let mut link = fixture.link().await;
+    link.open(7).await;
+    let tick = || Operation::of_gateway(Op::Tick);
+
+    *fixture.routes.machine_version.lock() = Op::Tick.since() - 1;
+    let waiting = fixture.forwarder.submit_when_room(tick(), Instant::now() + TEST_TIMEOUT).await;
+    for refused in [fixture.forwarder.submit(tick()), fixture.forwarder.submit_while_awaited(tick()), waiting]
+    {
+        assert_eq!(refused.unwrap_err().reason, Reason::Upgrading);
+    }
+
+    *fixture.routes.machine_version.lock() = Op::Tick.since();
+    let _answer = fixture.forwarder.submit(tick()).unwrap();
+    assert_eq!(sequence(&link.request().await), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn not_leader_refusal_resends_to_the_new_leader() {
     let mut fixture = Fixture::new(Some(remote(2)));
     let mut link = fixture.link().await;

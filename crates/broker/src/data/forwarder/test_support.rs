@@ -54,6 +54,7 @@ impl FakeLink {
 pub(crate) struct FakeRoutes {
     pub(crate) route: Mutex<Option<Route>>,
     pub(crate) newest_boot: Mutex<Option<BootId>>,
+    pub(crate) machine_version: Mutex<u32>,
     changed: watch::Sender<Leadership>,
     links: mpsc::UnboundedSender<FakeLink>,
 }
@@ -65,6 +66,10 @@ impl Routes for FakeRoutes {
 
     fn newest_boot(&self) -> Option<BootId> {
         *self.newest_boot.lock()
+    }
+
+    fn machine_version(&self) -> u32 {
+        *self.machine_version.lock()
     }
 
     fn changed(&self) -> watch::Receiver<Leadership> {
@@ -100,6 +105,7 @@ impl Fixture {
         let routes = Arc::new(FakeRoutes {
             route: Mutex::new(route),
             newest_boot: Mutex::new(None),
+            machine_version: Mutex::new(quorate_machine::Machine::VERSION),
             changed: watch::Sender::new(Leadership::default()),
             links: links_tx,
         });

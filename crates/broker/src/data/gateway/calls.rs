@@ -7,6 +7,7 @@
 use super::Gateway;
 use crate::data::batcher::{Outcome, ReplyTo, Submission};
 use crate::data::forwarder::{Numbering, Operation};
+use crate::data::group_version::check_supported;
 use futures::future::BoxFuture;
 use quorate_machine::{Answer, Envelope, Machine, Op, Origin, VhostOp};
 use quorate_types::{GroupId, Reason, Refusal, Rope};
@@ -89,6 +90,7 @@ impl Gateway {
             }
             self.pressure().admit(&local_group.group, &op)?;
 
+            self.raise_for(&op, &local_group, deadline).await?;
             self.wait_for_moves(group, &op, Instant::now() + (deadline - Instant::now()) / 2).await;
             local_group.forwarder.call(Operation::new(numbering, op, Rope::new()), deadline).await?.reply
         })
@@ -132,6 +134,7 @@ impl Gateway {
         fragment: Rope,
     ) -> Result<Answer, Refusal> {
         let local_group = self.local_group(group)?;
+        check_supported(&op, local_group.version.get())?;
         self.pressure().admit(&local_group.group, &op)?;
 
         let (answers, mut responses) = mpsc::unbounded_channel();

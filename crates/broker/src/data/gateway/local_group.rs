@@ -9,6 +9,7 @@ use super::vhost_rules::VhostRules;
 use crate::data::batcher::{Batcher, BatcherOptions, GroupProposer};
 use crate::data::delivery::{Delivery, GroupReplica};
 use crate::data::forwarder::{Forwarder, ForwarderOptions, ForwarderParts, GroupRoutes};
+use crate::data::group_version::GroupVersion;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use quorate_consensus::{Group, RecurringWork, spawn_supervised};
@@ -29,6 +30,7 @@ const MQTT_SETUPS_MAX: usize = 256;
 pub(crate) struct LocalGroup {
     /// The local replica.
     pub(crate) group: Group,
+    pub(super) version: GroupVersion,
     /// Builds log entries while this node leads.
     pub(crate) batcher: Batcher,
     /// Sends this node's operations to the leader.
@@ -74,8 +76,10 @@ impl LocalGroup {
         });
         let (metrics, traces) = (parts.metrics.clone(), parts.traces.clone());
         let batcher = Batcher::spawn(proposer, BatcherOptions::default(), metrics, traces, stop.clone());
+        let version = GroupVersion::new(group.clone());
         let routes = GroupRoutes {
             group: group.clone(),
+            version: version.clone(),
             batcher: batcher.clone(),
             peers: Arc::clone(&parts.peers),
             cluster: parts.cluster,
@@ -107,6 +111,7 @@ impl LocalGroup {
 
         Self {
             group,
+            version,
             batcher,
             forwarder,
             delivery,

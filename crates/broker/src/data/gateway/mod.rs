@@ -14,6 +14,7 @@ mod ready_watch;
 mod remote;
 mod sessions;
 mod shared_reads;
+mod versions;
 mod vhost_rules;
 
 pub(crate) use active_consumers::{ActiveConsumer, ActiveGuard, ConsumerKey};
@@ -21,4 +22,5 @@ pub(crate) use calls::unexpected_answer;
 pub(crate) use handle::{Gateway, GatewayParts};
 pub use limits::{CREDIT_DEFAULT, PUBLISH_BYTES_MAX, RequestLimits};
 pub(crate) use local_group::LocalGroup;
+pub(crate) use versions::{own_version, version_of_peer};
 pub(crate) use vhost_rules::Reservation;

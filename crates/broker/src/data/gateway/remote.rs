@@ -3,6 +3,7 @@
 
 use super::Gateway;
 use crate::data::forwarder::reply_from_peer;
+use crate::data::group_version::check_supported;
 use crate::vhost::links::{LinkReport, VhostLinks};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -74,6 +75,9 @@ impl Gateway {
         envelope: Envelope,
         deadline: Instant,
     ) -> Result<Answer, Refusal> {
+        // The other node may run an older release, which could not decode the operation.
+        check_supported(&envelope.op, self.cluster_version())?;
+
         let request = peer::ProposeRequest {
             link: Some(self.link(remote.voter())),
             group: group.get(),

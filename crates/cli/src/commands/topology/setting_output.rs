@@ -13,12 +13,9 @@ pub(super) fn settings_text(declaration: &Declaration, family: Family, policies:
     let width = shown.iter().map(|one| one.setting.key.len()).max().unwrap_or_default();
 
     let mut lines = Vec::from_iter(policies.iter().map(|name| format!("policy {name}")));
-    lines.extend(
-        declaration
-            .current
-            .annotations()
-            .map(|(name, text)| format!("annotation {name}={text} (No effect.)")),
-    );
+    for (name, text) in declaration.current.annotations() {
+        lines.push(format!("annotation {name}={text} ({})", declaration.remark_on_annotation(family, name)));
+    }
     lines.push("settings".to_owned());
     lines.extend(shown.iter().map(|one| format!("  {:<width$}  {one}", one.setting.key)));
 

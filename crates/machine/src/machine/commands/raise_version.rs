@@ -1,7 +1,7 @@
 //! Raises the version of the state machine that a group has agreed on.
 //!
 //! The version selects the rules by which all replicas apply operations, so old and new binaries compute the same state
-//! during an upgrade. The leader proposes a newer version once all nodes of the group support it.
+//! during an upgrade. The leader proposes a newer version once all nodes of the cluster support it.
 
 use crate::context::Context;
 use crate::machine::Machine;
@@ -32,11 +32,14 @@ impl Batch {
 impl Machine {
     /// Raises the version. Succeeds without effect if the group already has this version or a higher one: two leaders
     /// may have proposed the same version.
+    ///
+    /// A version with other limits sets them here, in `self.limits`, `ctx.limits` and their row.
     pub(crate) fn raise_version(&mut self, to: u32, ctx: &mut Context) -> Reply {
         refuse_if!(to > Self::VERSION, Invalid::UnknownVersion { version: to, newest: Self::VERSION });
         if to > self.version() {
             simulation::reached("state machine version raised");
             self.version = to;
+            ctx.version = to;
             ctx.touch(RowKey::Meta);
         }
         Ok(Answer::Done)

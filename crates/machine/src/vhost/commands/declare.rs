@@ -64,7 +64,8 @@ impl VhostState {
 
     pub(crate) fn declare(&mut self, declare: &Declare, ctx: &mut Context) -> Reply {
         let Declare { object, declaration, .. } = declare;
-        declaration.check(object.family()).map_err(|problem| object.invalid(problem))?;
+        let invalid = |problem| object.invalid(problem);
+        declaration.check_at(object.family(), ctx.version).map_err(invalid)?;
 
         // An abandoned queue would be deleted right after the answer that it exists.
         if let Entity::Queue(name) = object
@@ -75,6 +76,12 @@ impl VhostState {
         }
 
         let is_new = !self.is_declared(declare).map_err(|conflict| declare.refusal(&conflict))?;
+        if is_new {
+            declaration
+                .check_new_annotations(&Declaration::NONE, object.family(), ctx.version)
+                .map_err(invalid)?;
+        }
+
         match object {
             Entity::Topic(name) if is_new => drop(self.add_topic(name, declaration, ctx)?),
             Entity::Topic(_) => {}
@@ -101,7 +108,9 @@ impl VhostState {
         })?;
 
         let old = self.declarations.get(id);
-        let mut new = old.changed_by(object.family(), changes).map_err(|problem| object.invalid(problem))?;
+        let invalid = |problem| object.invalid(problem);
+        let mut new = old.changed_at(object.family(), changes, ctx.version).map_err(invalid)?;
+        new.check_new_annotations(old, object.family(), ctx.version).map_err(invalid)?;
         new.policies = policies.unwrap_or(&old.policies).clone();
         self.declarations.check_room(old, &new, &ctx.limits)?;
 

@@ -24,7 +24,13 @@ impl Bug {
     /// The queue is a classic one, so by default it has no dead letters.
     fn new(settings: Settings) -> Self {
         let mut vhost = VhostState::default();
-        let mut ctx = Context::new(LogId::default(), NOW, Limits::default(), Default::default());
+        let mut ctx = Context::new(
+            LogId::default(),
+            NOW,
+            crate::Machine::VERSION,
+            Limits::default(),
+            Default::default(),
+        );
 
         vhost.declare(&Declare::topic("t".parse().unwrap(), Declaration::NONE), &mut ctx).unwrap();
         vhost

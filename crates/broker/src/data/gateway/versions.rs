@@ -1,0 +1,92 @@
+//! The *version of the cluster*: that of the system group, which all nodes support. Every other group follows it.
+
+use super::{Gateway, LocalGroup};
+use crate::data::forwarder::{Numbering, Operation};
+use crate::data::group_version::upgrading;
+use quorate_machine::{Machine, Op, VhostOp};
+use quorate_types::{GroupId, NodeId, Reason, Refusal, Rope, simulation};
+use tokio::time::Instant;
+
+/// The version of release 0.1.0, whose nodes name none when they register or identify themselves.
+const VERSION_IF_UNNAMED: u32 = 2;
+
+impl Gateway {
+    /// The version of the cluster, as far as the local replica knows it.
+    pub(crate) fn cluster_version(&self) -> u32 {
+        self.local_group(GroupId::SYSTEM).map_or(Machine::VERSION_FIRST, |system| system.version.get())
+    }
+
+    /// Checks that the cluster can restore a backup that was made at `version`.
+    ///
+    /// # Errors
+    /// `UPGRADING` if the backup is newer than the cluster; otherwise as [`Self::caught_up_replica`].
+    pub(crate) async fn check_backup_version(&self, version: u32) -> Result<(), Refusal> {
+        // Versions 1 and 2 have the same rows.
+        if version <= VERSION_IF_UNNAMED || self.has_reached(version, self.deadline()).await? {
+            return Ok(());
+        }
+        Err(upgrading("the backup is from a newer release than the cluster"))
+    }
+
+    /// Checks that a node which registers can apply the entries of the cluster.
+    ///
+    /// # Errors
+    /// `UPGRADING` if its binary is older.
+    pub(crate) fn check_node_version(&self, node: NodeId, named: u32) -> Result<(), Refusal> {
+        let needed = self.cluster_version();
+        if version_of_peer(named) >= needed {
+            return Ok(());
+        }
+
+        let text = format!(
+            "node {node} runs a release that lacks version {needed} of the state machine, which the cluster uses: run quorate {} there",
+            env!("CARGO_PKG_VERSION")
+        );
+        Err(Refusal::new(Reason::Upgrading, text))
+    }
+
+    /// Raises a group to the version of the cluster if an operation needs that. Its leader would raise it a moment later.
+    ///
+    /// A virtual host is raised before it opens, so that its first client or its restore already gets the newest rules.
+    pub(crate) async fn raise_for(
+        &self,
+        op: &Op,
+        group: &LocalGroup,
+        deadline: Instant,
+    ) -> Result<(), Refusal> {
+        let version = group.version.get();
+        if version == Machine::VERSION {
+            return Ok(());
+        }
+
+        let needed = match op {
+            Op::Vhost(VhostOp::Open { .. }) => self.cluster_version(),
+            _ => op.since(),
+        };
+        if needed > version && self.has_reached(needed, deadline).await? {
+            let raise = Operation::new(Numbering::None, Op::RaiseVersion { to: needed }, Rope::new());
+
+            group.forwarder.call(raise, deadline).await?.reply?;
+            self.caught_up_replica(group.group.id(), deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the cluster has this version or a newer one. A lagging replica does not cause a wrong answer.
+    async fn has_reached(&self, version: u32, deadline: Instant) -> Result<bool, Refusal> {
+        if version > self.cluster_version() {
+            self.caught_up_replica(GroupId::SYSTEM, deadline).await?;
+        }
+        Ok(version <= self.cluster_version())
+    }
+}
+
+/// The newest version that this node supports, as it tells the others.
+pub(crate) fn own_version(me: NodeId) -> u32 {
+    simulation::held_version(me).unwrap_or(Machine::VERSION)
+}
+
+/// The newest version that another node supports, from the field of its message.
+pub(crate) fn version_of_peer(named: u32) -> u32 {
+    named.max(VERSION_IF_UNNAMED)
+}
