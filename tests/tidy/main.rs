@@ -14,6 +14,7 @@ mod bans;
 mod crates;
 mod decoders;
 mod documents;
+mod frozen;
 mod layout;
 mod manifests;
 mod modules;
@@ -22,6 +23,7 @@ mod protocols;
 mod reasons;
 mod sizes;
 mod source;
+mod versions;
 mod vhost_state;
 mod workspace;
 
@@ -179,6 +181,37 @@ fn every_decoder_has_a_fuzz_target() {
         let fuzzed = workspace.sources.iter().flat_map(|source| decoders::are_fuzzed(source, table));
         fuzzed.chain(documents::tests_exist(table, &workspace.sources)).collect()
     });
+}
+
+#[test]
+fn frozen_files_are_unchanged() {
+    enforce(|workspace| {
+        let changelog = workspace.document("CHANGELOG.md").expect("CHANGELOG.md exists");
+        frozen::check(&workspace.root, &changelog.text).expect("the frozen files can be read")
+    });
+}
+
+#[test]
+#[ignore = "`cargo xtask freeze` runs it last"]
+fn seal_release() {
+    let Some(release) = quorate_fuzz::folder_to_freeze() else { return };
+
+    with_workspace(move |workspace| frozen::seal(&workspace.root, &release))
+        .expect("the digests are written");
+}
+
+#[test]
+fn every_new_variant_and_setting_has_its_version() {
+    enforce(|workspace| versions::check(&workspace.sources).expect("the lists of the releases can be read"));
+}
+
+#[test]
+#[ignore = "`cargo xtask freeze` runs it"]
+fn freeze_variants() {
+    let Some(release) = quorate_fuzz::folder_to_freeze() else { return };
+
+    with_workspace(move |workspace| versions::freeze(&workspace.sources, &release))
+        .expect("the list is written");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The commands for working on this repository. `suites.rs` has the table of all checks.
 
 mod check;
+mod freeze;
 mod linters;
 mod options;
 mod suites;
@@ -21,6 +22,7 @@ Usage:
   cargo xtask check SUITE...           Run these suites
   cargo xtask check SUITE -- ARGS...   Pass arguments to one suite, such as the name of a test
   cargo xtask check --list             Show all suites, with their times and tools
+  cargo xtask freeze                   Write the frozen files of this release
   cargo xtask linters                  Check the code in other languages than Rust
   cargo xtask build                    Build target/debug/quorate as the tests do
   cargo dev [ARGS...]                  Build it, and run `quorate dev`
@@ -41,6 +43,7 @@ fn main() -> ExitCode {
     let result = match words.as_slice() {
         [] | ["--help" | "-h"] | ["check", "--help" | "-h"] => print(USAGE),
         ["build"] => Build::Test.compile().map(drop),
+        ["freeze"] => freeze::run(),
         ["linters"] => linters::run(),
         ["dev", ..] => start_cluster(&words),
         ["check", "--list"] => print(&suites::format_table()),

@@ -272,7 +272,7 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "upgrade",
-        checks: "A rolling upgrade from an older commit, and back",
+        checks: "A rolling upgrade from the last release, under traffic",
         due: Due::Release,
         minutes: 12,
         tools: &[],

@@ -9,6 +9,7 @@
 mod any;
 mod damage;
 mod effort;
+mod frozen;
 mod memory;
 mod run;
 mod source;
@@ -17,6 +18,7 @@ mod target;
 pub use any::InvalidValue;
 pub use bolero;
 pub use effort::{Effort, cases, is_full_run};
+pub use frozen::{folder_to_freeze, frozen_releases};
 pub use memory::{count_allocations, freed_bytes, peak_bytes};
 pub use run::{INPUT_BYTES_MAX, InputStats, seeded_inputs, uses_bolero};
 pub use source::Source;

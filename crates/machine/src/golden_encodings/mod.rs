@@ -1,7 +1,8 @@
 //! Golden tests for the encodings of everything that is stored or sent.
 //!
-//! `golden.txt` holds the encoded bytes of one example per format. A test fails when a change alters these bytes,
-//! because a node could then no longer read its own disk, or log entries from nodes that run another version.
+//! Each example has a line with its bytes. The lines of a release are in `tests/frozen/VERSION/encodings.txt` and never change,
+//! because a node could then no longer read its own disk, or log entries from nodes that run another version. `golden.txt` has
+//! the lines that are not released yet.
 //!
 //! Add a new enum variant at the end, because variants are encoded by their position. That includes a new kind of row.
 //! It does not compile until it is listed in `variants.rs`. It also needs an example in this folder and a line in
@@ -10,9 +11,6 @@
 //! ```sh
 //! QUORATE_BLESS=1 cargo test --workspace --lib -- --ignored write_golden_file
 //! ```
-//!
-//! Until 1.0 an existing format may be replaced. The same command then rewrites its line, and the baseline commit in
-//! `tests/upgrade/binaries.rs` must be changed to one that already has the new format.
 #![expect(clippy::too_many_lines, reason = "the examples are long lists")]
 
 mod administration;
@@ -28,12 +26,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Write as _};
+use std::fs;
 use variants::Variants;
 
-const GOLDEN: &str = include_str!("golden.txt");
+const UNRELEASED_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden_encodings/golden.txt");
+/// The file in the folder of a release.
+const RELEASED_FILE: &str = "encodings.txt";
 
 const FILE_HEADER: &str = "\
-# The bytes of what is stored and sent: kind, name, hexadecimal digits. mod.rs in this folder says when a line may change.
+# The bytes of what is stored and sent: kind, name, hexadecimal digits. A released line never changes.
 ";
 
 /// Decodes bytes and compares the result with an example. Returns a description of the problem, if there is one.
@@ -138,19 +139,39 @@ fn unhex(digits: &str) -> Vec<u8> {
     digits.as_bytes().chunks(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
 }
 
-/// The bytes in `golden.txt`, by title.
-fn golden() -> BTreeMap<&'static str, Vec<u8>> {
-    let lines = GOLDEN.lines().filter(|line| !line.starts_with('#'));
+/// The bytes in a file, by title.
+fn read_lines(path: impl AsRef<std::path::Path>) -> BTreeMap<String, Vec<u8>> {
+    let text = fs::read_to_string(path).unwrap();
+    let lines = text.lines().filter(|line| !line.starts_with('#'));
     let entries = lines.map(|line| line.rsplit_once(' ').expect("kind, name and digits"));
-    let golden: Vec<_> = entries.map(|(title, digits)| (title, unhex(digits))).collect();
+
+    let golden: Vec<_> = entries.map(|(title, digits)| (title.to_owned(), unhex(digits))).collect();
     let by_title: BTreeMap<_, _> = golden.iter().cloned().collect();
-    assert_eq!(by_title.len(), golden.len(), "golden.txt has two lines with the same title");
+    assert_eq!(by_title.len(), golden.len(), "two lines have the same title");
     by_title
+}
+
+/// The lines of all releases. Of two lines with the same title, that of the first release counts.
+fn released() -> BTreeMap<String, Vec<u8>> {
+    let newest_first = quorate_fuzz::frozen_releases().into_iter().rev();
+
+    newest_first.flat_map(|release| read_lines(release.join(RELEASED_FILE))).collect()
+}
+
+/// The text of a file with the examples that no release has.
+fn unreleased_text() -> String {
+    let released = released();
+    let new = examples().into_iter().filter(|example| !released.contains_key(&example.title()));
+    let lines: String = new.map(|example| format!("{} {}\n", example.title(), hex(&example.bytes))).collect();
+
+    format!("{FILE_HEADER}{lines}")
 }
 
 #[test]
 fn encodings_match_the_golden_file() {
-    let mut golden = golden();
+    let mut golden = read_lines(UNRELEASED_FILE);
+    golden.extend(released());
+
     let mut problems = Vec::new();
     for example in examples() {
         let title = example.title();
@@ -162,20 +183,18 @@ fn encodings_match_the_golden_file() {
         };
         let (was, is) = (hex(&bytes), hex(&example.bytes));
         if was != is {
-            problems.push(format!("{title} is now encoded as\n  {is}\nbut golden.txt has\n  {was}"));
+            problems.push(format!("{title} is now encoded as\n  {is}\nbut its line has\n  {was}"));
         }
         if let Some(what) = (example.read)(&bytes) {
-            problems.push(format!("the bytes of {title} in golden.txt: {what}"));
+            problems.push(format!("the line of {title}: {what}"));
         }
     }
     problems.extend(
-        golden
-            .keys()
-            .map(|title| format!("{title} is in golden.txt but has no example, so decoding it is untested")),
+        golden.keys().map(|title| format!("{title} has a line but no example, so decoding it is untested")),
     );
     assert!(
         problems.is_empty(),
-        "{}\n\nDisks and other nodes depend on these bytes. golden_encodings/mod.rs explains how to add or replace a format.",
+        "{}\n\nDisks and other nodes depend on these bytes. Follow the recipes under \"Keep upgrades working\" in CONTRIBUTING.md.",
         problems.join("\n")
     );
 }
@@ -199,8 +218,13 @@ fn write_golden_file() {
         // A run of all ignored tests must not accept a changed format.
         return;
     }
-    let line = |example: &Example| format!("{} {}\n", example.title(), hex(&example.bytes));
-    let text = examples().iter().map(line).collect::<String>();
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden_encodings/golden.txt");
-    std::fs::write(path, format!("{FILE_HEADER}{text}")).unwrap();
+    fs::write(UNRELEASED_FILE, unreleased_text()).unwrap();
+}
+
+#[test]
+#[ignore = "`cargo xtask freeze` runs it"]
+fn freeze_encodings() {
+    let Some(release) = quorate_fuzz::folder_to_freeze() else { return };
+
+    fs::write(release.join(RELEASED_FILE), unreleased_text()).unwrap();
 }

@@ -9,6 +9,7 @@
 mod actions;
 mod common;
 mod fates;
+mod frozen;
 mod machine;
 mod model;
 mod properties;

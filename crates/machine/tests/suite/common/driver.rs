@@ -7,6 +7,7 @@ use super::{
     BODY, VHOST, attach, bind, bind_from, commit, create_queue, create_topic, flatten, node_record,
     opened_session, publish_each, publish_with_bodies, queue_name, topic,
 };
+use crate::frozen::Recorder;
 use bytes::{Bytes, BytesMut};
 use quorate_machine::{
     Answer, Applied, Batch, CommitSettle, ConsumerView, Effect, Envelope, Machine, MessageEvent,
@@ -41,6 +42,21 @@ pub struct Driver {
     pub events: Vec<MessageEvent>,
     /// The body of the first message of a publish, and the body of all its other messages.
     pub bodies: [&'static [u8]; 2],
+    recorder: Option<Recorder>,
+}
+
+/// The entry that gives a new group the newest version.
+pub fn raise_to_newest() -> Batch {
+    let raise = Envelope { origin: Origin::Unnumbered, op: Op::RaiseVersion { to: Machine::VERSION } };
+
+    Batch { timestamp: Millis::default(), ops: vec![raise], block: Bytes::new() }
+}
+
+/// A state machine at the newest version. The frozen logs test the rules of older versions.
+pub fn newest_machine(group: GroupId, limits: Limits) -> Machine {
+    let mut machine = Machine::with_limits(group, limits);
+    machine.apply(LogId::default(), &raise_to_newest());
+    machine
 }
 
 impl Driver {
@@ -50,7 +66,8 @@ impl Driver {
 
     pub fn with_limits(group: GroupId, limits: Limits) -> Self {
         Self {
-            machine: Machine::with_limits(group, limits),
+            recorder: Recorder::start(group, &limits),
+            machine: newest_machine(group, limits),
             log: Vec::new(),
             time: 1_000,
             term: 1,
@@ -103,6 +120,9 @@ impl Driver {
             if let Effect::DropBlock { index } = effect {
                 assert!(self.dropped.insert(*index), "block {index} was dropped twice");
             }
+        }
+        if let Some(recorder) = &mut self.recorder {
+            recorder.add(id, &batch);
         }
         self.events.extend_from_slice(&applied.events);
         self.log.push((id, batch));

@@ -8,7 +8,7 @@
 mod driver;
 mod settings;
 
-pub use driver::{Driver, Step};
+pub use driver::{Driver, Step, newest_machine, raise_to_newest};
 pub use settings::{
     configure, configure_queue, declare_queue, declare_topic, queue_settings, replacing_all, topic_settings,
 };

@@ -2,11 +2,11 @@
 //! of `ARCHITECTURE.md`.
 
 use crate::common::{
-    self, Driver, Step, bind, delivered, opened_session, positions, queue_name, reason, topic,
+    self, Driver, Step, bind, delivered, newest_machine, opened_session, positions, queue_name, reason, topic,
 };
 use quorate_machine::{
-    Answer, Appended, Batch, BlockSlice, Effect, Envelope, KeyHash, LeaseRun, Machine, Op, Origin, Reply,
-    SessionOp, SessionOwner, SettleResult, Settlement, Verdict, VhostOp,
+    Answer, Appended, Batch, BlockSlice, Effect, Envelope, KeyHash, LeaseRun, Op, Origin, Reply, SessionOp,
+    SessionOwner, SettleResult, Settlement, Verdict, VhostOp,
 };
 use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{BootId, ConsumerId, Limits, LogId, Millis, NodeId, Reason, SessionId};
@@ -187,7 +187,7 @@ fn rule_6_the_same_log_gives_the_same_bytes() {
     driver.publish(session, "t", &[("a", 9)]);
     driver.settle(consumer, 0, 1, 1, Verdict::Ack);
     driver.settle(consumer, 2, 2, 1, Verdict::Reject);
-    let mut other = Machine::new(driver.machine.group());
+    let mut other = newest_machine(driver.machine.group(), Limits::default());
     for (id, batch) in &driver.log {
         other.apply(*id, batch);
     }

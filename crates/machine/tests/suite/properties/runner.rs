@@ -1,7 +1,7 @@
 //! Runs a randomly generated scenario on the state machine, and checks the invariants after every entry.
 
 use crate::actions::{Action, Translator};
-use crate::common::{Driver, Step, VHOST};
+use crate::common::{Driver, Step, VHOST, newest_machine};
 use crate::properties::scenario::Scenario;
 use quorate_machine::{
     Answer, Applied, CommitSettle, Effect, Machine, Op, QueueView, Settlement, Verdict, VhostOp,
@@ -35,7 +35,7 @@ fn limits_of(scenario: &Scenario) -> Limits {
 }
 
 pub(crate) fn new_machine(scenario: &Scenario) -> Machine {
-    Machine::with_limits(VHOST, limits_of(scenario))
+    newest_machine(VHOST, limits_of(scenario))
 }
 
 pub(crate) fn run_scenario(scenario: &Scenario) -> ScenarioRunner {

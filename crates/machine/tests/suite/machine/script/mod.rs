@@ -54,19 +54,19 @@ mod leader;
 mod lifetime;
 mod show;
 
-use crate::common::{self, Driver, Step, node_record, queue_name, topic};
+use crate::common::{self, Driver, Step, newest_machine, node_record, queue_name, topic};
 use bytes::Bytes;
 use quorate_machine::{
     CommitSettle, ConfigureMode, ConsumerIdentity, DeadLetterRange, Declare, Entity, Envelope, KeyHash,
-    Machine, Match, MessageOptions, Op, Origin, Publish, SessionOp, SessionOwner, Settlement, Start,
-    SystemOp, Verdict, VhostOp,
+    Match, MessageOptions, Op, Origin, Publish, SessionOp, SessionOwner, Settlement, Start, SystemOp,
+    Verdict, VhostOp,
 };
 use quorate_topology::{
     BacklogLimit, Backoff, DeadLetterLimits, QueueConfig, QueueKind, Routing, Settings, TopicConfig, WhenFull,
 };
 use quorate_types::{
-    BootId, ConsumerId, GroupId, Millis, NodeId, QueueId, RoutingKey, SessionId, TopicId, UserName, VhostId,
-    VhostName,
+    BootId, ConsumerId, GroupId, Limits, Millis, NodeId, QueueId, RoutingKey, SessionId, TopicId, UserName,
+    VhostId, VhostName,
 };
 use std::time::Duration;
 
@@ -170,7 +170,7 @@ impl Script {
 
     /// Checks that another replica reaches the same state by applying the scenario's log.
     pub(crate) fn check_replay(&self) {
-        let mut other = Machine::new(self.driver.machine.group());
+        let mut other = newest_machine(self.driver.machine.group(), Limits::default());
         self.driver.log.iter().for_each(|(id, batch)| drop(other.apply(*id, batch)));
         assert_eq!(other.image(), self.driver.machine.image());
         assert_eq!(other.hash(), self.driver.machine.hash());
