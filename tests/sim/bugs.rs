@@ -100,6 +100,7 @@ pub const BUGS: &[PlantedBug] = &[
     }),
     bug("a virtual host goes back in time unnoticed")
         .needs(|plan| plan.survivors && plan.promotion.is_none()),
+    bug("the version is raised before all nodes support it").needs(Plan::has_node_behind),
     bug("a link ignores its checkpoint").needs(|plan| plan.workload.links),
     bug("a connection does not wait for an earlier will").needs(|plan| plan.workload.mqtt),
     bug("a drain does not catch up").needs(|plan| plan.workload.amqp10),

@@ -32,6 +32,7 @@ mod run;
 mod scenario;
 mod survivors;
 mod trace;
+mod upgrade;
 mod workload;
 mod world;
 
@@ -45,4 +46,5 @@ pub use pool::Pool;
 pub use probes::{PROBES, missing_probes};
 pub use run::{Report, RunOptions, run};
 pub use scenario::Scenario;
+pub use upgrade::PREVIOUS_VERSION;
 pub use world::ClientTask;

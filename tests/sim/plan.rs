@@ -4,6 +4,7 @@
 use crate::faults::{FaultKind, Shortage, Sickness};
 use crate::promotion::Promotion;
 use crate::rng::Rng;
+use crate::upgrade::Upgrade;
 use quorate_node::{
     AdvertiseConfig, Config, ConsensusOptions, DefaultUser, LinksConfig, ListenConfig, StorageOptions,
 };
@@ -40,6 +41,8 @@ pub struct Plan {
     pub(crate) has_standby: bool,
     /// The standby is stopped during the faults, and promoted at the end of the run.
     pub(crate) promotion: Option<Promotion>,
+    /// One node runs the previous release at first.
+    pub(crate) upgrade: Option<Upgrade>,
     /// Faults start only after the cluster has formed.
     pub(crate) form_before_faults: bool,
     /// Maximum network latency outside of delay faults.
@@ -153,6 +156,7 @@ impl Plan {
             voters,
             has_standby,
             promotion,
+            upgrade: Upgrade::choose(seed, fault_duration),
             form_before_faults: form_before_faults || voters > NODES || has_standby,
             latency_max,
             faults,
@@ -186,6 +190,12 @@ impl Plan {
 
     pub(crate) fn injects(&self, kind: FaultKind) -> bool {
         self.faults.contains_key(&kind)
+    }
+
+    /// Whether the cluster is held at the previous version of the state machine, at least at first.
+    #[must_use]
+    pub fn has_node_behind(&self) -> bool {
+        self.upgrade.is_some()
     }
 
     /// The standby that the run starts with.

@@ -65,6 +65,7 @@ pub const PROBES: &[&str] = &[
     "identity file copy damaged",
     "key window full",
     "last attempt failed",
+    "last node upgraded during the faults",
     "leader handed over for a fault",
     "leader stepped down without a successor",
     "leadership transferred because of clock skew",

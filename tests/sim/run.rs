@@ -8,6 +8,7 @@ use crate::oracle::{Violation, end_of_run, restore};
 use crate::plan::{NODES, Plan};
 use crate::promotion::{self, StoppedStandby};
 use crate::rng::Rng;
+use crate::upgrade;
 use crate::workload::Phase;
 use crate::workload::mixture;
 use crate::world::World;
@@ -173,6 +174,10 @@ fn simulate(options: RunOptions) -> Report {
 }
 
 fn run_workload(plan: Plan) -> Summary {
+    if let Some(upgrade) = plan.upgrade {
+        upgrade.begin();
+    }
+
     let mut world = World::new(plan);
     run_phases(&mut world);
 
@@ -387,6 +392,9 @@ fn inject_faults(world: &mut World<'_>, stopped_standby: &mut Option<StoppedStan
         if let Some(promotion) = promotion.as_mut().filter(|_| stopped_standby.is_none()) {
             *stopped_standby = promotion.prepare(world, start);
         }
+        if let Some(upgrade) = world.plan.upgrade {
+            upgrade.advance(world.now() - start);
+        }
         for (at, kind, interval) in &mut due {
             if world.now() >= *at {
                 *at = world.now() + random_interval(&mut rng, *interval);
@@ -472,4 +480,5 @@ fn pending_formation(world: &World<'_>) -> Option<String> {
 
 fn pending_work(world: &World<'_>) -> Option<String> {
     end_of_run::pending_work(&world.cluster, &world.shared.oracle.borrow())
+        .or_else(|| upgrade::pending_raise(&world.cluster, world.plan.upgrade))
 }

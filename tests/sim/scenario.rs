@@ -14,7 +14,7 @@ use crate::world::{ClientTask, World};
 use crate::{determinism, own_process, trace};
 use quorate_amqp::client as amqp;
 use quorate_client::{Client, ClientOptions};
-use quorate_machine::{System, VhostState};
+use quorate_machine::{Machine, System, VhostState};
 use quorate_node::Config;
 use quorate_storage::{OpenError, SimDisk, Storage};
 use quorate_types::{GroupId, NodeId, Voter, simulation};
@@ -377,6 +377,14 @@ impl Scenario {
         let groups = self.world.cluster.nodes[node_index(node)].groups();
         let group = groups.iter().find(|group| group.id() == GroupId::SYSTEM)?;
         group.read(|machine| machine.system().map(inspect))
+    }
+
+    /// The version of a group's state machine on a node. Returns `None` if the group is not running there.
+    #[must_use]
+    pub fn machine_version(&self, node: u64, id: GroupId) -> Option<u32> {
+        let groups = self.world.cluster.nodes[node_index(node)].groups();
+
+        Some(groups.iter().find(|group| group.id() == id)?.read(Machine::version))
     }
 
     /// Whether a node is ready.

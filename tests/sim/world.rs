@@ -265,6 +265,7 @@ impl World<'_> {
         for node in &self.cluster.nodes {
             for group in node.groups() {
                 oracle.check_replica(&node.host, &group);
+                oracle.check(self.plan.upgrade.map_or(Ok(()), |upgrade| upgrade.check(&group)));
             }
         }
     }

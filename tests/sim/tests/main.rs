@@ -22,6 +22,7 @@ mod runner;
 mod seeds;
 mod sick_nodes;
 mod standby;
+mod upgrades;
 mod vhosts;
 
 use quorate_client::{CallError, Client};

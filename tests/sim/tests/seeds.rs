@@ -1,6 +1,6 @@
 //! Runs random seeds: a small sample before a merge, and 300 in a full run.
 
-use crate::{all_cores, assert_seeds_pass};
+use crate::{all_cores, assert_seeds_pass, pool};
 use quorate_sim::missing_probes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,6 +33,11 @@ fn run_and_count_probes(count: u64) -> BTreeMap<String, u64> {
 #[test]
 fn sample_of_seeds_passes() {
     run_and_count_probes(SAMPLE);
+}
+
+#[test]
+fn sample_holds_a_cluster_at_the_previous_version() {
+    assert!((FIRST..FIRST + SAMPLE).any(|seed| pool().plan(seed).has_node_behind()));
 }
 
 #[test]
