@@ -18,6 +18,7 @@ mod frozen;
 mod layout;
 mod manifests;
 mod modules;
+mod names;
 mod owners;
 mod protocols;
 mod reasons;
@@ -234,6 +235,21 @@ fn every_reason_is_explained() {
         let cli_violations = workspace.sources.iter().filter(has_codes).flat_map(codes);
         reasons::documented(document, quorate_types::Reason::ALL).into_iter().chain(cli_violations).collect()
     });
+}
+
+#[test]
+fn no_released_name_disappears_without_an_upgrade_step() {
+    let violations = with_workspace(names::check).expect("the names can be read");
+
+    enforce(|_| violations);
+}
+
+#[test]
+#[ignore = "`cargo xtask freeze` runs it for a release"]
+fn freeze_names() {
+    let Some(folder) = std::env::var_os("QUORATE_FREEZE") else { return };
+
+    with_workspace(move |workspace| names::freeze(workspace, folder.as_ref())).expect("the list is written");
 }
 
 #[test]

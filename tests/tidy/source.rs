@@ -87,6 +87,13 @@ impl Source {
         Violation { path: self.path.clone(), line, message: message.into() }
     }
 
+    /// Returns the name of this file's module, without its parents.
+    pub fn module(&self) -> &str {
+        let path = self.path.parent().filter(|_| self.path.ends_with("mod.rs")).unwrap_or(&self.path);
+
+        path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default()
+    }
+
     /// Whether this file is the root of a library crate.
     pub fn is_lib(&self) -> bool {
         self.path.ends_with("src/lib.rs")

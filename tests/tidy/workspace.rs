@@ -88,6 +88,11 @@ impl Workspace {
     pub fn document(&self, path: &str) -> Option<&Document> {
         self.documents.iter().find(|d| d.path == Path::new(path))
     }
+
+    /// Returns the items of a crate that are not test-only.
+    pub fn shipped_items(&self, krate: &str) -> impl Iterator<Item = &Item> {
+        self.sources.iter().filter(move |source| source.krate == krate).flat_map(|source| &source.shipped)
+    }
 }
 
 fn dependencies(package: &Package) -> Vec<Dependency> {
