@@ -52,17 +52,24 @@ impl LocalCluster {
         let nodes = ids.zip(&spec.ports).map(|(id, &ports)| {
             let data_dir = spec.directory.join(format!("node-{id}"));
             let log = spec.directory.join(format!("node-{id}.log"));
+            let management =
+                ports.management.map_or_else(|| "off".to_owned(), |port| format!("127.0.0.1:{port}"));
             let mut arguments = vec![
                 format!("--node={id}"),
                 format!("--data-dir={}", data_dir.display()),
                 format!("--listen-client=127.0.0.1:{}", ports.client),
                 format!("--listen-peer=127.0.0.1:{}", ports.peer),
                 format!("--listen-http=127.0.0.1:{}", ports.http),
+                format!("--listen-dashboard=127.0.0.1:{}", ports.dashboard),
+                format!("--listen-amqp=127.0.0.1:{}", ports.amqp),
+                format!("--listen-mqtt=127.0.0.1:{}", ports.mqtt),
+                format!("--listen-management={management}"),
+                format!("--worker-threads={worker_threads}"),
                 format!("--peers={}", peers.join(",")),
                 "--exit-with-parent".to_owned(),
             ];
             arguments.extend(spec.arguments.iter().cloned());
-            NodeProcess::new(&spec.binary, NodeSpec { id, ports, data_dir, log, arguments, worker_threads })
+            NodeProcess::new(&spec.binary, NodeSpec { id, ports, data_dir, log, arguments })
         });
         Self { nodes: nodes.collect() }
     }

@@ -21,10 +21,8 @@ pub struct NodeSpec {
     pub data_dir: PathBuf,
     /// The file to which the node's output is appended.
     pub log: PathBuf,
-    /// Arguments after `serve`. They must repeat the id, the data directory, and the client, peer and HTTP ports.
+    /// Arguments after `serve`. They must repeat the id, the data directory and the ports.
     pub arguments: Vec<String>,
-    /// Number of worker threads.
-    pub worker_threads: usize,
 }
 
 /// A node and, while it runs, its process. Dereferences to [`Process`], which can kill, pause and measure it.
@@ -78,17 +76,7 @@ fn command(binary: &Path, spec: &NodeSpec, extra_arguments: &[String]) -> Comman
         name: format!("node {}", spec.id),
         program: binary.to_owned(),
         arguments: [&["serve".to_owned()], &spec.arguments[..], extra_arguments].concat(),
-        // These settings are environment variables because older versions of `quorate` refuse unknown flags.
-        environment: vec![
-            ("QUORATE_WORKER_THREADS".to_owned(), spec.worker_threads.to_string()),
-            ("QUORATE_LISTEN_DASHBOARD".to_owned(), format!("127.0.0.1:{}", spec.ports.dashboard)),
-            ("QUORATE_LISTEN_AMQP".to_owned(), format!("127.0.0.1:{}", spec.ports.amqp)),
-            ("QUORATE_LISTEN_MQTT".to_owned(), format!("127.0.0.1:{}", spec.ports.mqtt)),
-            (
-                "QUORATE_LISTEN_MANAGEMENT".to_owned(),
-                spec.ports.management.map_or_else(|| "off".to_owned(), |port| format!("127.0.0.1:{port}")),
-            ),
-        ],
+        environment: Vec::new(),
         log: spec.log.clone(),
     }
 }

@@ -20,7 +20,6 @@ use std::path::Path;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Measurement {
     /// The command-line arguments of the run that produced this result.
-    #[serde(default)]
     pub(crate) command: String,
     pub(crate) broker: Broker,
     pub(crate) workload: String,
@@ -112,7 +111,6 @@ pub(crate) struct Results {
     pub(crate) amqp: Vec<AmqpResult>,
     pub(crate) everyday: Vec<EverydayResult>,
     pub(crate) perf_test: Vec<PerfTestResult>,
-    #[serde(default)]
     pub(crate) mqtt: Vec<MqttResult>,
 }
 

@@ -27,7 +27,6 @@ pub(crate) type TransferRequest = openraft::raft::TransferLeaderRequest<TypeConf
 pub(crate) type TransferResponse = openraft::raft::TransferLeaderResponse<TypeConfig>;
 
 const VERSION: u8 = 1;
-/// Version 2 names the leader that authorized a leadership transfer. Version 1 had only a flag.
 const VOTE_REQUEST_VERSION: u8 = 2;
 /// Size of an entry's header in an append request: term, index, flags and length.
 const ENTRY_HEADER_BYTES: usize = 21;

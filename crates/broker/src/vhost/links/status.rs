@@ -54,10 +54,8 @@ pub struct LinkStatus {
     /// Describes a link that has no row of its own.
     pub labels: BTreeMap<String, String>,
     /// The source and the destination, which remain known after the row is deleted.
-    #[serde(default)]
     pub ends: LinkEnds,
     /// The row for which the link runs. `None` once it has stopped.
-    #[serde(default)]
     pub runs_for: Option<LinkVersion>,
     /// The row for which the link has bound its own queue, or has tried to.
     pub prepared_for: Option<LinkVersion>,
