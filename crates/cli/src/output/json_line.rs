@@ -189,6 +189,25 @@ mod tests {
         }
     }
 
+    /// Between them, the two messages have every field of a line.
+    fn exported() -> [Message; 2] {
+        let from_amqp = Message { amqp_properties: Bytes::from_static(b"\x10\x00\x02"), ..message() };
+
+        [from_amqp, Message::new("text").key(vec![0xff])]
+    }
+
+    quorate_fuzz::frozen_format!(
+        export_lines,
+        write: || {
+            let stored = |message| StoredMessage { offset: 9, timestamp: Millis::new(8), message };
+            exported().map(|message| encode("orders", stored(message)).unwrap()).join(&b'\n')
+        },
+        read: |bytes| {
+            let imported = bytes.split(|byte| *byte == b'\n').map(|line| decode(line).unwrap());
+            assert_eq!(Vec::from_iter(imported), exported().map(|message| message.copy_of_stored(Millis::new(8))));
+        },
+    );
+
     #[test]
     fn lines_without_the_optional_fields_are_decoded() {
         let line = br#"{"topic":"t","offset":3,"time_ms":5,"routing_key":"a","key":"k","headers":[{"name":"h","value":"v"}],"payload_base64":"/wA="}"#;

@@ -122,9 +122,29 @@ fn newer_format_is_reported() {
     assert!(matches!(read(&bytes), Err(FormatError::Version { found: 4, known: 3 })));
 }
 
-/// `golden.backup` was written by the first version with this format. Every later version must read it.
-#[test]
-fn golden_backup_is_readable() {
-    let golden = include_bytes!("golden.backup");
-    assert_eq!(read(golden).unwrap(), read(&sample_backup()).unwrap());
+const USERS: &[u8] = br#"{"users":[]}"#;
+
+/// The same bytes in every release, because the header names a fixed version.
+async fn backup_with_every_frame() -> Result<Vec<u8>, FormatError> {
+    let header = br#"{"format":3,"cluster":"5f0c","created_ms":1800000000000,"version":"0.1.0"}"#;
+    let header = Header { format: FORMAT, ..serde_json::from_slice(header).unwrap() };
+
+    let mut writer =
+        BackupWriter { frames: FrameWriter::begin(Vec::new(), MAGIC).await?, vhosts: Vec::new() };
+    writer.write_json(HEADER, &header).await?;
+    writer.access(USERS).await?;
+
+    for (vhost, index) in [("shop", 70), ("web", 71)] {
+        writer.vhost(vhost).await?;
+        for part in &parts(index) {
+            writer.part(part).await?;
+        }
+    }
+    Ok(writer.end().await?.1)
 }
+
+quorate_fuzz::frozen_format!(
+    backup_frames,
+    write: || block_on(backup_with_every_frame()).unwrap(),
+    read: |bytes| assert_eq!(read(bytes).unwrap(), read(&sample_backup()).unwrap()),
+);

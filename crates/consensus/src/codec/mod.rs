@@ -10,6 +10,8 @@ mod message;
 mod record;
 
 #[cfg(test)]
+mod frozen_formats;
+#[cfg(test)]
 mod fuzz;
 #[cfg(test)]
 mod tests;

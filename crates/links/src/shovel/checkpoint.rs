@@ -245,4 +245,32 @@ mod tests {
         assert_eq!(signer.verify(b"short"), None);
         assert_eq!(Signer::new(&[8; 16]).verify(&message), None);
     }
+
+    fn checkpoint() -> Record {
+        let progress = Progress {
+            origin: *b"sixteen bytes id",
+            stored: Positions::from_ranges([3..5, 8..9].into_iter()).unwrap(),
+            delete_after: DeleteAfter::Count(40),
+            remaining: Some(30),
+        };
+
+        Record { stamp: Stamp { writer: 1, sequence: 2 }, progress: Some(progress) }
+    }
+
+    quorate_fuzz::frozen_format!(
+        link_checkpoint,
+        write: || Signer::new(&[7; 16]).sign(&checkpoint().encode()).to_vec(),
+        read: |bytes| {
+            let record = Signer::new(&[7; 16]).verify(bytes).unwrap();
+            assert_eq!(Record::decode(record), Some(checkpoint()));
+        },
+    );
+
+    #[test]
+    fn checkpoint_of_a_newer_format_is_not_read() {
+        let mut bytes = checkpoint().encode();
+        bytes[0] += 1;
+
+        assert_eq!(Record::decode(&bytes), None);
+    }
 }
