@@ -20,7 +20,7 @@ mod request;
 
 pub use connection::Connection;
 pub use exception::{Exception, ReplyCode};
-pub use message::{PropertiesBuilder, StoredMessage};
+pub use message::{PropertiesBuilder, SKELETON_FORMAT, StoredMessage, check_skeleton_format};
 pub use protocol::{Block, Closing, Failure, Handshake, Outcomes, Protocol, Settings};
 pub use publish_options::{IncomingMessage, PublishOptions};
 pub use request::{

@@ -37,6 +37,22 @@ const HEADER_OVERHEAD_BYTES: usize = 6;
 /// Room in a content header frame for its fixed fields, and for the built properties other than the headers.
 const OTHER_PROPERTIES_BYTES: usize = 320;
 
+/// The first byte of a skeleton, which is the original encoding of a message from AMQP 1.0.
+pub const SKELETON_FORMAT: u8 = 1;
+
+/// Refuses a skeleton that a newer version has written. Without its skeleton, the message would reach its consumers changed.
+///
+/// # Errors
+/// [`ReplyCode::NotImplemented`].
+pub fn check_skeleton_format(skeleton: &[u8]) -> Result<(), Exception> {
+    match skeleton.first() {
+        Some(found) if *found > SKELETON_FORMAT => Err(ReplyCode::NotImplemented.because(format_args!(
+            "a newer version of quorate has stored this message of AMQP 1.0 (in format {found}): upgrade this cluster"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Appends the first field of a message. Returns the position of the routing key in `stored`.
 pub(crate) fn store_routing_key(routing_key: &str, stored: &mut Vec<u8>) -> usize {
     put_length(ROUTING_KEY, routing_key.len() as u64, stored);

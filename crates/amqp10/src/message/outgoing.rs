@@ -9,7 +9,7 @@ use crate::address;
 use crate::codec::{Builder, Descriptor, Field, Header, Properties, Section, Value, write_descriptor};
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_amqp::codec::{self as amqp091, Entry, Table};
-use quorate_amqp::{Deliveries, Exception, PropertiesBuilder, StoredMessage};
+use quorate_amqp::{Deliveries, Exception, PropertiesBuilder, StoredMessage, check_skeleton_format};
 use quorate_types::message::{
     CC, CORRELATION_DATA_HEADER, DEATH_HEADER, DELAY_HEADER, ENCODED_BODY_TYPE, is_death_header,
 };
@@ -40,10 +40,15 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
-    /// Encodes the message with this index in `deliveries`. Fails only if the node has a fault.
+    /// Encodes the message with this index in `deliveries`.
+    ///
+    /// # Errors
+    /// `NotImplemented` if a newer version has stored the message. Any other error is a fault of the node.
     pub(crate) fn encode(&mut self, deliveries: &Deliveries, index: usize) -> Result<Encoded, Exception> {
         let Self { properties, map, head } = self;
         let message = StoredMessage::delivered(deliveries, index)?;
+        check_skeleton_format(message.skeleton())?;
+
         let properties = amqp091::Properties::decode(message.properties(properties, PROPERTIES_BYTES_MAX))
             .unwrap_or_default();
         let headers = properties.headers.unwrap_or_default();

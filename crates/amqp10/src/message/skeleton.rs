@@ -3,10 +3,8 @@
 use super::sections::{BodyKind, Sections, between, check_footer};
 use crate::codec::{Malformed, Reader, Section};
 use bytes::{Bytes, BytesMut};
+use quorate_amqp::SKELETON_FORMAT;
 use std::borrow::Cow;
-
-/// The first byte of a skeleton.
-const VERSION: u8 = 1;
 
 /// The two parts of a published message that are stored as they arrived.
 pub(super) struct Split<'a> {
@@ -24,7 +22,7 @@ pub(super) fn split<'a>(sections: &Sections<'a>) -> Result<Split<'a>, Malformed>
     let mut skeleton = Vec::with_capacity(
         sections.encoded_annotations.len() + sections.encoded_properties.len() + SPARE_BYTES,
     );
-    skeleton.push(VERSION);
+    skeleton.push(SKELETON_FORMAT);
     skeleton.extend_from_slice(sections.encoded_annotations);
     skeleton.extend_from_slice(sections.encoded_properties);
 
@@ -58,7 +56,7 @@ impl<'a> Skeleton<'a> {
     ///
     /// Every protocol checks the property `user_id` of AMQP 0-9-1, but the channel of a link can store any skeleton.
     pub(super) fn parse(stored: &'a [u8], payload: &[u8], user_id: Option<&[u8]>) -> Option<Self> {
-        let sections = Sections::parse(stored.strip_prefix(&[VERSION])?).ok()?;
+        let sections = Sections::parse(stored.strip_prefix(&[SKELETON_FORMAT])?).ok()?;
         let is_valid = if sections.body.is_empty() {
             BodyKind::of(payload).is_ok()
         } else {

@@ -9,8 +9,8 @@ use crate::fault::Fault;
 use bytes::{Bytes, BytesMut};
 use quorate_amqp::codec::{self as amqp091, TableBuilder};
 use quorate_amqp::protocol::{Context, Message};
-use quorate_amqp::{Deliveries, PublishOptions};
-use quorate_fuzz::{Source, run};
+use quorate_amqp::{Deliveries, PublishOptions, SKELETON_FORMAT};
+use quorate_fuzz::{Source, frozen_format, run};
 use quorate_wire::MessageView;
 
 fn context() -> Context {
@@ -162,6 +162,36 @@ fn encoded_body_with_properties_in_it_is_delivered_as_data() {
     assert_eq!(BodyKind::of(sections.body), Ok(BodyKind::Data));
 }
 
+/// Has every section that a skeleton keeps, and the payload `one two`.
+fn message_with_all_sections() -> Vec<u8> {
+    let mut map = Builder::default();
+    map.insert(Value::symbol("x-note"), Value::Uint(7));
+    let mut application = Builder::default();
+    application.insert(Value::string("colour"), Value::string("red"));
+
+    let sections = [
+        section(Section::MessageAnnotations, map.map()),
+        user_id("ann"),
+        section(Section::ApplicationProperties, application.map()),
+        section(Section::Data, Value::Binary(b"one ")),
+        section(Section::Data, Value::Binary(b"two")),
+        section(Section::Footer, map.map()),
+    ];
+    sections.concat()
+}
+
+frozen_format!(
+    amqp10_skeleton,
+    write: || MessageView::parse(&store(&message_with_all_sections()).unwrap()).unwrap().amqp10.to_vec(),
+    read: |bytes| {
+        let properties = amqp091::Properties { user_id: Some(b"ann"), ..Default::default() };
+        let delivered = deliver(store_091(properties, bytes, b"one two"));
+
+        assert_eq!(bare(&delivered), bare(&message_with_all_sections()));
+        assert_eq!(Sections::parse(&delivered).unwrap().annotations.get("x-note"), Value::Uint(7));
+    },
+);
+
 #[test]
 fn fuzz_amqp10_publish() {
     run!(|source, stats| {
@@ -191,6 +221,8 @@ fn fuzz_amqp10_delivery() {
         let mut parts = [view.amqp_properties, view.amqp10, view.payload].map(<[u8]>::to_vec);
         let damaged = source.below(parts.len());
         source.damage(&mut parts[damaged]);
+        // A newer format is refused before a delivery.
+        parts[1].iter_mut().take(1).for_each(|format| *format = SKELETON_FORMAT.min(*format));
         let [properties, skeleton, payload] = &parts;
 
         let headers = TableBuilder::default();

@@ -53,19 +53,27 @@ impl Session {
         for index in 0..deliveries.messages.len() {
             let rest = run.starting_at(index as u64);
             let lease = (!is_presettled).then_some(TagRun { count: 1, ..rest });
-            let message = Outgoing::new(handle, encoder.encode(deliveries, index)?, lease);
+            let message =
+                encoder.encode(deliveries, index).map(|encoded| Outgoing::new(handle, encoded, lease));
 
-            if message.len() as u64 > bytes_max {
-                let fault = Fault::too_large("message", message.len(), bytes_max);
-                self.record_sent(handle, TagRun { count: index as u64, ..run }, context);
-
-                // The client has not seen the other messages, so they keep their attempt.
-                context.operations.settle(self.channel, id, rest.settlement(Verdict::Release));
-                context.report(&fault.exception);
-                self.detach(handle, &fault, context);
-                return Ok(true);
+            let fault = match message {
+                Ok(message) if message.len() as u64 <= bytes_max => {
+                    self.outbox.send(message, context);
+                    continue;
+                }
+                Ok(message) => Fault::too_large("message", message.len(), bytes_max),
+                Err(exception) => Fault::from(exception),
+            };
+            if fault.closes_connection() {
+                return Err(fault);
             }
-            self.outbox.send(message, context);
+            self.record_sent(handle, TagRun { count: index as u64, ..run }, context);
+
+            // The client has not seen the other messages, so they keep their attempt.
+            context.operations.settle(self.channel, id, rest.settlement(Verdict::Release));
+            context.report(&fault.exception);
+            self.detach(handle, &fault, context);
+            return Ok(true);
         }
 
         self.record_sent(handle, run, context);

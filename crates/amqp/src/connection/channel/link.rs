@@ -22,6 +22,7 @@ use super::consumers::Role;
 use super::{Channel, Context};
 use crate::codec::method::{LinkAddress, LinkInspect, LinkSelect, LinkSelectOk};
 use crate::exception::{Exception, ReplyCode};
+use crate::message::check_skeleton_format;
 use crate::request::{Call, LinkConsumer};
 use quorate_machine::ConsumerMode;
 use quorate_types::RoutingKey;
@@ -103,6 +104,14 @@ impl Channel {
             exchange: method.exchange.to_vec(),
             routing_key: routing_key.map(str::to_owned),
         });
+        Ok(())
+    }
+
+    pub(super) fn set_skeleton(&mut self, skeleton: &[u8]) -> Result<(), Exception> {
+        let link = self.link_mode()?;
+
+        check_skeleton_format(skeleton)?;
+        link.skeleton = skeleton.to_vec();
         Ok(())
     }
 

@@ -16,7 +16,7 @@ impl Channel {
             Method::BasicPublish(publish) => return self.begin_publish(&publish, context),
             Method::LinkAddress(address) => self.set_original_address(address)?,
             Method::LinkNative(_) => self.link_mode()?.is_native = true,
-            Method::LinkSkeleton(method) => self.link_mode()?.skeleton = method.skeleton.0.to_vec(),
+            Method::LinkSkeleton(method) => self.set_skeleton(method.skeleton.0)?,
             Method::BasicAck(ack) => self.settle(ack.delivery_tag, ack.multiple, Verdict::Ack, context)?,
             Method::BasicNack(nack) => {
                 let verdict = if nack.requeue { Verdict::Return } else { Verdict::Reject };

@@ -1,5 +1,8 @@
 use super::harness::{Harness, consumer, deliveries};
-use crate::codec::method::{BasicAck, BasicConsume, TxCommit, TxRollback, TxSelect};
+use crate::codec::LongString;
+use crate::codec::method::{
+    BasicAck, BasicConsume, LinkSelect, LinkSkeleton, TxCommit, TxRollback, TxSelect,
+};
 use crate::protocol::Protocol;
 use crate::{AttachedConsumer, Block, Call, Reply, Request};
 use quorate_machine::{Appended, Settlement, Verdict, VhostOp};
@@ -145,4 +148,17 @@ fn held_publish_is_reported_every_ten_seconds() {
     });
 
     assert_eq!(reports, [1, 0, 1]);
+}
+
+#[test]
+fn link_cannot_store_a_skeleton_of_a_newer_format() {
+    let mut harness = Harness::open();
+    harness.send(1, LinkSelect { id: &[7; 16], ..Default::default() });
+    harness.send(1, LinkSkeleton { skeleton: LongString(&[1]) });
+    assert_eq!(harness.output(), ["1 link.select-ok"]);
+
+    harness.send(1, LinkSkeleton { skeleton: LongString(&[2]) });
+
+    let output = harness.output();
+    assert!(output[0].starts_with("0 connection.close NOT_IMPLEMENTED - a newer version"), "{output:?}");
 }

@@ -1,6 +1,6 @@
-use super::harness::{Harness, deliveries, encode, settle, stored};
+use super::harness::{Harness, deliveries, encode, settle, stored, stored_with_skeleton};
 use crate::codec::{Attach, Detach, Flow, Outcome, settle_mode};
-use quorate_amqp::{Deliveries, Protocol, Reply};
+use quorate_amqp::{Deliveries, Protocol, Reply, SKELETON_FORMAT};
 use quorate_types::ConsumerId;
 use std::time::Duration;
 
@@ -144,6 +144,17 @@ fn message_above_the_size_limit_of_the_link_keeps_its_attempt() {
     );
 
     assert_eq!(harness.output(), ["transfer 0", "detach amqp:link:message-size-exceeded"]);
+    assert_eq!(harness.requests(), ["consumer 0: Release 1..=2", "detach"]);
+}
+
+#[test]
+fn message_with_a_newer_skeleton_ends_the_link_and_stays_in_its_queue() {
+    let (mut harness, consumer) = consumer(Attach::default(), 3);
+    let messages = vec![stored(1), stored_with_skeleton(&[SKELETON_FORMAT + 1], 1), stored(1)];
+
+    harness.connection.deliver(0, consumer, &Deliveries { messages, ..deliveries(0, 0) });
+
+    assert_eq!(harness.output(), ["transfer 0", "detach amqp:not-implemented"]);
     assert_eq!(harness.requests(), ["consumer 0: Release 1..=2", "detach"]);
 }
 

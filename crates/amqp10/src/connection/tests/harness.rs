@@ -304,9 +304,14 @@ pub(crate) fn deliveries(first_position: u64, count: usize) -> Deliveries {
 
 /// A stored message with a body of this size.
 pub(super) fn stored(body_bytes: usize) -> Bytes {
+    stored_with_skeleton(&[], body_bytes)
+}
+
+pub(super) fn stored_with_skeleton(skeleton: &[u8], body_bytes: usize) -> Bytes {
     let mut context = quorate_amqp::protocol::Context::new(settings());
     let mut message = quorate_amqp::protocol::Message::new(target(None), "q", &mut context).unwrap();
 
+    message.store_skeleton(skeleton);
     message.store_content(&[], &Default::default(), &vec![b'm'; body_bytes]);
     message.stored.into()
 }
