@@ -40,6 +40,7 @@ mod membership;
 mod monitoring;
 mod mqtt_connections;
 mod network;
+mod newer_formats;
 mod operations;
 mod permissions;
 mod pods;

@@ -3,6 +3,7 @@
 use crate::codec::DecodeError;
 use crate::type_config::TypeConfig;
 use openraft::error::{ClientWriteError, LinearizableReadError, RaftError};
+use quorate_machine::LoadError;
 use quorate_storage::StorageError;
 use quorate_types::{GroupId, Voter};
 use std::sync::Arc;
@@ -47,7 +48,19 @@ pub enum StartError {
         /// The group.
         group: GroupId,
         /// The state machine's error.
-        source: quorate_machine::LoadError,
+        source: LoadError,
+    },
+    /// An intact entry of the log has an operation or a version that this binary does not know.
+    #[error(
+        "a newer version of quorate has written entry {index} of group {group} ({reason}): start this node with that version"
+    )]
+    NewerEntry {
+        /// The group.
+        group: GroupId,
+        /// The entry's index in the group's log.
+        index: u64,
+        /// The state machine's error message.
+        reason: String,
     },
     /// openraft failed to start.
     #[error("cannot start Raft for group {group}: {reason}")]
@@ -57,6 +70,13 @@ pub enum StartError {
         /// openraft's error message.
         reason: String,
     },
+}
+
+impl StartError {
+    /// Whether the group's data is intact, and a newer binary can use it.
+    pub fn needs_newer_binary(&self) -> bool {
+        matches!(self, Self::NewerEntry { .. } | Self::Machine { source: LoadError::Newer(_), .. })
+    }
 }
 
 /// Why a proposal has no reply, or why a read index, a wait or a leadership transfer failed. In each case, a proposal

@@ -36,6 +36,7 @@ mod test_support;
 mod tick_schedule;
 mod timers;
 mod type_config;
+mod version_record;
 
 pub use blocking::{RecurringWork, run_blocking};
 pub use codec::DecodeError;
@@ -49,3 +50,4 @@ pub use replica::{FrozenState, Lag, StateHash};
 pub use status::{GroupStatus, Leadership, Members, Role};
 pub use supervisor::{Supervisor, TaskPanic, spawn_supervised};
 pub use tick_schedule::TickSchedule;
+pub use version_record::VersionRecord;

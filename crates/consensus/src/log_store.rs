@@ -162,6 +162,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         self.replica.storage.wait_for_room().await.map_err(io::Error::other)?;
 
+        let entries: Vec<Entry> = entries.into_iter().collect();
+        self.replica.versions.cover_entries(&entries).await?;
+
         let mut signals = Vec::new();
         let encode = |mut entry: Entry| {
             if let EntryPayload::Normal(data) = &mut entry.payload {

@@ -14,7 +14,7 @@ use crate::replica::checkpointed_machine;
 use crate::type_config::{LeaderId, Membership, Payload, Vote};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use quorate_machine::{Machine, entry};
+use quorate_machine::{Batch, Machine, entry};
 use quorate_storage::{DamagedEntry, GroupStorage, Record, Storage, StorageError};
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{GroupId, LogId, Voter};
@@ -162,10 +162,15 @@ impl GroupRecovery {
             let Some((log_id, bytes)) = record.map(|record| (record.id, record.bytes)).or(replaced) else {
                 break;
             };
-            let Some(batch) = codec::extract_batch(bytes).and_then(|bytes| entry::decode(bytes).ok()) else {
+            let Some(bytes) = codec::extract_batch(bytes) else {
                 machine.skip(log_id);
                 continue;
             };
+            let batch = supported_batch(bytes).map_err(|reason| StartError::NewerEntry {
+                group: id,
+                index,
+                reason,
+            })?;
 
             if machine.apply(log_id, &batch).depends_on_block && self.lost_blocks.contains(&index) {
                 return Ok(Replay { machine, first_unroutable: Some(index) });
@@ -241,6 +246,14 @@ impl NewTerm {
         group.append(records, Box::new(drop))?;
         group.sync().await
     }
+}
+
+/// Decodes the batch of an intact entry. The error says why this binary cannot apply it.
+fn supported_batch(bytes: Bytes) -> Result<Batch, String> {
+    let batch = entry::decode(bytes).map_err(|error| error.to_string())?;
+
+    batch.check_version().map_err(|error| error.to_string())?;
+    Ok(batch)
 }
 
 /// Returns the last index up to which the salvaged log is consistent.

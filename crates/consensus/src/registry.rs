@@ -16,6 +16,7 @@ use crate::supervisor::spawn_supervised;
 use crate::tick_schedule::TickSchedule;
 use crate::timers;
 use crate::type_config::{Membership, Raft, TypeConfig};
+use crate::version_record::VersionRecord;
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::{Fatal, InitializeError, RaftError};
@@ -40,6 +41,7 @@ pub(crate) struct RegistryState {
     pub(crate) peers: Arc<Peers>,
     pub(crate) storage: Storage,
     effects: Arc<dyn EffectSink>,
+    pub(crate) versions: Arc<dyn VersionRecord>,
     running: Mutex<BTreeMap<GroupId, Group>>,
     /// Notified after a group was added to `running`.
     started: watch::Sender<()>,
@@ -91,12 +93,14 @@ impl Registry {
         dial: Arc<dyn Dial>,
         options: ConsensusOptions,
         effects: Arc<dyn EffectSink>,
+        versions: Arc<dyn VersionRecord>,
     ) -> Self {
         let mut storage_failed = storage.failed();
         let shared = Arc::new(RegistryState {
             peers: Arc::new(Peers::new(me, cluster, dial, options)),
             storage,
             effects,
+            versions,
             running: Mutex::new(BTreeMap::new()),
             initial_voters: Mutex::default(),
             start_lock: tokio::sync::Mutex::new(false),
@@ -153,7 +157,8 @@ impl Registry {
         let (me, options) = (shared.peers.me, Arc::clone(&shared.peers.options));
         let config = Arc::new(options.raft_config(format!("group-{id}"))?);
         let effects = Arc::clone(&shared.effects);
-        let replica = Replica::recover(me, id, shared.storage.group(id), effects, options).await?;
+        let versions = Arc::clone(&shared.versions);
+        let replica = Replica::recover(me, id, shared.storage.group(id), effects, versions, options).await?;
         let log = LogStore { replica: Arc::clone(&replica), node_storage: shared.storage.clone() };
         let network = ClientFactory { peers: Arc::clone(&shared.peers), replica: Arc::clone(&replica) };
         let machine = StateMachine::new(Arc::clone(&replica));
@@ -355,6 +360,7 @@ mod tests {
             Arc::new(DeadNetwork),
             options,
             Arc::new(NoEffects),
+            crate::test_support::no_version(),
         );
 
         let voters = vec![me];

@@ -12,6 +12,7 @@ use futures::{Stream, TryStreamExt};
 use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotOf;
+use quorate_machine::Machine;
 use std::io;
 use std::sync::Arc;
 
@@ -62,6 +63,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 since_yield = 0;
                 tokio::task::yield_now().await;
             }
+        }
+
+        // An older binary may have stored the entry that raised the version.
+        let versions = &self.replica.versions;
+        if !versions.is_newest() {
+            versions.cover(self.replica.read(Machine::version)).await?;
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ use crate::effects::{EffectSink, GroupEvent};
 use crate::log_store::LogStore;
 use crate::replica::Replica;
 use crate::state_machine::StateMachine;
+use crate::test_support::no_version;
 use crate::type_config::TypeConfig;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -26,7 +27,9 @@ async fn adapters(disk: Arc<dyn Disk>, store: Arc<dyn OpenStore>) -> (Storage, L
     let group = GroupId::new(7);
     let effects = Arc::new(NoEffects);
     let replica =
-        Replica::recover(Voter::from(1), group, storage.group(group), effects, Arc::default()).await.unwrap();
+        Replica::recover(Voter::from(1), group, storage.group(group), effects, no_version(), Arc::default())
+            .await
+            .unwrap();
     let log = LogStore { replica: Arc::clone(&replica), node_storage: storage.clone() };
 
     (storage, log, StateMachine::new(replica))

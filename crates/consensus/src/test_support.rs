@@ -1,7 +1,7 @@
 //! Helpers for tests of a replica whose peers never answer.
 
 use crate::suite::NoEffects;
-use crate::{ConsensusOptions, Registry};
+use crate::{ConsensusOptions, Registry, VersionRecord};
 use futures::future::BoxFuture;
 use quorate_storage::{SimDisk, SimStore, Storage, StorageOptions};
 use quorate_types::{ClusterId, GroupId, NodeId, Voter};
@@ -9,6 +9,7 @@ use quorate_wire::{Dial, Socket};
 use std::future::ready;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 pub(crate) const GROUP: GroupId = GroupId::new(1);
 pub(crate) const CLUSTER: ClusterId = ClusterId::new(1);
@@ -29,6 +30,22 @@ impl Dial for DeadNetwork {
     }
 }
 
+impl VersionRecord for AtomicU32 {
+    fn version(&self) -> u32 {
+        self.load(Ordering::Relaxed)
+    }
+
+    fn raise(&self, version: u32) -> BoxFuture<'_, io::Result<()>> {
+        self.fetch_max(version, Ordering::Relaxed);
+        Box::pin(ready(Ok(())))
+    }
+}
+
+/// A record in memory that has no version yet.
+pub(crate) fn no_version() -> Arc<dyn VersionRecord> {
+    Arc::new(AtomicU32::new(0))
+}
+
 /// Creates the registry of a node with an empty disk in a [`DeadNetwork`].
 pub(crate) async fn isolated_node(me: Voter) -> Registry {
     let disk = SimDisk::new(1).mount();
@@ -42,5 +59,6 @@ pub(crate) async fn isolated_node(me: Voter) -> Registry {
         Arc::new(DeadNetwork),
         ConsensusOptions::default(),
         Arc::new(NoEffects),
+        no_version(),
     )
 }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-const VERSION: u8 = 2;
+pub(crate) const VERSION: u8 = 2;
 
 /// The version, the length and the checksum.
 const PREFIX_BYTES: usize = 9;
@@ -129,17 +129,10 @@ impl<'a> Frame<'a> {
     }
 
     /// The intact frames of a file. A damaged length ends them.
-    pub(crate) fn decode_all(mut file: &'a [u8]) -> impl Iterator<Item = Self> {
-        let frames = std::iter::from_fn(move || {
-            let version = file.try_get_u8().ok()?;
-            let length = file.try_get_u32_le().ok()?;
-            let checksum = file.try_get_u32_le().ok()?;
-            let body = file.split_off(..length as usize)?;
-
-            Some(Some(body).filter(|body| version == VERSION && crc32c::crc32c(body) == checksum))
-        });
-
-        frames.flatten().filter_map(Self::decode)
+    pub(crate) fn decode_all(file: &'a [u8]) -> impl Iterator<Item = Self> {
+        intact_bodies(file)
+            .filter(|(version, _)| *version == VERSION)
+            .filter_map(|(_, body)| Self::decode(body))
     }
 
     fn decode(mut body: &'a [u8]) -> Option<Self> {
@@ -154,6 +147,28 @@ impl<'a> Frame<'a> {
         let mut rest = self.records;
         std::iter::from_fn(move || take(&mut rest))
     }
+}
+
+/// The format of a file that a newer version has written, or `None` for any other file.
+///
+/// The checksum of a frame does not cover its version. But one process writes a whole file, so a version is damaged if the other
+/// frames do not share it.
+pub(crate) fn newer_version(file: &[u8]) -> Option<u8> {
+    intact_bodies(file).map(|(version, _)| version).min().filter(|version| *version > VERSION)
+}
+
+/// The version and the body of each frame whose checksum is right.
+fn intact_bodies(mut file: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+    let frames = std::iter::from_fn(move || {
+        let version = file.try_get_u8().ok()?;
+        let length = file.try_get_u32_le().ok()?;
+        let checksum = file.try_get_u32_le().ok()?;
+        let body = file.split_off(..length as usize)?;
+
+        Some((crc32c::crc32c(body) == checksum).then_some((version, body)))
+    });
+
+    frames.flatten()
 }
 
 impl Search {

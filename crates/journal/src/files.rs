@@ -1,8 +1,9 @@
 //! The files of the journal. Their names say which group and which log entries they have.
 
+use crate::codec::{VERSION, newer_version};
 use crate::search::Position;
 use bytes::Bytes;
-use quorate_storage::Disk;
+use quorate_storage::{Disk, NewerFormat};
 use quorate_types::{GroupId, Millis};
 use std::io;
 
@@ -23,6 +24,29 @@ pub(crate) struct JournalFile {
     /// Differs between clusters, and between the timelines of a virtual host.
     pub(crate) history: u64,
     pub(crate) bytes: u64,
+}
+
+/// Checks that no file of the journal has a newer format. Changes nothing. Damage and read errors only leave a gap, so they pass.
+///
+/// # Errors
+/// [`NewerFormat`] for the first such file.
+pub async fn check_formats(disk: &dyn Disk) -> Result<(), NewerFormat> {
+    let names = disk.list(DIRECTORY).await.unwrap_or_default();
+
+    for file in names.iter().filter_map(|name| JournalFile::with_name(name)) {
+        // The first byte spares a start the reading of the whole journal.
+        let first_byte = JournalFile { bytes: 1, ..file }.read(disk).await;
+        if first_byte.first().is_none_or(|version| *version <= VERSION) {
+            continue;
+        }
+
+        let content = JournalFile { bytes: READ_BYTES_MAX, ..file }.read(disk).await;
+        if let Some(found) = newer_version(&content) {
+            let reason = format!("it has format {found}, and deleting it would only leave a gap in traces");
+            return Err(NewerFormat { path: file.path(), reason });
+        }
+    }
+    Ok(())
 }
 
 impl JournalFile {

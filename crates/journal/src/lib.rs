@@ -10,6 +10,8 @@ mod codec;
 mod events;
 mod files;
 mod frame_builder;
+#[cfg(test)]
+mod frozen_formats;
 mod journal;
 mod reader;
 mod search;
@@ -17,5 +19,6 @@ mod search;
 mod tests;
 mod writer;
 
+pub use files::check_formats;
 pub use journal::{Journal, JournalStats};
 pub use search::{Gap, Position, Search, Step, Story, Target};

@@ -363,3 +363,18 @@ fn fuzz_journal() {
         seen.count_damaged(Search::decode(&encoded).map(|mut decoded| decoded.read_frame(&intact)).is_some());
     });
 }
+
+#[tokio::test(start_paused = true)]
+async fn file_is_refused_only_if_all_its_frames_have_a_newer_format() {
+    let disk = SimDisk::new(1);
+    let node = Node::start(&disk, 1 << 20).await;
+    node.write(1..=5).await;
+    let (path, second_frame, _) = disk.files().remove(0);
+    node.write(6..=9).await;
+
+    disk.flip_bit(&path, 0, 0).unwrap();
+    crate::check_formats(&*disk.mount()).await.unwrap();
+
+    disk.flip_bit(&path, usize::try_from(second_frame).unwrap(), 0).unwrap();
+    assert_eq!(crate::check_formats(&*disk.mount()).await.unwrap_err().path, path);
+}

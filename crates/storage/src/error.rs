@@ -1,6 +1,7 @@
 //! The error types of this crate.
 
 use crate::envelope::Malformed;
+use crate::formats::NewerFormat;
 use crate::store::StoreError;
 use quorate_types::{GroupId, LogId};
 use std::io;
@@ -151,15 +152,8 @@ pub enum OpenError {
         reason: &'static str,
     },
     /// The directory was written by a newer version.
-    #[error("{path} has format version {found}, but this binary supports {known}: run a newer version")]
-    Version {
-        /// The file.
-        path: String,
-        /// The format version of the file.
-        found: u64,
-        /// The format version that this binary supports.
-        known: u64,
-    },
+    #[error(transparent)]
+    Newer(#[from] NewerFormat),
 }
 
 impl From<StoreError> for OpenError {
@@ -175,7 +169,7 @@ impl OpenError {
             Self::Incomplete { .. } | Self::LogLost { .. } => true,
             // Data of a newer version has a valid checksum, and that version can still use it.
             Self::Storage(StorageError::Corrupt { reason, .. }) => !matches!(reason, Malformed::Version(_)),
-            Self::Storage(_) | Self::Version { .. } => false,
+            Self::Storage(_) | Self::Newer(_) => false,
         }
     }
 }

@@ -22,6 +22,9 @@ mod disk;
 mod envelope;
 mod error;
 pub mod file;
+mod formats;
+#[cfg(test)]
+mod frozen_formats;
 #[cfg(test)]
 mod fuzz;
 mod group_rows;
@@ -39,6 +42,7 @@ pub use data_directory::{STORE_DIR, check_log_exists, has_data, mark_damaged, se
 pub use disk::{DeferredWrite, Disk, DiskFile, DiskFuture, DiskOpenError, OsDisk, SimDisk};
 pub use envelope::Malformed;
 pub use error::{OpenError, StorageError};
+pub use formats::{NewerFormat, check_file_format, check_formats};
 pub use group_storage::{Checkpoint, GroupStorage, Recovered};
 pub use log::record::BODY_BYTES_MAX;
 pub use log::{DamagedEntry, DurableCallback, FoundEntry, Log, Record};

@@ -2,11 +2,13 @@
 //!
 //! The row store lists the live blocks, and the log holds their bytes.
 
+use crate::data_directory::STORE_DIR;
 use crate::departed_groups::{self, DepartedGroups};
 use crate::disk::Disk;
 use crate::envelope::Malformed;
 use crate::error::{OpenError, Result, StorageError, corrupt, io};
 use crate::file::{self, remove_if_exists};
+use crate::formats::NewerFormat;
 use crate::group_rows::{self, GroupRows};
 use crate::log::{DAMAGED_MARKER, Log, Replay, record::Kind, replay, salvage};
 use crate::options::StorageOptions;
@@ -207,7 +209,7 @@ async fn remove_orphan_snapshots(disk: &dyn Disk, known_groups: &BTreeSet<GroupI
     Ok(())
 }
 
-/// Opens the row store and reads the data of every group. Rebuilds the store if it cannot be used.
+/// Opens the row store and reads the data of every group. Rebuilds the store if it is damaged or incomplete.
 async fn open_rows(disk: &dyn Disk, opener: &dyn OpenStore, log: &Replay) -> Result<LoadedStore, OpenError> {
     let is_marked_broken = match file::read_checked(disk, STORE_BROKEN_MARKER).await {
         Ok(marker) => marker.is_some(),
@@ -217,7 +219,7 @@ async fn open_rows(disk: &dyn Disk, opener: &dyn OpenStore, log: &Replay) -> Res
     let store = match opener.open().await {
         Ok(store) => store,
         Err(error) => {
-            tracing::warn!(%error, "could not open the row store; rebuilding it");
+            confirm_damage(error.into())?;
             return replace_store(disk, opener, log).await;
         }
     };
@@ -228,7 +230,7 @@ async fn open_rows(disk: &dyn Disk, opener: &dyn OpenStore, log: &Replay) -> Res
             tracing::warn!("a rebuild of the row store was interrupted; restarting the rebuild");
             match rebuild(disk, Arc::clone(&store), log).await {
                 Err(OpenError::Storage(error @ (StorageError::Store(_) | StorageError::Rows { .. }))) => {
-                    tracing::warn!(%error, "the row store is damaged; rebuilding it");
+                    confirm_damage(error)?;
                 }
                 rebuilt => return rebuilt,
             }
@@ -246,14 +248,26 @@ async fn open_rows(disk: &dyn Disk, opener: &dyn OpenStore, log: &Replay) -> Res
                 return Ok(loaded);
             }
             Ok(_) => tracing::warn!("the row store is incomplete; rebuilding it"),
-            Err(error) => tracing::warn!(%error, "the row store is damaged; rebuilding it"),
+            Err(error) => confirm_damage(error)?,
         },
-        Err(error) => tracing::warn!(%error, "the row store is damaged; rebuilding it"),
+        Err(error) => confirm_damage(error.into())?,
     }
     // Close the store so that it can be moved aside.
     drop(store.close().await);
     drop(store);
     replace_store(disk, opener, log).await
+}
+
+/// Logs why the row store is about to be rebuilt. Fails if the store is not damaged, but has a newer format.
+fn confirm_damage(error: StorageError) -> Result<(), NewerFormat> {
+    if let StorageError::Store(StoreError::Version(found))
+    | StorageError::Rows { reason: Malformed::Version(found), .. } = error
+    {
+        return Err(NewerFormat::numbered(STORE_DIR, found));
+    }
+
+    tracing::warn!(%error, "the row store is damaged; rebuilding it");
+    Ok(())
 }
 
 async fn write_rebuild_state(store: &dyn Store, state: u8) -> Result<(), StoreError> {

@@ -49,7 +49,7 @@ const ROWS: u8 = 2;
 const LIVE: u8 = 3;
 const END: u8 = 4;
 
-fn path(group: GroupId, last: LogId) -> String {
+pub(crate) fn path(group: GroupId, last: LogId) -> String {
     format!("{DIR}/{:016x}-{:016x}-{:016x}.snap", group.get(), last.index, last.term)
 }
 
@@ -148,6 +148,11 @@ async fn read(disk: &dyn Disk, group: GroupId, last: LogId) -> Result<StoredSnap
         offset += 4 + u64::from(frame_len);
     }
     if has_head && has_end { Ok(snapshot) } else { Err(corrupt(&path, offset, Malformed::Length)) }
+}
+
+/// Checks the checksum and the format number of a frame.
+pub(crate) fn check_version(frame: &[u8]) -> Result<(), Malformed> {
+    unseal(frame, VERSION).map(drop)
 }
 
 /// Adds the content of a frame to the snapshot and returns the kind of the frame.

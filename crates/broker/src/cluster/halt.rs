@@ -2,7 +2,7 @@
 //!
 //! A node halts by restarting, so that no task of its groups remains.
 
-use quorate_storage::{Disk, StorageError, file};
+use quorate_storage::{Disk, NewerFormat, StorageError, check_file_format, file};
 use serde::{Deserialize, Serialize};
 
 /// The file in the data directory that holds the cause.
@@ -28,12 +28,20 @@ pub(crate) enum Halt {
 }
 
 impl Halt {
+    /// Checks that this binary knows the stored cause.
+    ///
+    /// # Errors
+    /// If a newer version has stored it.
+    pub(crate) async fn check_format(disk: &dyn Disk) -> Result<(), NewerFormat> {
+        check_file_format(disk, PATH, |bytes| serde_json::from_slice::<Self>(bytes)).await
+    }
+
     /// The cause that an earlier process has stored. Damage and divergence have their own records in the storage.
     ///
     /// # Errors
     /// If the disk fails.
     pub(crate) async fn read(disk: &dyn Disk) -> Result<Option<Self>, StorageError> {
-        // It would not be safe to serve after an unknown cause. A recovery leads out of any state.
+        // It would not be safe to serve if the cause is damaged. A recovery leads out of any state.
         match file::read_checked(disk, PATH).await {
             Ok(bytes) => Ok(bytes.map(|bytes| serde_json::from_slice(&bytes).unwrap_or(Self::Recovery))),
             Err(StorageError::Corrupt { .. }) => Ok(Some(Self::Recovery)),
@@ -80,4 +88,25 @@ pub(crate) fn why_not_serving(halt: Option<Halt>) -> String {
         }
         None => "the node does not belong to a cluster yet".to_owned(),
     }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RELEASED: [Halt; 7] = [
+        Halt::Recovery,
+        Halt::Rebuild,
+        Halt::Damaged,
+        Halt::Diverged,
+        Halt::LeftBehind,
+        Halt::Foreign,
+        Halt::Removed,
+    ];
+
+    quorate_fuzz::frozen_format!(
+        halt_causes,
+        write: || serde_json::to_vec(&RELEASED).unwrap(),
+        read: |bytes| assert_eq!(serde_json::from_slice::<Vec<Halt>>(bytes).unwrap(), RELEASED),
+    );
 }

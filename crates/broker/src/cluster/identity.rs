@@ -6,9 +6,12 @@
 //! The *incarnation* distinguishes the successive data directories of a node. A *boot ID* is a number that increases
 //! with every start of the node and every session that it opens, so that a group can tell the node's newer sessions
 //! from its older ones.
+//!
+//! The identity also records the state machine version that the directory needs. A start reads it first, so an older binary refuses
+//! the directory before it changes anything. A release may change a format only behind such a version.
 
-use quorate_machine::NodeRecord;
-use quorate_storage::{Disk, StorageError, file, has_data};
+use quorate_machine::{Machine, NodeRecord};
+use quorate_storage::{Disk, Malformed, NewerFormat, StorageError, file, has_data};
 use quorate_types::{BootId, ClusterId, Entropy, Incarnation, Millis, NodeId, Voter, simulation};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -19,13 +22,20 @@ use thiserror::Error;
 /// the second only after the first is durable. So the first readable copy is never the older one.
 pub(crate) const COPY_PATHS: [&str; 2] = ["identity", "identity.copy"];
 
-/// Also changes with the set of files in a data directory, so that an older directory is not mistaken for a damaged one.
+/// The format of release 0.1.0. It has no machine version, and is written as long as that release can use the directory.
 const VERSION: u32 = 4;
+/// The format with a machine version. Release 0.1.0 would ignore that field, but it refuses this number.
+const VERSION_RAISED: u32 = 5;
+/// The newest state machine version of release 0.1.0.
+const MACHINE_VERSION_UNRECORDED: u32 = 2;
 
 /// The content of the files: JSON inside a checksummed envelope, so that an operator can read it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     pub(crate) version: u32,
+    /// See [`Self::machine_version`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) machine_version: Option<u32>,
     /// The node that this directory belongs to.
     pub(crate) node: NodeId,
     /// A random number, chosen when the directory is created and again when its damaged data is moved aside.
@@ -71,14 +81,26 @@ pub enum IdentityError {
         /// The configured ID of this node.
         expected: NodeId,
     },
-    /// The identity file has a format that this binary does not support.
+    /// A version before the first release has written the directory.
     #[error(
-        "the identity file has format version {found}, but this binary supports {VERSION}: run the version of quorate that wrote it"
+        "a version of quorate before 0.1.0 has written the data directory (its identity has format {found}), and no release can open it. The directory is unchanged. Start that version on it, and move the data to a new cluster with `quorate definitions export` and `quorate export`: see \"Data from before 0.1.0\" in docs/operations/backup.md"
     )]
-    Version {
+    Unreleased {
         /// The format version in the file.
         found: u32,
     },
+    /// A group of this node has switched to a state machine version that this binary does not support.
+    #[error(
+        "the data directory needs version {needed} of the state machine, but this binary supports only up to {}. The directory is unchanged. The cluster has finished an upgrade, so start this node with the version of quorate that the other nodes run",
+        Machine::VERSION
+    )]
+    Raised {
+        /// The version that the identity records.
+        needed: u32,
+    },
+    /// The identity file has a newer format.
+    #[error(transparent)]
+    Newer(#[from] NewerFormat),
     /// The directory holds data, and no copy of the identity can be read.
     #[error(
         "the data directory holds data, but both copies of its identity are missing or damaged ({reason}), so this node does not know its cluster. Nothing was changed. Move the data directory away, and start this node with an empty one. `quorate cluster status` then shows the next step"
@@ -101,13 +123,13 @@ pub enum IdentityError {
 }
 
 impl Identity {
-    /// Reads the identity, or creates it for an empty directory, and records a new boot ID. Both copies are durable on
-    /// return.
+    /// Reads the identity, or creates it for an empty directory, and gives it a new boot ID. Writes nothing, so the caller
+    /// must [save](Self::save) it before it uses that ID.
     ///
     /// # Errors
-    /// [`IdentityError`] when the directory belongs to another node, when it holds data and no identity, or when
-    /// the disk fails.
-    pub(crate) async fn open(
+    /// [`IdentityError`] when the directory belongs to another node or needs another binary, when it holds data and no
+    /// identity, or when the disk fails.
+    pub(crate) async fn load(
         disk: &dyn Disk,
         node: NodeId,
         entropy: &dyn Entropy,
@@ -122,7 +144,6 @@ impl Identity {
         };
 
         identity.boot = BootId::new(now.get().max(identity.boot.get() + 1));
-        identity.save(disk).await?;
         Ok(identity)
     }
 
@@ -130,6 +151,7 @@ impl Identity {
     pub(crate) fn new(node: NodeId, entropy: &dyn Entropy) -> Self {
         Self {
             version: VERSION,
+            machine_version: None,
             node,
             incarnation: if simulation::bug_enabled("vote with an empty disk") {
                 Incarnation::new(node.get())
@@ -150,15 +172,19 @@ impl Identity {
     /// Reads the first intact copy. Returns `None` for a directory that never held data.
     ///
     /// # Errors
-    /// [`IdentityError::Lost`] when there is data and no copy can be read; [`IdentityError::Version`] when the file has
-    /// another format.
+    /// [`IdentityError::Lost`] when there is data and no copy can be read. Another [`IdentityError`] when the directory
+    /// needs another binary.
     pub(crate) async fn read(disk: &dyn Disk) -> Result<Option<Self>, IdentityError> {
         let mut first_error = None;
         for path in COPY_PATHS {
             match read_copy(disk, path).await {
                 Ok(Some(identity)) => return Ok(Some(identity)),
                 Ok(None) => {}
-                Err(error @ IdentityError::Version { .. }) => return Err(error),
+                Err(
+                    error @ (IdentityError::Unreleased { .. }
+                    | IdentityError::Raised { .. }
+                    | IdentityError::Newer(_)),
+                ) => return Err(error),
                 Err(error) => {
                     tracing::warn!(path, %error, "a copy of the identity cannot be read");
                     simulation::reached("identity file copy damaged");
@@ -176,16 +202,36 @@ impl Identity {
     }
 
     fn parse(bytes: &[u8]) -> Result<Self, IdentityError> {
-        /// The only field that a newer format is sure to have.
+        /// The only fields that a newer format is sure to keep.
         #[derive(Deserialize)]
         struct Versioned {
             version: u32,
+            machine_version: Option<u32>,
         }
-        let Versioned { version } = serde_json::from_slice(bytes)?;
-        if version != VERSION {
-            return Err(IdentityError::Version { found: version });
+
+        let Versioned { version, machine_version } = serde_json::from_slice(bytes)?;
+        if let Some(needed) = machine_version.filter(|needed| *needed > Machine::VERSION) {
+            return Err(IdentityError::Raised { needed });
         }
-        Ok(serde_json::from_slice(bytes)?)
+
+        match version {
+            ..VERSION => Err(IdentityError::Unreleased { found: version }),
+            VERSION | VERSION_RAISED => Ok(serde_json::from_slice(bytes)?),
+            _ => Err(NewerFormat::numbered(COPY_PATHS[0], version).into()),
+        }
+    }
+
+    /// No entry, row or snapshot in the directory needs a higher version of the state machine than this.
+    pub(crate) fn machine_version(&self) -> u32 {
+        self.machine_version.unwrap_or(MACHINE_VERSION_UNRECORDED)
+    }
+
+    /// Makes binaries that do not support `version` refuse the directory. Changes only this value, and never lowers the version.
+    pub(crate) fn raise_machine_version(&mut self, version: u32) {
+        if version > self.machine_version() {
+            self.version = VERSION_RAISED;
+            self.machine_version = Some(version);
+        }
     }
 
     /// Writes both copies. Durable on return. After a power cut at any moment, at least one copy is intact.
@@ -228,8 +274,12 @@ impl Identity {
 }
 
 async fn read_copy(disk: &dyn Disk, path: &str) -> Result<Option<Identity>, IdentityError> {
-    let bytes = file::read_checked(disk, path).await?;
-    bytes.map(|bytes| Identity::parse(&bytes)).transpose()
+    match file::read_checked(disk, path).await {
+        Err(StorageError::Corrupt { reason: Malformed::Version(found), .. }) => {
+            Err(NewerFormat::numbered(path, found).into())
+        }
+        bytes => bytes?.map(|bytes| Identity::parse(&bytes)).transpose(),
+    }
 }
 
 /// Issues the boot IDs of the node's sessions: strictly increasing within one start. Cheap to clone.

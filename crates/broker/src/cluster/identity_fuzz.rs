@@ -12,7 +12,7 @@ fn fuzz_identity() {
     let target = Target::new(&codec);
     run!(|source, seen| {
         if let Ok(drawn) = source.any_human_readable::<Identity>() {
-            target.check(source, seen, &Identity { version: VERSION, ..drawn });
+            target.check(source, seen, &Identity { version: VERSION, machine_version: None, ..drawn });
         }
     });
 }

@@ -13,7 +13,12 @@ impl Entropy for Counting {
 }
 
 async fn open(disk: &SimDisk) -> Result<Identity, IdentityError> {
-    Identity::open(&*disk.mount(), NodeId::new(1), &Counting(AtomicU64::new(7)), Millis::new(1)).await
+    let disk = disk.mount();
+    let identity =
+        Identity::load(&*disk, NodeId::new(1), &Counting(AtomicU64::new(7)), Millis::new(1)).await?;
+
+    identity.save(&*disk).await?;
+    Ok(identity)
 }
 
 async fn formed(disk: &SimDisk) -> Identity {
@@ -67,15 +72,73 @@ async fn power_cut_at_any_moment_leaves_an_intact_copy() {
 }
 
 #[tokio::test]
-async fn older_or_newer_format_is_not_reported_as_damage() {
-    for version in [VERSION - 1, VERSION + 1] {
+async fn directory_of_another_version_is_not_reported_as_damage() {
+    let newer_machine = format!(r#""version": 5, "machine_version": {}"#, Machine::VERSION + 1);
+
+    for (fields, expected) in [
+        (r#""version": 3"#, "a version of quorate before 0.1.0 has written the data directory"),
+        (r#""version": 6"#, "a newer version of quorate has written `identity`"),
+        (&newer_machine, "the data directory needs version"),
+    ] {
         let disk = SimDisk::new(1);
-        let content = format!(r#"{{"version": {version}, "name": "one"}}"#);
+        let content = format!(r#"{{{fields}, "name": "one"}}"#);
         for path in COPY_PATHS {
             file::replace_checked(&*disk.mount(), path, content.as_bytes()).await.unwrap();
         }
 
-        let error = open(&disk).await.unwrap_err();
-        assert!(matches!(error, IdentityError::Version { found } if found == version), "{error}");
+        let error = open(&disk).await.unwrap_err().to_string();
+        assert!(error.starts_with(expected), "{error}");
     }
+}
+
+/// An identity with every field that release 0.1.0 has.
+fn released() -> Identity {
+    let record = NodeRecord {
+        node: NodeId::new(1),
+        incarnation: Incarnation::new(7),
+        peer_address: "one:7421".to_owned(),
+        client_address: "one:7411".to_owned(),
+    };
+
+    Identity {
+        boot: BootId::new(1_000),
+        cluster: Some(ClusterId::new(9)),
+        former_clusters: vec![ClusterId::new(8)],
+        first: vec![record.clone()],
+        nodes: vec![record],
+        removed_nodes: vec![NodeId::new(2)],
+        moving_aside: Some("aside-1".to_owned()),
+        has_log: true,
+        ..Identity::new(NodeId::new(1), &Counting(AtomicU64::new(7)))
+    }
+}
+
+quorate_fuzz::frozen_format!(
+    identity_file,
+    write: || serde_json::to_vec_pretty(&released()).unwrap(),
+    read: |bytes| assert_eq!(Identity::parse(bytes).unwrap(), released()),
+);
+
+fn raised() -> Identity {
+    let mut identity = released();
+
+    identity.raise_machine_version(3);
+    identity
+}
+
+quorate_fuzz::frozen_format!(
+    raised_identity_file,
+    write: || serde_json::to_vec_pretty(&raised()).unwrap(),
+    read: |bytes| assert_eq!(Identity::parse(bytes).unwrap(), raised()),
+);
+
+#[test]
+fn format_changes_only_with_a_machine_version_that_the_first_release_lacks() {
+    let mut identity = released();
+    identity.raise_machine_version(2);
+    assert_eq!(identity, released());
+
+    let mut identity = raised();
+    identity.raise_machine_version(2);
+    assert_eq!((identity.version, identity.machine_version()), (5, 3));
 }

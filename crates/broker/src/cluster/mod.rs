@@ -8,6 +8,7 @@ pub(crate) mod formation;
 pub(crate) mod halt;
 pub(crate) mod health;
 pub(crate) mod identity;
+pub(crate) mod identity_file;
 pub(crate) mod leader_clock;
 pub(crate) mod liveness;
 pub(crate) mod peer_pool;

@@ -5,12 +5,13 @@ use crate::api::Broker;
 use crate::cluster::formation::{PeerCheck, check_peers};
 use crate::cluster::halt::Halt;
 use crate::cluster::identity::{Identity, Lineage};
+use crate::cluster::identity_file::IdentityFile;
 use crate::cluster::peer_pool::PeerPool;
 use crate::cluster::recovery::Order;
 use crate::config::Config;
 use futures::future::join_all;
 use quorate_machine::System;
-use quorate_storage::{Disk, Storage};
+use quorate_storage::Storage;
 use quorate_types::NodeId;
 use quorate_wire::Dial;
 use std::collections::BTreeSet;
@@ -29,7 +30,7 @@ const CALM_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct ClusterWatch {
     pub(super) broker: Broker,
     pub(super) identity: Identity,
-    pub(super) disk: Arc<dyn Disk>,
+    pub(super) identity_file: Arc<IdentityFile>,
     pub(super) storage: Storage,
     pub(super) pool: Arc<PeerPool>,
     pub(super) failure: FailureSignal,
@@ -59,9 +60,8 @@ impl ClusterWatch {
             return self.failure.halt(Halt::LeftBehind).await;
         }
 
-        let mut identity = self.identity.clone();
-        identity.switch_to(successor);
-        self.failure.fail(match identity.save(&*self.disk).await {
+        let switched = self.identity_file.update(|identity| identity.switch_to(successor)).await;
+        self.failure.fail(match switched {
             Ok(()) => Failure::Restart("it joins the recovered cluster"),
             Err(error) => Failure::Start(error.to_string()),
         });

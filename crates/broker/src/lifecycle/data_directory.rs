@@ -5,14 +5,16 @@
 //! belongs to no cluster yet moves its data aside without asking.
 
 use super::StartError;
+use crate::cluster::dialler::StoredAddresses;
 use crate::cluster::halt::Halt;
 use crate::cluster::identity::{Identity, IdentityError};
+use crate::cluster::identity_file::IdentityFile;
 use crate::cluster::recovery::Plan;
 use crate::cluster::state::ClusterState;
 use crate::config::Config;
 use crate::environment::Environment;
 use quorate_storage::{
-    Disk, OpenError, Storage, StorageError, check_log_exists, set_aside, unused_aside_name,
+    Disk, NewerFormat, OpenError, Storage, StorageError, check_log_exists, set_aside, unused_aside_name,
 };
 use quorate_types::{GroupId, Incarnation, simulation};
 use std::sync::Arc;
@@ -44,14 +46,19 @@ impl Opened {
 /// Opens the identity and the storage.
 ///
 /// # Errors
-/// If the node was removed, or if the identity or the storage cannot be read or written. Damaged data is no error.
+/// If the node was removed, if the directory needs another binary, or if the identity or the storage cannot be read or written.
+/// Damaged data is no error.
 pub(super) async fn open(
     config: &Config,
     environment: &Environment,
 ) -> Result<(Identity, Opened), StartError> {
     let disk = &*environment.disk;
     let mut identity =
-        Identity::open(disk, config.node, &*environment.entropy, environment.clock.now()).await?;
+        Identity::load(disk, config.node, &*environment.entropy, environment.clock.now()).await?;
+    check_formats(disk).await.map_err(OpenError::Newer)?;
+
+    // This is the first write, so a directory of another version stays as it is.
+    identity.save(disk).await?;
     finish_move(&mut identity, environment).await?;
 
     let plan = Plan::read(disk).await.filter(|plan| plan.is_pending_for(&identity));
@@ -86,6 +93,16 @@ pub(super) async fn open(
         Err(error) => return Err(error),
     };
     Ok((identity, opened))
+}
+
+/// Refuses a newer format in any file. The machine version in the identity usually has done so already.
+async fn check_formats(disk: &dyn Disk) -> Result<(), NewerFormat> {
+    Plan::check_format(disk).await?;
+    Halt::check_format(disk).await?;
+    StoredAddresses::check_format(disk).await?;
+
+    quorate_storage::check_formats(disk).await?;
+    quorate_journal::check_formats(disk).await
 }
 
 /// Stores and returns the identity `next`, which has a new incarnation. The next start moves the data of `former` aside.
@@ -146,22 +163,22 @@ async fn finish_move(identity: &mut Identity, environment: &Environment) -> Resu
 }
 
 /// Keeps the list of nodes in the identity file current, until the node stops.
-pub(super) async fn persist_node_list(mut identity: Identity, disk: Arc<dyn Disk>, mut state: ClusterState) {
+pub(super) async fn persist_node_list(file: Arc<IdentityFile>, mut state: ClusterState) {
     loop {
         let (nodes, removed_nodes) =
             state.read(|system| (system.nodes(), system.removed_nodes())).unwrap_or_default();
 
-        if !nodes.is_empty() && nodes != identity.nodes {
-            let mut current = identity.clone();
-            current.nodes = nodes;
-            current.removed_nodes = removed_nodes;
-
-            match current.save(&*disk).await {
-                Ok(()) => identity = current,
-                // The file still has the previous list. The next change triggers another attempt.
-                Err(error) => tracing::warn!(%error, "cannot update the list of nodes in the identity file"),
+        let updated = file.update(|identity| {
+            if !nodes.is_empty() && nodes != identity.nodes {
+                identity.nodes = nodes;
+                identity.removed_nodes = removed_nodes;
             }
+        });
+        // The file still has the previous list. The next change triggers another attempt.
+        if let Err(error) = updated.await {
+            tracing::warn!(%error, "cannot update the list of nodes in the identity file");
         }
+
         if !state.wait_for_change().await {
             return;
         }

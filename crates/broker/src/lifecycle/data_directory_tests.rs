@@ -1,6 +1,7 @@
 //! Tests that nodes with damaged data keep that data and their cluster ID.
 
 use super::*;
+use bytes::Bytes;
 use quorate_storage::{SimDisk, SimStore};
 use quorate_types::{ClusterId, NodeId};
 
@@ -86,4 +87,55 @@ async fn interrupted_move_is_finished_before_the_storage_is_opened() {
     assert_eq!((found.incarnation, found.cluster), (Incarnation::new(77), Some(ClusterId::new(9))));
     assert_eq!(found.moving_aside, None);
     assert!(test_node.environment.disk.list("aside-1").await.unwrap().contains(&"log".to_owned()));
+}
+
+/// The content of every file.
+async fn read_files(disk: &SimDisk) -> Vec<(String, Bytes)> {
+    let mut files = Vec::new();
+    for (path, len, _) in disk.files() {
+        let file = disk.mount().open(&path, false).await.unwrap();
+        files.push((path, file.read_at(0, usize::try_from(len).unwrap()).await.unwrap()));
+    }
+    files
+}
+
+/// The format number, the content and its checksum, as in a file of the storage.
+fn sealed(format: u8, content: &[u8]) -> Vec<u8> {
+    let bytes = [&[format], &u32::try_from(content.len()).unwrap().to_le_bytes()[..], content].concat();
+
+    [&bytes[..], &crc32c::crc32c(&bytes).to_le_bytes()].concat()
+}
+
+#[tokio::test(start_paused = true)]
+async fn newer_file_is_refused_before_anything_changes() {
+    let journal_frame = [&[3, 1, 0, 0, 0], &crc32c::crc32c(b"x").to_le_bytes()[..], b"x"].concat();
+
+    for (path, content) in [
+        ("identity", sealed(2, b"{}")),
+        ("recovery", sealed(1, br#"{"version": 2, "plan": {}}"#)),
+        ("recovery", sealed(2, b"{}")),
+        ("halted", sealed(1, br#""Unheard""#)),
+        ("addresses", sealed(1, b"[]")),
+        ("log/active.idx", sealed(1, &sealed(3, b""))),
+        ("journal/1-1-1-1", journal_frame),
+    ] {
+        let mut test_node = TestNode::new(1, 3).await;
+        test_node.crash();
+        let disk = &test_node.environment.disk;
+        disk.create_dir("journal").await.unwrap();
+        let file = disk.open(path, true).await.unwrap();
+        file.truncate(0).await.unwrap();
+        file.write_at(0, content.into()).await.unwrap();
+        let before = read_files(&test_node.disk).await;
+
+        let Err(error) = open(&test_node.config, &test_node.environment).await else {
+            panic!("{path} is accepted")
+        };
+
+        assert!(
+            error.to_string().contains(&format!("a newer version of quorate has written `{path}`")),
+            "{error}"
+        );
+        assert!(read_files(&test_node.disk).await == before, "the refusal of {path} has changed a file");
+    }
 }

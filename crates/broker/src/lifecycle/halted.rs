@@ -13,7 +13,7 @@ use crate::cluster::survey::{NodeReport, Surveyor};
 use crate::config::Config;
 use crate::environment::Environment;
 use quorate_machine::NodeRecord;
-use quorate_storage::{Storage, mark_damaged};
+use quorate_storage::{OpenError, Storage, mark_damaged};
 use quorate_types::{Incarnation, simulation};
 use quorate_wire::LogLimit;
 use quorate_wire::peer::RegisterRequest;
@@ -92,11 +92,24 @@ impl HaltedNode {
             Some(storage) => HaltedDisk::inspect(storage, None).await,
             None => {
                 let salvaged = Storage::salvage(Arc::clone(disk), Arc::clone(store)).await;
+                if let Err(OpenError::Newer(error)) = salvaged {
+                    return self.stop_for_newer_data(error.to_string()).await;
+                }
                 let (storage, discarded) = salvaged.inspect_err(|error| log_error(error)).ok()?;
                 HaltedDisk::inspect(storage, Some(discarded)).await
             }
         };
-        inspected.inspect_err(|error| log_error(error)).ok()
+
+        match inspected {
+            Err(error) if error.needs_newer_binary() => self.stop_for_newer_data(error.to_string()).await,
+            inspected => inspected.inspect_err(|error| log_error(error)).ok(),
+        }
+    }
+
+    /// Stops the node and never returns. A report without replicas would make a recovery count the data as lost.
+    async fn stop_for_newer_data<T>(&self, reason: String) -> T {
+        self.failure.fail(Failure::Start(reason));
+        std::future::pending().await
     }
 
     fn publish_report(&self, disk: Option<&HaltedDisk>) {

@@ -27,6 +27,7 @@ use crate::cluster::drain_wait::DrainWait;
 use crate::cluster::formation::{Candidates, find_cluster};
 use crate::cluster::halt::Halt;
 use crate::cluster::identity::{BootCounter, Identity};
+use crate::cluster::identity_file::IdentityFile;
 use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::liveness::Liveness;
 use crate::cluster::peer_pool::PeerPool;
@@ -215,17 +216,19 @@ impl Startup {
         };
         self.services.peers.set_identity(&self.identity);
 
+        let identity_file =
+            Arc::new(IdentityFile::new(Arc::clone(&self.environment.disk), self.identity.clone()));
         let watch = ClusterWatch {
             broker: self.broker.clone(),
             identity: self.identity.clone(),
-            disk: Arc::clone(&self.environment.disk),
+            identity_file: Arc::clone(&identity_file),
             storage: self.storage.clone(),
             pool: Arc::clone(&pool),
             failure: self.failure.clone(),
         };
         spawn_supervised("cluster watch", watch.run(inbox));
 
-        if let Err(error) = self.serve(cluster, pool).await {
+        if let Err(error) = self.serve(cluster, pool, identity_file).await {
             self.failure.fail(Failure::Start(error.to_string()));
         }
     }
@@ -234,8 +237,13 @@ impl Startup {
     ///
     /// # Errors
     /// When a group cannot start.
-    async fn serve(&self, cluster: ClusterId, pool: Arc<PeerPool>) -> Result<(), GroupStartError> {
-        let plane = self.data_plane(cluster, pool);
+    async fn serve(
+        &self,
+        cluster: ClusterId,
+        pool: Arc<PeerPool>,
+        identity_file: Arc<IdentityFile>,
+    ) -> Result<(), GroupStartError> {
+        let plane = self.data_plane(cluster, pool, Arc::clone(&identity_file));
         self.services.peers.coordinator.surveyor.set_source(Arc::new(OwnReplicas {
             identity: self.identity.clone(),
             storage: self.storage.clone(),
@@ -262,11 +270,17 @@ impl Startup {
             .await;
         self.start_services(&plane, handover);
         tracing::info!(node = %self.me.node, %cluster, "serving");
+        spawn_supervised("node list", persist_node_list(identity_file, plane.state.clone()));
         self.spawn_tasks(plane);
         replicas.follow_placement().await
     }
 
-    fn data_plane(&self, cluster: ClusterId, pool: Arc<PeerPool>) -> DataPlane {
+    fn data_plane(
+        &self,
+        cluster: ClusterId,
+        pool: Arc<PeerPool>,
+        identity_file: Arc<IdentityFile>,
+    ) -> DataPlane {
         let (environment, metrics) = (&self.environment, self.services.pages.metrics.clone());
         let journal = Journal::new(Arc::clone(&environment.disk), cluster, self.config.journal_bytes);
         let effects = Arc::new(EffectRouter::new(journal));
@@ -284,6 +298,7 @@ impl Startup {
             Arc::new(pool.dialler().clone()),
             consensus,
             effects.clone(),
+            identity_file,
         );
         let state = ClusterState::new(registry.clone(), effects.placement_changed(), self.stop.clone());
         let gateway = Gateway::new(GatewayParts {
@@ -438,8 +453,6 @@ impl Startup {
             "quotas",
             state.clone().follow(|system| system.quotas(), move |all| quotas.set(all)),
         );
-        let disk = Arc::clone(&self.environment.disk);
-        spawn_supervised("node list", persist_node_list(self.identity.clone(), disk, state.clone()));
         let (storage, stop) = (self.storage.clone(), self.stop.clone());
         spawn_supervised(
             "disk and memory watch",

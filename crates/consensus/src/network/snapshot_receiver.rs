@@ -11,6 +11,7 @@ use crate::replica::{BlockDropGuard, Image, live_blocks_of};
 use crate::type_config::{Raft, SnapshotMeta, Vote, log_id};
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_machine::LoadError;
 use quorate_storage::{GroupStorage, Row, StorageError};
 use quorate_types::LogId;
 use quorate_types::units::format_rounded_size;
@@ -52,6 +53,10 @@ pub(super) enum ReceiveError {
     NoRoom { missing_bytes: u64 },
     #[error("a block cannot be stored: {0}")]
     Storage(#[from] StorageError),
+    #[error("the snapshot's state cannot be loaded: {0}")]
+    State(#[from] LoadError),
+    #[error("the snapshot's version cannot be recorded: {0}")]
+    VersionRecord(std::io::Error),
     #[error("the replica is stopping")]
     Stopped,
     #[error("the stream failed: {0}")]
@@ -70,6 +75,8 @@ impl From<ReceiveError> for Status {
             | ReceiveError::Outdated
             | ReceiveError::NoRoom { .. }
             | ReceiveError::Storage(_)
+            | ReceiveError::State(_)
+            | ReceiveError::VersionRecord(_)
             | ReceiveError::Stopped => Self::unavailable(error.to_string()),
         }
     }
@@ -146,7 +153,12 @@ impl InstallTarget {
                 if storage.checkpoint_metadata().await.0.is_some_and(|applied| last.index <= applied.index) {
                     return Err(ReceiveError::Outdated);
                 }
-                storage.install(codec::encode_snapshot_meta(&meta), last, rows, live_blocks).await?;
+
+                let image = Image::stored(rows);
+                let version = image.machine(storage.id())?.version();
+                registry.versions.cover(version).await.map_err(ReceiveError::VersionRecord)?;
+
+                storage.install(codec::encode_snapshot_meta(&meta), last, image.rows, live_blocks).await?;
                 tracing::info!(group = %storage.id(), %last, "installed a snapshot to replace damaged entries");
                 storage.vote().map_or(Ok(vote), |own| Ok(codec::decode_vote(own.into())?))
             }
@@ -320,7 +332,8 @@ mod tests {
         let storage = Storage::open(disk, store, StorageOptions::default()).await.unwrap();
         let (leader, me, options) = (Voter::from(1), Voter::from(2), ConsensusOptions::default());
         let (network, effects) = (Arc::new(crate::test_support::DeadNetwork), Arc::new(NoEffects));
-        let registry = Registry::new(me, ClusterId::new(1), storage, network, options, effects);
+        let versions = crate::test_support::no_version();
+        let registry = Registry::new(me, ClusterId::new(1), storage, network, options, effects, versions);
         let group = registry.start_group(GroupId::new(1), None).await.unwrap();
 
         let id = |index| raft_log_id(LogId { term: 1, index });

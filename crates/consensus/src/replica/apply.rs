@@ -112,6 +112,8 @@ impl Replica {
     pub(crate) async fn install(&self, meta: &SnapshotMeta, image: Arc<Image>) -> io::Result<()> {
         let Some(last) = meta.last_log_id.as_ref().map(log_id) else { return Ok(()) };
         let machine = image.machine(self.group).map_err(io::Error::other)?;
+        self.versions.cover(machine.version()).await?;
+
         let live = machine.live_blocks();
         let _write_guard = self.write_lock.lock().await;
         let rows = image.rows.clone();

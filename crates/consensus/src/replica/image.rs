@@ -67,7 +67,7 @@ impl Image {
     }
 
     /// Loads a state machine from the rows.
-    pub(super) fn machine(&self, group: GroupId) -> Result<Machine, LoadError> {
+    pub(crate) fn machine(&self, group: GroupId) -> Result<Machine, LoadError> {
         Machine::load(group, self.keys_and_values())
     }
 

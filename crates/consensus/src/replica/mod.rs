@@ -29,6 +29,7 @@ use crate::effects::{EffectSink, GroupEvent};
 use crate::error::StartError;
 use crate::options::ConsensusOptions;
 use crate::type_config::{SnapshotMeta, StoredMembership, raft_log_id};
+use crate::version_record::VersionRecord;
 use entry_times::EntryTimes;
 use hash_history::HashHistory;
 use parking_lot::{Mutex, MutexGuard};
@@ -50,6 +51,7 @@ pub(crate) struct Replica {
     pub(crate) storage: GroupStorage,
     pub(crate) options: Arc<ConsensusOptions>,
     effects: Arc<dyn EffectSink>,
+    pub(crate) versions: Arc<dyn VersionRecord>,
     state: Mutex<State>,
     /// Serializes checkpoints and snapshot installs, so that they reach the disk in order.
     write_lock: Arc<tokio::sync::Mutex<()>>,
@@ -159,6 +161,7 @@ impl Replica {
         group: GroupId,
         storage: GroupStorage,
         effects: Arc<dyn EffectSink>,
+        versions: Arc<dyn VersionRecord>,
         options: Arc<ConsensusOptions>,
     ) -> Result<Arc<Self>, StartError> {
         let unreadable = |source| StartError::Storage { group, source };
@@ -188,6 +191,7 @@ impl Replica {
             group,
             storage,
             effects,
+            versions,
             tail_bytes: AtomicU64::new(options.tail_bytes),
             catch_up_bytes: AtomicU64::new(options.catch_up_bytes),
             is_disk_low: AtomicBool::new(false),

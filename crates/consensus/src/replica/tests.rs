@@ -7,11 +7,13 @@ use crate::effects::{EffectSink, GroupEvent};
 use crate::log_store::LogStore;
 use crate::maintenance::purge_point;
 use crate::options::ConsensusOptions;
+use crate::recovery::GroupRecovery;
 use crate::state_machine::StateMachine;
+use crate::test_support::no_version;
 use crate::type_config::{Entry, EntryData, Payload, SnapshotMeta, log_id, raft_log_id};
 use bytes::Bytes;
 use futures::FutureExt;
-use openraft::storage::{RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::storage::{IOFlushed, RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
 use quorate_machine::{
     Answer, Batch, Declare, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, Publish, PublishRun,
@@ -57,7 +59,9 @@ async fn recover(disk: &SimDisk, store: &SimStore) -> (Storage, Arc<Events>, Arc
     let sink = Arc::clone(&events) as Arc<dyn EffectSink>;
     let bounds =
         Arc::new(ConsensusOptions { transfer_timeout: TRANSFER_TIMEOUT, ..ConsensusOptions::default() });
-    let replica = Replica::recover(Voter::from(1), GROUP, storage.group(GROUP), sink, bounds).await.unwrap();
+    let replica = Replica::recover(Voter::from(1), GROUP, storage.group(GROUP), sink, no_version(), bounds)
+        .await
+        .unwrap();
     (storage, events, replica)
 }
 
@@ -449,13 +453,63 @@ async fn blocks_of_unapplied_entries_are_not_reported_as_held() {
 #[tokio::test]
 async fn replica_stops_at_an_entry_that_requires_a_newer_version() {
     let mut fixture = Fixture::new().await;
-    let raise = |to| Envelope { origin: Origin::Unnumbered, op: Op::RaiseVersion { to } };
-    assert_eq!(fixture.apply(raise(Machine::VERSION), Bytes::new()).await, Ok(Answer::Done));
+    assert_eq!(fixture.apply(raise_to(Machine::VERSION), Bytes::new()).await, Ok(Answer::Done));
     let before = fixture.replica.read(|machine| (machine.applied(), machine.hash()));
-    let (id, payload) = fixture.append(raise(Machine::VERSION + 1), Bytes::new()).await;
+    let (id, payload) = fixture.append(raise_to(Machine::VERSION + 1), Bytes::new()).await;
     let stopped = fixture.replica.apply(Entry { log_id: raft_log_id(id), payload }, drop).unwrap_err();
     assert!(stopped.to_string().contains("run a newer quorate"), "{stopped}");
     assert_eq!(fixture.replica.read(|machine| (machine.applied(), machine.hash())), before);
+}
+
+fn raise_to(version: u32) -> Envelope {
+    Envelope { origin: Origin::Unnumbered, op: Op::RaiseVersion { to: version } }
+}
+
+#[tokio::test]
+async fn version_is_recorded_when_its_entry_is_stored() {
+    let fixture = Fixture::new().await;
+    let bytes = entry::encode_parts(Millis::new(1), &[raise_to(Machine::VERSION)], &[]);
+    let log_id = raft_log_id(LogId { term: 1, index: fixture.next });
+    let raise = Entry { log_id, payload: Payload::Normal(EntryData::new(bytes, false)) };
+
+    let mut log = LogStore { replica: Arc::clone(&fixture.replica), node_storage: fixture.storage };
+    log.append([raise], IOFlushed::noop()).await.unwrap();
+
+    assert_eq!(fixture.replica.read(Machine::version), Machine::VERSION_FIRST);
+    assert_eq!(fixture.replica.versions.version(), Machine::VERSION);
+}
+
+#[tokio::test]
+async fn version_is_recorded_when_an_entry_that_an_older_binary_stored_is_applied() {
+    let mut fixture = Fixture::new().await;
+    let (id, payload) = fixture.append(raise_to(Machine::VERSION), Bytes::new()).await;
+    let entries = futures::stream::iter([Ok((Entry { log_id: raft_log_id(id), payload }, None))]);
+
+    StateMachine::new(Arc::clone(&fixture.replica)).apply(entries).await.unwrap();
+
+    assert_eq!(fixture.replica.versions.version(), Machine::VERSION);
+}
+
+#[tokio::test]
+async fn version_is_recorded_when_a_snapshot_is_installed() {
+    let mut leader = Fixture::new().await;
+    leader.apply(raise_to(Machine::VERSION), Bytes::new()).await.unwrap();
+    let (meta, rows) = leader.replica.read_state().await.unwrap();
+
+    let (_storage, _, follower) = recover(&SimDisk::new(6), &SimStore::new(6)).await;
+    follower.install(&meta, Arc::new(Image::stored(rows))).await.unwrap();
+
+    assert_eq!(follower.versions.version(), Machine::VERSION);
+}
+
+#[tokio::test]
+async fn recovery_does_not_skip_an_entry_that_requires_a_newer_version() {
+    let mut fixture = Fixture::new().await;
+    fixture.append(raise_to(Machine::VERSION + 1), Bytes::new()).await;
+
+    let log = GroupRecovery::unverified(&fixture.storage, GROUP).await.unwrap();
+
+    assert!(log.newest_state().await.is_err_and(|error| error.needs_newer_binary()));
 }
 
 /// Returns the longest time that a reader waited for the state's lock while `work` ran.
@@ -542,7 +596,11 @@ async fn replica_that_lacks_a_needed_block_does_not_start() {
         .await
         .unwrap();
 
-    assert!(Replica::recover(Voter::from(1), GROUP, storage, fixture.events, Arc::default()).await.is_err());
+    assert!(
+        Replica::recover(Voter::from(1), GROUP, storage, fixture.events, no_version(), Arc::default())
+            .await
+            .is_err()
+    );
     let reopened =
         Storage::open(fixture.disk.mount(), fixture.store.mount(), StorageOptions::default()).await;
     assert!(reopened.is_err_and(|error| error.is_damage()));
@@ -567,7 +625,9 @@ async fn start_applies_the_log_until_the_rows_lack_no_block() {
     storage.checkpoint(rebuilt).await.unwrap();
 
     let replica =
-        Replica::recover(Voter::from(1), GROUP, storage, fixture.events, Arc::default()).await.unwrap();
+        Replica::recover(Voter::from(1), GROUP, storage, fixture.events, no_version(), Arc::default())
+            .await
+            .unwrap();
     let mut log = LogStore { replica, node_storage: fixture.storage };
     assert_eq!(log.read_committed().await.unwrap(), purge.map(raft_log_id));
 }

@@ -37,8 +37,9 @@ const VERSION: u8 = 1;
 const SYNC_DELAY: Duration = Duration::from_secs(1);
 
 /// The distance between two slots. A bad sector makes a whole page unreadable.
-const SLOT_BYTES: usize = unreadable::PAGE;
+pub(crate) const SLOT_BYTES: usize = unreadable::PAGE;
 const SLOT_COUNT: usize = 3;
+pub(crate) const FILE_BYTES: usize = SLOT_COUNT * SLOT_BYTES;
 const LIVE_SLOT: usize = 2;
 
 /// The length of an encoded [`LogExtent`], which has three numbers.
@@ -63,7 +64,7 @@ impl LogExtent {
     ///
     /// # Errors
     /// `StorageError::Corrupt` if the live slot is damaged.
-    pub(super) async fn read(disk: &dyn Disk) -> Result<Option<Self>> {
+    pub(crate) async fn read(disk: &dyn Disk) -> Result<Option<Self>> {
         let file = match disk.open(END_FILE, false).await {
             Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -72,7 +73,7 @@ impl LogExtent {
         // The live slot may be the only evidence of a loss, so a power cut must not remove it before the node is rebuilt.
         file.sync().await.map_err(io("syncing", END_FILE))?;
 
-        let bytes = unreadable::read(&*file, 0, SLOT_COUNT * SLOT_BYTES).await;
+        let bytes = unreadable::read(&*file, 0, FILE_BYTES).await;
         let bytes = bytes.map_err(io("reading", END_FILE))?;
 
         let mut intact = Vec::new();
@@ -144,7 +145,7 @@ struct SyncedSlot {
 
 impl EndFile {
     /// Atomically replaces the file with one that holds `extent`. Durable on return.
-    pub(super) async fn create(disk: &dyn Disk, extent: LogExtent) -> Result<Self> {
+    pub(crate) async fn create(disk: &dyn Disk, extent: LogExtent) -> Result<Self> {
         let mut slot = extent.encode().to_vec();
         slot.resize(SLOT_BYTES, 0);
         file::replace(disk, END_FILE, slot.repeat(SLOT_COUNT).into()).await?;

@@ -78,8 +78,12 @@ fn encode(segment: SegmentId, scan: &Scan) -> Vec<u8> {
     encoder.seal()
 }
 
-/// Reads the index of a segment. Returns `None` if the index is missing, damaged or has another version; the caller
-/// must then scan the segment.
+/// Checks the checksum and the format number of an encoded index.
+pub(crate) fn check_version(bytes: &[u8]) -> Result<(), Malformed> {
+    unseal(bytes, VERSION).map(drop)
+}
+
+/// Reads the index of a segment. Returns `None` if the index is missing or damaged; the caller must then scan the segment.
 pub(crate) async fn read(disk: &dyn Disk, segment: SegmentId) -> Result<Option<Scan>> {
     read_file(disk, &index_path(segment.number), segment).await
 }

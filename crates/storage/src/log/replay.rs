@@ -20,6 +20,7 @@ use crate::disk::{Disk, DiskFile, unreadable};
 use crate::envelope::Malformed;
 use crate::error::{OpenError, Result, corrupt, io};
 use crate::file::remove_if_exists;
+use crate::formats::NewerFormat;
 use crate::options::StorageOptions;
 use bytes::Bytes;
 use quorate_types::{GroupId, LogId, Parts, simulation};
@@ -252,7 +253,7 @@ const REWRITE_BYTES: usize = 1 << 20;
 /// # Errors
 /// [`StorageError::Corrupt`](crate::StorageError::Corrupt) if a record that cannot be torn is damaged. Damage to the
 /// body of an entry is not an error: the entry is marked for repair. [`OpenError::LogLost`] if a file is missing.
-/// [`OpenError::Version`] if a record has an unknown format.
+/// [`OpenError::Newer`] if a record has an unknown format.
 pub(crate) async fn replay(disk: &dyn Disk, options: &StorageOptions) -> Result<Replay, OpenError> {
     let mut recorded = LogExtent::read(disk).await?;
     if simulation::bug_enabled("overlook the lost end of the log") {
@@ -414,9 +415,7 @@ fn check_end(previous_end: Option<(SegmentId, u64)>, scan: &Scan) -> Result<()> 
 pub(super) fn apply_scan(replay: &mut Replay, segment: SegmentId, scan: &Scan) -> Result<(), OpenError> {
     for record in &scan.records {
         replay.apply(segment.number, record).map_err(|reason| match reason {
-            Malformed::Version(found) => {
-                OpenError::Version { path: segment.path(), found: found.into(), known: 1 }
-            }
+            Malformed::Version(found) => OpenError::Newer(NewerFormat::numbered(&segment.path(), found)),
             reason => corrupt(&segment.path(), record.offset, reason).into(),
         })?;
     }

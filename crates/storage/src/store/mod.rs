@@ -9,6 +9,8 @@ mod sled;
 pub(crate) use keys::{Key, parse_row_key, parts_of, row_key};
 pub use sim::SimStore;
 pub use sled::SledStore;
+#[cfg(test)]
+pub(crate) use sled::overwrite_pages;
 
 use futures::future::BoxFuture;
 use std::sync::Arc;
@@ -42,6 +44,9 @@ pub enum StoreError {
         /// The error message of the database.
         reason: String,
     },
+    /// An intact page of rows has a format that this binary does not know.
+    #[error("the row store has a page in the unknown format {0}")]
+    Version(u8),
     /// The store was closed or failed earlier.
     #[error("the row store is closed")]
     Closed,

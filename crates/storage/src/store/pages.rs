@@ -156,7 +156,10 @@ fn copy_rows_of(tree: &sled::Tree, name: &[u8], page: &[u8]) -> Result<Vec<Pair>
 }
 
 fn read_page(encoded: &[u8]) -> Result<Page<'_>, StoreError> {
-    Page::decode(encoded).map_err(|error| broken(format!("cannot decode a page of rows: {error}")))
+    Page::decode(encoded).map_err(|error| match error {
+        Malformed::Version(found) => StoreError::Version(found),
+        error => broken(format!("cannot decode a page of rows: {error}")),
+    })
 }
 
 /// Encodes a page. Each key is stored without the prefix that it shares with the previous key.

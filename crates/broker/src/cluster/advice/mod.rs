@@ -24,6 +24,11 @@ pub(crate) fn advise(survey: &Survey) -> Option<Step> {
 }
 
 fn choose_step(survey: &Survey) -> Option<Step> {
+    // Every other step would count the data of these nodes as lost.
+    if !survey.other_version.is_empty() {
+        return Some(Step::wait(Pending::Upgrade(survey.other_version.clone())));
+    }
+
     let unsettled = survey.unsettled();
     if !unsettled.is_empty() {
         return Some(Step::wait(Pending::Start(unsettled)));

@@ -37,7 +37,7 @@ pub(crate) enum Action {
     Restore,
 }
 
-/// Work that the cluster finishes by itself.
+/// Work that is in progress, and that needs no change to any disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Pending {
     Formation,
@@ -51,6 +51,8 @@ pub(crate) enum Pending {
     Copy(Nodes),
     /// The nodes differ, and a group needs more voters before it can do without them.
     Voters(Nodes),
+    /// The nodes run another version, whose reports this node cannot read.
+    Upgrade(Nodes),
 }
 
 /// Why a node is to be started with an empty disk.
@@ -195,6 +197,11 @@ impl Display for Pending {
             Self::Voters(nodes) => write!(
                 f,
                 "a rebuild of {} needs more voters on other nodes. If the cluster has fewer than three nodes, add one with `quorate serve --join`",
+                named(nodes)
+            ),
+            Self::Upgrade(nodes) => write!(
+                f,
+                "the answer of {} comes from another version of quorate, and this node cannot read it. Keep all disks, finish the upgrade, and check the status again",
                 named(nodes)
             ),
         }

@@ -42,6 +42,15 @@ fn replacement_is_advised_only_with_a_majority() {
 }
 
 #[test]
+fn node_of_another_version_is_neither_replaced_nor_lost() {
+    healthy().with_other_version(&[3]).assert_waits_for(Pending::Upgrade(node(3)));
+    healthy().with_silent(&[2]).with_other_version(&[3]).assert_waits_for(Pending::Upgrade(node(3)));
+
+    let text = healthy().with_empty(&[1]).with_other_version(&[2, 3]).assert_step(&[], Kind::Wait, &[]);
+    assert!(text.contains("nodes 2, 3 comes from another version"), "{text}");
+}
+
+#[test]
 fn empty_node_gives_the_advice_of_its_cluster() {
     let survey = Survey { cluster: None, ..healthy().with_empty(&[2, 3]) };
 

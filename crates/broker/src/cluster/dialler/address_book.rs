@@ -1,7 +1,7 @@
 //! [`AddressBook`]: where each node is, and which process runs as that node.
 
 use super::tether::Tether;
-use quorate_storage::{Disk, StorageError, file};
+use quorate_storage::{Disk, NewerFormat, StorageError, check_file_format, file};
 use quorate_types::{ClusterId, NodeId};
 use quorate_wire::peer::Hello;
 use serde::{Deserialize, Serialize};
@@ -117,9 +117,17 @@ impl AddressBook {
 
 /// The address from the last hello of each node, with this node's own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct StoredAddresses(pub(super) PeerList);
+pub(crate) struct StoredAddresses(pub(super) PeerList);
 
 impl StoredAddresses {
+    /// Checks that this binary can read the file.
+    ///
+    /// # Errors
+    /// If a newer version has written it.
+    pub(crate) async fn check_format(disk: &dyn Disk) -> Result<(), NewerFormat> {
+        check_file_format(disk, PATH, Self::decode).await
+    }
+
     /// Reads the addresses. A node whose own address has changed gets none: it may be a copy, and they would lead to the original.
     pub(super) async fn read(disk: &dyn Disk, me: NodeId, own_address: &str) -> Self {
         let bytes = file::read_checked(disk, PATH).await.unwrap_or_else(|error| {
@@ -167,4 +175,14 @@ mod fuzz {
             target.check(source, seen, &StoredAddresses(addresses));
         });
     }
+
+    fn two_nodes() -> StoredAddresses {
+        StoredAddresses([1, 2].map(|node| (NodeId::new(node), format!("node-{node}:7421"))).into())
+    }
+
+    quorate_fuzz::frozen_format!(
+        address_book,
+        write: || two_nodes().encode(),
+        read: |bytes| assert_eq!(StoredAddresses::decode(bytes).unwrap(), two_nodes()),
+    );
 }

@@ -13,12 +13,12 @@ mod hello;
 mod tests;
 mod tether;
 
-pub(crate) use address_book::PeerList;
+pub(crate) use address_book::{PeerList, StoredAddresses};
 pub(crate) use hello::visit;
 
 use crate::cluster::identity::{Identity, Lineage};
 use crate::environment::Environment;
-use address_book::{AddressBook, Entry, StoredAddresses};
+use address_book::{AddressBook, Entry};
 use futures::future::BoxFuture;
 use hello::{HelloError, Relation};
 use parking_lot::Mutex;

@@ -43,6 +43,9 @@ impl Coordinator {
             Err(error @ (PlanError::Missing(_) | PlanError::NoData)) if is_confirmed => {
                 return Err(Refusal::new(Reason::Unavailable, error.to_string()));
             }
+            Err(error @ PlanError::OtherVersion(_)) => {
+                return Err(Refusal::new(Reason::Upgrading, error.to_string()));
+            }
             Err(error) => return Err(Refusal::invalid(error.to_string())),
         };
         self.check_gone(&lost & &survey.silent).await?;
@@ -67,6 +70,11 @@ impl Coordinator {
         let survey = self.settled_survey().await?;
         let node = NodeId::new(request.node);
         let is_confirmed = !request.incarnation.is_empty();
+        if survey.other_version.contains(&node) {
+            let text = format!("node {node} runs another version of quorate: run the command there");
+            return Err(Refusal::new(Reason::Upgrading, text));
+        }
+
         let Some(report) = survey.reports.get(&node) else {
             let reason = if is_confirmed { Reason::Unavailable } else { Reason::NodeNotFound };
             let text = format!("node {node} does not answer this node: start it, or run the command there");

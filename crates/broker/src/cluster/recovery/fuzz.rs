@@ -7,8 +7,7 @@ use quorate_types::ClusterId;
 
 #[test]
 fn fuzz_recovery_plan() {
-    let codec =
-        Codec::<Plan, &str> { encode: Plan::encode, decode: |bytes| Plan::decode(bytes).ok_or("malformed") };
+    let codec = Codec { encode: Plan::encode, decode: Plan::decode };
     let target = Target::new(&codec);
 
     // A random text is never a cluster ID, so only the groups are drawn.

@@ -5,10 +5,10 @@ use crate::cluster::identity::Identity;
 use crate::cluster::peer_pool::PeerPool;
 use futures::future::join_all;
 use quorate_storage::Disk;
-use quorate_types::{ClusterId, NodeId, Refusal, Voter};
+use quorate_types::{ClusterId, NodeId, Reason, Refusal, Voter};
 use quorate_wire::peer::order_request::Order as Kind;
 use quorate_wire::peer::{LastPlanRequest, LastPlanResponse, OrderRequest};
-use quorate_wire::{member, voter};
+use quorate_wire::{LogLimit, member, voter};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -42,6 +42,7 @@ pub(crate) struct Orders {
     disk: Arc<dyn Disk>,
     pool: Arc<PeerPool>,
     inbox: mpsc::Sender<Order>,
+    plan_errors: Arc<LogLimit>,
 }
 
 impl Orders {
@@ -49,7 +50,7 @@ impl Orders {
     pub(crate) fn new(me: Voter, disk: Arc<dyn Disk>, pool: Arc<PeerPool>) -> (Self, mpsc::Receiver<Order>) {
         let (inbox, received) = mpsc::channel(1);
 
-        (Self { me, disk, pool, inbox }, received)
+        (Self { me, disk, pool, inbox, plan_errors: Arc::new(LogLimit::per_second(1)) }, received)
     }
 
     /// Sends an order to one incarnation of a node, which may be this one. The order can get lost.
@@ -70,11 +71,11 @@ impl Orders {
     /// Answers the call `Order`.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the order is malformed, or is for another incarnation.
+    /// `INVALID_ARGUMENT` if the order is malformed, or is for another incarnation. `UPGRADING` if its plan has another format.
     pub(crate) fn receive(&self, request: OrderRequest) -> Result<(), Refusal> {
         let order = match request.order.filter(|_| request.target.as_ref().map(voter) == Some(self.me)) {
             Some(Kind::Halt(cluster)) => Some(Order::Halt(cluster)),
-            Some(Kind::Adopt(plan)) => Plan::decode(&plan).map(Box::new).map(Order::Adopt),
+            Some(Kind::Adopt(plan)) => Some(Order::Adopt(Box::new(self.read_plan(&plan)?))),
             Some(Kind::Rebuild(_)) => Some(Order::Rebuild),
             None => None,
         };
@@ -101,7 +102,21 @@ impl Orders {
 
     async fn fetch_plan(&self, node: NodeId) -> Option<Plan> {
         let answer = timeout(CALL_TIMEOUT, self.pool.client(node).last_plan(LastPlanRequest {})).await;
+        let plan = answer.ok()?.ok()?.into_inner().plan;
 
-        Plan::decode(&answer.ok()?.ok()?.into_inner().plan)
+        if plan.is_empty() { None } else { self.read_plan(&plan).ok() }
+    }
+
+    /// Decodes the plan of another node. Also logs the refusal, because the sender of an order does not wait for a reply.
+    fn read_plan(&self, bytes: &[u8]) -> Result<Plan, Refusal> {
+        Plan::decode(bytes).map_err(|error| {
+            let text = format!(
+                "another version of quorate has planned a recovery ({error}): start this node with that version"
+            );
+            if self.plan_errors.allow().is_some() {
+                tracing::error!("{text}");
+            }
+            Refusal::new(Reason::Upgrading, text)
+        })
     }
 }

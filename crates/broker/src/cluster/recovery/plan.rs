@@ -73,6 +73,11 @@ pub(crate) enum PlanError {
         "the cluster needs no recovery, because every group has a majority: see `quorate cluster status`"
     )]
     NotNeeded,
+    #[error(
+        "the answer of {} comes from another version of quorate, so its data is unknown: start all nodes with the newest version that any of them runs",
+        named(.0)
+    )]
+    OtherVersion(Nodes),
     #[error("--lost names {}, which still answers with data of this cluster: leave it out", named(.0))]
     HasData(Nodes),
     #[error("--lost names {}, which the cluster does not know: see `quorate cluster status`", named(.0))]
@@ -90,6 +95,10 @@ impl Plan {
     /// # Errors
     /// [`PlanError`].
     pub(crate) fn new(survey: &Survey, lost: &Nodes, cluster: ClusterId) -> Result<Self, PlanError> {
+        if !survey.other_version.is_empty() {
+            return Err(PlanError::OtherVersion(survey.other_version.clone()));
+        }
+
         let system_source = choose_source(survey, GroupId::SYSTEM).filter(|source| source.view.is_complete());
         let (system_source, from) = system_source.zip(survey.cluster).ok_or(PlanError::NoData)?;
         check_lost(survey, lost)?;

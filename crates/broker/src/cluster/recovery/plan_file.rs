@@ -2,11 +2,13 @@
 
 use super::plan::{GroupPlan, Outcome, Plan};
 use crate::cluster::identity::Identity;
-use quorate_storage::{Disk, StorageError, file};
+use quorate_storage::{Disk, NewerFormat, StorageError, check_file_format, file};
 use quorate_types::{GroupId, NodeId};
 use quorate_wire::v1;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use thiserror::Error;
 
 /// The file in the data directory that holds the last plan in which the node was a survivor.
 const PATH: &str = "recovery";
@@ -19,14 +21,31 @@ struct Versioned<P> {
     plan: P,
 }
 
+/// Why this binary cannot read a plan that another version has made.
+#[derive(Debug, Error)]
+pub(super) enum PlanFormatError {
+    #[error("it has format {0}")]
+    Version(u32),
+    #[error(transparent)]
+    Content(#[from] serde_json::Error),
+}
+
 impl Plan {
-    /// The stored plan. `None` if the file is missing or unreadable. Other survivors have the plan too.
+    /// Checks that this binary can read the stored plan. A node that ignored a plan could serve in the middle of a recovery.
+    ///
+    /// # Errors
+    /// If a newer version has stored it.
+    pub(crate) async fn check_format(disk: &dyn Disk) -> Result<(), NewerFormat> {
+        check_file_format(disk, PATH, Self::decode).await
+    }
+
+    /// The stored plan. `None` if the file is missing or damaged. Other survivors have the plan too.
     pub(crate) async fn read(disk: &dyn Disk) -> Option<Self> {
         let bytes = file::read_checked(disk, PATH).await;
+        let bytes =
+            bytes.inspect_err(|error| tracing::warn!(%error, "cannot read the last recovery")).ok()??;
 
-        Self::decode(
-            &bytes.inspect_err(|error| tracing::warn!(%error, "cannot read the last recovery")).ok()??,
-        )
+        Self::decode(&bytes).ok()
     }
 
     /// Commits the node to this plan. Durable on return.
@@ -47,10 +66,13 @@ impl Plan {
         serde_json::to_vec(&Versioned { version: VERSION, plan: self }).unwrap_or_default()
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let Versioned { version, plan } = serde_json::from_slice(bytes).ok()?;
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, PlanFormatError> {
+        let Versioned { version, plan: IgnoredAny } = serde_json::from_slice(bytes)?;
+        if version != VERSION {
+            return Err(PlanFormatError::Version(version));
+        }
 
-        (version == VERSION).then_some(plan)
+        Ok(serde_json::from_slice::<Versioned<Self>>(bytes)?.plan)
     }
 
     pub(super) fn to_proto(&self, is_done: bool) -> v1::RecoverResponse {
@@ -94,4 +116,45 @@ impl Plan {
 
 fn numbers(nodes: &BTreeSet<NodeId>) -> Vec<u64> {
     nodes.iter().map(|node| node.get()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::identity::Lineage;
+    use crate::cluster::survey::fixture::{nodes, released_replica};
+    use quorate_types::{ClusterId, Voter};
+
+    fn released() -> Plan {
+        let group = |outcome| GroupPlan {
+            vhost: "shop".to_owned(),
+            is_unlisted: true,
+            open_revision: Some(4),
+            outcome,
+            source: Voter::from(1),
+            replica: Some(released_replica()),
+            term: 6,
+            voters: [Voter::from(1)].into(),
+            hosts: nodes(&[1]),
+            unusable: nodes(&[4]),
+        };
+        let groups = [Outcome::Kept, Outcome::TakenBack, Outcome::Empty].map(group);
+
+        Plan {
+            from: ClusterId::new(1),
+            to: Lineage { cluster: ClusterId::new(2), former: vec![ClusterId::new(1)] },
+            lost: nodes(&[2, 3]),
+            survivors: [1, 4, 5].map(Voter::from).into(),
+            promoted: nodes(&[1]),
+            salvaged: nodes(&[4]),
+            rebuilt: nodes(&[5]),
+            groups: (0..).map(GroupId::new).zip(groups).collect(),
+        }
+    }
+
+    quorate_fuzz::frozen_format!(
+        recovery_plan,
+        write: || released().encode(),
+        read: |bytes| assert_eq!(Plan::decode(bytes).unwrap(), released()),
+    );
 }

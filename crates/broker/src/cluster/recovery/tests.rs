@@ -23,6 +23,13 @@ fn lost_nodes_must_be_exactly_those_without_data() {
 }
 
 #[test]
+fn node_of_another_version_cannot_be_named_as_lost() {
+    let survey = healthy().with_silent(&[2]).with_other_version(&[3]);
+
+    assert_eq!(plan(&survey, &[2, 3]), Err(PlanError::OtherVersion(nodes(&[3]))));
+}
+
+#[test]
 fn voter_that_the_system_group_does_not_know_must_be_named_too() {
     let survey = healthy()
         .with_silent(&[2, 3])

@@ -30,6 +30,14 @@ impl ReportSource for NodeReport {
     }
 }
 
+/// The result of asking one node.
+#[derive(Debug, PartialEq, Eq)]
+enum Inspection {
+    Report(Box<NodeReport>),
+    OtherVersion,
+    Silent,
+}
+
 /// Makes surveys. It works in every state of a node. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Surveyor {
@@ -88,10 +96,17 @@ impl Surveyor {
             }
 
             let Some((node, answer)) = calls.next().await else { return survey };
-            let Some(report) = answer else {
-                survey.silent.insert(node);
-                survey.strangers.extend(self.pool.dialler().stranger_at(node).map(|_| node));
-                continue;
+            let report = match answer {
+                Inspection::Report(report) => *report,
+                Inspection::OtherVersion => {
+                    survey.other_version.insert(node);
+                    continue;
+                }
+                Inspection::Silent => {
+                    survey.silent.insert(node);
+                    survey.strangers.extend(self.pool.dialler().stranger_at(node).map(|_| node));
+                    continue;
+                }
             };
             if survey.cluster.is_none() || report.cluster == survey.cluster || report.succeeds(survey.cluster)
             {
@@ -101,15 +116,54 @@ impl Surveyor {
         }
     }
 
-    /// `None` unless that node answers in time, in a format that this node knows.
-    async fn inspect(&self, node: NodeId) -> Option<NodeReport> {
+    async fn inspect(&self, node: NodeId) -> Inspection {
         let mut client = self.pool.client(node);
-        let answer =
-            timeout(INSPECT_TIMEOUT, client.inspect(InspectRequest {})).await.ok()?.ok()?.into_inner();
+
+        match timeout(INSPECT_TIMEOUT, client.inspect(InspectRequest {})).await {
+            Ok(Ok(answer)) => Inspection::of(node, answer.get_ref()),
+            Ok(Err(_)) | Err(_) => Inspection::Silent,
+        }
+    }
+}
+
+impl Inspection {
+    fn of(node: NodeId, answer: &InspectResponse) -> Self {
         if answer.version != VERSION {
-            return None;
+            return Self::OtherVersion;
         }
 
-        serde_json::from_slice(&answer.report).ok().filter(|report: &NodeReport| report.voter.node == node)
+        match serde_json::from_slice::<Box<NodeReport>>(&answer.report) {
+            Ok(report) if report.voter.node == node => Self::Report(report),
+            Ok(_) => Self::Silent,
+            // The format number stays the same when a release adds a variant, such as a cause of a halt.
+            Err(_) => Self::OtherVersion,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::survey::fixture::released_report;
+
+    fn inspect(version: u32, report: &[u8]) -> Inspection {
+        Inspection::of(NodeId::new(1), &InspectResponse { version, report: report.to_vec().into() })
+    }
+
+    quorate_fuzz::frozen_format!(
+        survey_report,
+        write: || serde_json::to_vec(&released_report()).unwrap(),
+        read: |bytes| assert_eq!(inspect(2, bytes), Inspection::Report(Box::new(released_report()))),
+    );
+
+    #[test]
+    fn unreadable_report_is_from_another_version() {
+        let report = serde_json::to_string(&released_report()).unwrap();
+
+        assert_eq!(inspect(VERSION + 1, report.as_bytes()), Inspection::OtherVersion);
+        assert_eq!(
+            inspect(VERSION, report.replace("Damaged", "Unheard").as_bytes()),
+            Inspection::OtherVersion
+        );
     }
 }

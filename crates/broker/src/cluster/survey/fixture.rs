@@ -1,7 +1,8 @@
 //! The survey of a healthy cluster, and the changes that tests make to it.
 
 use super::{ClusterView, NodeReport, ReplicaReport, Survey};
-use quorate_types::{ClusterId, GroupId, Incarnation, LogId, NodeId, Voter};
+use crate::cluster::halt::Halt;
+use quorate_types::{ClusterId, GroupId, Incarnation, LogId, Millis, NodeId, Voter};
 use std::collections::BTreeSet;
 
 pub(crate) const SHOP: GroupId = GroupId::new(1);
@@ -39,6 +40,45 @@ pub(crate) fn healthy() -> Survey {
     Survey { cluster, addresses, reports: voters().into_iter().map(report).collect(), ..Survey::default() }
 }
 
+/// A sample of the frozen formats, with every field that release 0.1.0 has.
+pub(crate) fn released_replica() -> ReplicaReport {
+    ReplicaReport {
+        last: LogId { term: 2, index: 9 },
+        voters: vec![voters()],
+        catch_up_target: Some(LogId { term: 3, index: 0 }),
+        written: Millis::new(1_000),
+        is_leader: true,
+        damaged_entries: 4,
+        lost_entries: 5,
+        cut_entries: 6,
+        has_lost_writes: true,
+        is_diverged: true,
+        is_restoring: true,
+    }
+}
+
+/// A sample of the frozen formats, with every field that release 0.1.0 has.
+pub(crate) fn released_report() -> NodeReport {
+    NodeReport {
+        voter: Voter::from(1),
+        cluster: Some(ClusterId::new(2)),
+        former_clusters: vec![ClusterId::new(1)],
+        halt: Some(Halt::Damaged),
+        is_starting: true,
+        view: ClusterView {
+            nodes: nodes(&[1, 2, 3]),
+            standbys: nodes(&[2]),
+            stopping: nodes(&[3]),
+            vacant: nodes(&[4]),
+            vhosts: [(SHOP, "shop".to_owned())].into(),
+            open_revisions: [(SHOP, 7)].into(),
+            first_voters: [(SHOP, voters())].into(),
+            next_group: GroupId::new(2),
+        },
+        replicas: [(SHOP, released_replica())].into(),
+    }
+}
+
 impl Survey {
     pub(crate) fn with(mut self, nodes: &[u64], change: impl Fn(&mut NodeReport)) -> Self {
         self.reports.values_mut().filter(|report| nodes.contains(&report.voter.node.get())).for_each(change);
@@ -52,6 +92,12 @@ impl Survey {
     pub(crate) fn with_silent(mut self, nodes: &[u64]) -> Self {
         self.silent.extend(nodes.iter().copied().map(NodeId::new));
         self.reports.retain(|node, _| !self.silent.contains(node));
+        self
+    }
+
+    pub(crate) fn with_other_version(mut self, nodes: &[u64]) -> Self {
+        self.other_version.extend(nodes.iter().copied().map(NodeId::new));
+        self.reports.retain(|node, _| !self.other_version.contains(node));
         self
     }
 

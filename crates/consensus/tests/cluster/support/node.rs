@@ -2,9 +2,13 @@
 //! writes.
 
 use super::{CLUSTER, GROUP, MemoryNetwork};
+use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
 use parking_lot::Mutex;
-use quorate_consensus::{ConsensusOptions, EffectSink, Group, GroupEvent, RaftService, Registry, StartError};
+use quorate_consensus::{
+    ConsensusOptions, EffectSink, Group, GroupEvent, RaftService, Registry, StartError, VersionRecord,
+};
+use quorate_machine::Machine;
 use quorate_storage::{SimDisk, SimStore, Storage, StorageOptions};
 use quorate_types::Voter;
 use quorate_wire::{Connection, PEER_STREAMS_MAX, PeerUse, server};
@@ -12,6 +16,19 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
+
+/// The record of a disk that no older binary will open.
+struct NewestVersion;
+
+impl VersionRecord for NewestVersion {
+    fn version(&self) -> u32 {
+        Machine::VERSION
+    }
+
+    fn raise(&self, _: u32) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+}
 
 /// Records the events of a node in order.
 #[derive(Clone, Default)]
@@ -81,7 +98,9 @@ impl TestNode {
         let started = runtime.spawn(async move {
             let storage = Storage::open(disk, store, StorageOptions::default()).await.unwrap();
             let dial = Arc::new(hub.clone());
-            let registry = Registry::new(me, CLUSTER, storage.clone(), dial, options, Arc::new(sink));
+            let versions = Arc::new(NewestVersion);
+            let registry =
+                Registry::new(me, CLUSTER, storage.clone(), dial, options, Arc::new(sink), versions);
             tokio::spawn(serve_peers(registry.service(), hub.listen(me.node)));
             match registry.start_group(GROUP, initial_voters.clone()).await {
                 Ok(_) => {}

@@ -113,6 +113,14 @@ impl Database {
         take_rows(self.rows.iter_from(from), to, bytes_max)
     }
 
+    #[cfg(test)]
+    pub(super) fn overwrite_pages(&self, page: &[u8]) {
+        for name in self.rows.0.iter().keys() {
+            self.rows.0.insert(name.unwrap(), page).unwrap();
+        }
+        self.flush().unwrap();
+    }
+
     /// Applies a batch atomically, even across a crash. Durable on return.
     pub(super) fn apply(&self, changes: Vec<Change>) -> Result<(), StoreError> {
         let bytes: usize = changes.iter().map(bytes_of).sum();

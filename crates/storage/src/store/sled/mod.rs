@@ -187,3 +187,9 @@ fn serve(mut database: Database, jobs: &Receiver<Job>) {
         }
     }
 }
+
+/// Replaces every page of the rows in the closed store at `path`.
+#[cfg(test)]
+pub(crate) fn overwrite_pages(path: &Path, page: &[u8]) {
+    Database::open(path).unwrap().overwrite_pages(page);
+}
