@@ -152,9 +152,16 @@ impl<'a> Frame<'a> {
 /// The format of a file that a newer version has written, or `None` for any other file.
 ///
 /// The checksum of a frame does not cover its version. But one process writes a whole file, so a version is damaged if the other
-/// frames do not share it.
+/// frames do not share it. The version of a lone frame is damaged if its body has the known format.
 pub(crate) fn newer_version(file: &[u8]) -> Option<u8> {
-    intact_bodies(file).map(|(version, _)| version).min().filter(|version| *version > VERSION)
+    let frames: Vec<(u8, &[u8])> = intact_bodies(file).collect();
+    if let [(_, body)] = frames[..]
+        && Frame::decode(body).is_some()
+    {
+        return None;
+    }
+
+    frames.iter().map(|(version, _)| *version).min().filter(|version| *version > VERSION)
 }
 
 /// The version and the body of each frame whose checksum is right.

@@ -45,6 +45,10 @@ pub async fn check_formats(disk: &dyn Disk) -> Result<(), NewerFormat> {
             let reason = format!("it has format {found}, and deleting it would only leave a gap in traces");
             return Err(NewerFormat { path: file.path(), reason });
         }
+        tracing::warn!(
+            path = file.path(),
+            "a frame of the journal has an unknown format, so traces will have a gap"
+        );
     }
     Ok(())
 }

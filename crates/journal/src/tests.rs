@@ -370,9 +370,11 @@ async fn file_is_refused_only_if_all_its_frames_have_a_newer_format() {
     let node = Node::start(&disk, 1 << 20).await;
     node.write(1..=5).await;
     let (path, second_frame, _) = disk.files().remove(0);
-    node.write(6..=9).await;
 
     disk.flip_bit(&path, 0, 0).unwrap();
+    crate::check_formats(&*disk.mount()).await.unwrap();
+
+    node.write(6..=9).await;
     crate::check_formats(&*disk.mount()).await.unwrap();
 
     disk.flip_bit(&path, usize::try_from(second_frame).unwrap(), 0).unwrap();
