@@ -273,6 +273,17 @@ impl Cluster {
         .await
     }
 
+    /// Waits until every group has this version of the state machine.
+    pub async fn wait_for_machine_version(&self, version: u32) -> Result<()> {
+        wait_until(&format!("version {version} of the state machine"), async || {
+            for group in self.status().await?.groups {
+                ensure!(group.machine_version == version, "group {} has {}", group.id, group.machine_version);
+            }
+            Ok(())
+        })
+        .await
+    }
+
     /// Ends the test: restarts stopped nodes, then checks that replicas converge, queue counters add up and no
     /// node panicked.
     pub async fn finish(mut self) -> Result<()> {

@@ -3,7 +3,7 @@
 mod changes;
 mod faults;
 mod mixed_sizes;
-mod proxy;
+pub mod proxy;
 mod two_clusters;
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};

@@ -9,16 +9,16 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 /// Proxies for the nodes of one cluster. Dropping this value ends them.
-pub(super) struct Proxies {
+pub struct Proxies {
     /// The AMQP URI of each proxy.
-    pub(super) uris: Vec<String>,
+    pub uris: Vec<String>,
     cuts: Arc<AtomicU64>,
     _tasks: JoinSet<()>,
 }
 
 impl Proxies {
     /// Each connection is cut when its client has sent `bytes_max` bytes.
-    pub(super) async fn start(targets: impl Iterator<Item = String>, bytes_max: u64) -> Result<Self> {
+    pub async fn start(targets: impl Iterator<Item = String>, bytes_max: u64) -> Result<Self> {
         let cuts = Arc::new(AtomicU64::new(0));
         let mut uris = Vec::new();
         let mut tasks = JoinSet::new();
@@ -31,7 +31,7 @@ impl Proxies {
         Ok(Self { uris, cuts, _tasks: tasks })
     }
 
-    pub(super) fn cuts(&self) -> u64 {
+    pub fn cuts(&self) -> u64 {
         self.cuts.load(Relaxed)
     }
 }
