@@ -247,9 +247,9 @@ fn no_released_name_disappears_without_an_upgrade_step() {
 #[test]
 #[ignore = "`cargo xtask freeze` runs it for a release"]
 fn freeze_names() {
-    let Some(folder) = std::env::var_os("QUORATE_FREEZE") else { return };
+    let Some(folder) = quorate_fuzz::folder_to_freeze() else { return };
 
-    with_workspace(move |workspace| names::freeze(workspace, folder.as_ref())).expect("the list is written");
+    with_workspace(move |workspace| names::freeze(workspace, &folder)).expect("the list is written");
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Compares the encoders and decoders with the samples that releases have written to `tests/frozen/VERSION/formats`.
 
+use crate::{folder_to_freeze, frozen_releases};
+use std::fs;
 use std::io::{self, ErrorKind};
-use std::path::Path;
-use std::{env, fs};
 
 /// The folder of the samples, within the folder of a release.
 const FOLDER: &str = "formats";
@@ -40,12 +40,10 @@ macro_rules! frozen_format {
 /// # Errors
 /// If the frozen files cannot be read.
 pub fn check_sample(name: &str, written: &[u8], read: fn(&[u8])) -> io::Result<()> {
-    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/frozen");
-
-    for release in fs::read_dir(releases)? {
-        let path = release?.path().join(FOLDER).join(name);
+    for release in frozen_releases() {
+        let path = release.join(FOLDER).join(name);
         let released = match fs::read(&path) {
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => continue,
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
             released => released?,
         };
 
@@ -61,13 +59,13 @@ pub fn check_sample(name: &str, written: &[u8], read: fn(&[u8])) -> io::Result<(
     Ok(())
 }
 
-/// Writes the sample `name` into the folder `QUORATE_FREEZE`. Does nothing if that variable is unset.
+/// Writes the sample `name` into the folder of the release that is being frozen. Does nothing at other times.
 ///
 /// # Errors
 /// If the file cannot be written.
 pub fn save_sample(name: &str, bytes: &[u8]) -> io::Result<()> {
-    let Some(release) = env::var_os("QUORATE_FREEZE") else { return Ok(()) };
-    let folder = Path::new(&release).join(FOLDER);
+    let Some(release) = folder_to_freeze() else { return Ok(()) };
+    let folder = release.join(FOLDER);
 
     fs::create_dir_all(&folder)?;
     fs::write(folder.join(name), bytes)

@@ -26,8 +26,8 @@ const KEYS_OF_THE_ORIGINAL: &[&str] = &["stored_ms", "timestamp_ms"];
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo xtask freeze`"]
 async fn freeze_cluster() -> Result<()> {
-    let Some(release) = std::env::var_os("QUORATE_FREEZE") else { return Ok(()) };
-    let release = Path::new(&release);
+    let Some(release) = quorate_fuzz::folder_to_freeze() else { return Ok(()) };
+    let release = release.as_path();
 
     let flows = write_archive(release).await?;
     let record = Record {

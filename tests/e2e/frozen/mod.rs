@@ -11,7 +11,7 @@ mod question;
 mod record;
 mod source;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use quorate_machine::Machine;
 use record::Record;
 use source::Source;
@@ -38,13 +38,7 @@ async fn definitions_and_exported_messages_are_imported_whole() -> Result<()> {
 }
 
 async fn check_each_release(source: Source) -> Result<()> {
-    let mut releases = Vec::new();
-    for entry in Path::new(env!("CARGO_MANIFEST_DIR")).join("frozen").read_dir()? {
-        releases.extend(Some(entry?.path()).filter(|path| path.is_dir()));
-    }
-    ensure!(!releases.is_empty(), "no release is frozen");
-
-    for release in releases {
+    for release in quorate_fuzz::frozen_releases() {
         check_release(&release, source).await.with_context(|| release.display().to_string())?;
     }
     Ok(())

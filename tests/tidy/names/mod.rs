@@ -111,21 +111,14 @@ fn reasons(_: &Workspace) -> Result<Vec<Name>> {
 fn releases(workspace: &Workspace) -> Result<Vec<Release>> {
     let mut releases = Vec::new();
 
-    for entry in std::fs::read_dir(workspace.root.join(FROZEN_FOLDER))? {
-        let entry = entry?;
-        if !entry.path().is_dir() {
-            continue;
-        }
-
-        let version = Version::parse(&entry.file_name().to_string_lossy())?;
+    for folder in quorate_fuzz::frozen_releases() {
+        let version = Version::parse(&folder.file_name().unwrap_or_default().to_string_lossy())?;
         let list = read(workspace, &format!("{FROZEN_FOLDER}/{version}/{LIST_FILE}"))?;
         let names: Vec<Name> = list.lines().map(str::parse).collect::<Result<_>>()?;
         ensure!(!names.is_empty(), "the list of {version} is empty");
 
         releases.push(Release { version, names });
     }
-
-    ensure!(!releases.is_empty(), "{FROZEN_FOLDER} has no release");
     Ok(releases)
 }
 
