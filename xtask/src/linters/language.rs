@@ -17,7 +17,7 @@ pub(super) enum Language {
     Shell,
 }
 
-/// Groups files by their language, and leaves out those that have no linter.
+/// Groups files by their language, and leaves out the files without a linter.
 pub(super) fn classify<'a>(root: &Path, files: &[&'a Path]) -> io::Result<BTreeMap<Language, Vec<&'a Path>>> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
 

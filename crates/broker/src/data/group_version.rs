@@ -1,7 +1,7 @@
 //! Keeps operations out of the log of a group whose [version](Machine::version) lacks them.
 //!
 //! The node that submits an operation checks it, because the leader may run an older release that cannot even decode it. The
-//! local replica may lag, but a version only rises. So an operation that passes comes after the raise in the log.
+//! local replica may lag, but a version only rises. So an operation that passes follows the raise in the log.
 
 use quorate_consensus::Group;
 use quorate_machine::{Machine, Op};
@@ -47,7 +47,7 @@ pub(crate) fn check_supported(op: &Op, version: u32) -> Result<(), Refusal> {
 /// The refusal of something that needs the end of an upgrade.
 pub(crate) fn upgrading(cause: &str) -> Refusal {
     let text =
-        format!("{cause}: upgrade all nodes first. `quorate cluster status` names those that are behind");
+        format!("{cause}: upgrade all nodes first. `quorate cluster status` names the nodes that are behind");
 
     Refusal::new(Reason::Upgrading, text)
 }

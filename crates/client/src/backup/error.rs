@@ -4,6 +4,10 @@ use crate::error::CallError;
 use quorate_types::Refusal;
 use thiserror::Error;
 
+/// The advice for a backup with a format that no release has.
+const BEFORE_FIRST_RELEASE: &str = "a version of quorate before 0.1.0 has written it. Restore it with that version, and move the data \
+    with `quorate definitions export` and `quorate export`: see \"Data from before 0.1.0\" in docs/operations/backup.md";
+
 /// A backup file is invalid, or cannot be read or written.
 #[derive(Debug, Error)]
 pub enum FormatError {
@@ -12,7 +16,8 @@ pub enum FormatError {
     NotABackup,
     /// A version of Quorate with another format wrote the file.
     #[error(
-        "the backup has format {found}, but this version supports format {known}: use the version of quorate that wrote it"
+        "the backup has format {found}, but this version supports format {known}: {}",
+        if found > known { "use a newer quorate" } else { BEFORE_FIRST_RELEASE }
     )]
     Version {
         /// The format version of the file.

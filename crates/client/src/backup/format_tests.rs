@@ -120,6 +120,8 @@ fn newer_format_is_reported() {
         frames.flush().await.unwrap()
     });
     assert!(matches!(read(&bytes), Err(FormatError::Version { found: 4, known: 3 })));
+
+    assert!(FormatError::Version { found: 2, known: 3 }.to_string().contains("`quorate export`"));
 }
 
 const USERS: &[u8] = br#"{"users":[]}"#;

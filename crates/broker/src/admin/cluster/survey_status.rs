@@ -12,7 +12,13 @@ pub(crate) fn status_of_survey(survey: &Survey, me: NodeId) -> StatusResponse {
     let survey = &*survey.of_current_cluster();
     let mut ids = match survey.view() {
         Some(view) => view.nodes.clone(),
-        None => survey.reports.keys().chain(&survey.silent).copied().collect::<BTreeSet<_>>(),
+        None => survey
+            .reports
+            .keys()
+            .chain(&survey.silent)
+            .chain(&survey.other_version)
+            .copied()
+            .collect::<BTreeSet<_>>(),
     };
     ids.insert(me);
 
@@ -40,6 +46,9 @@ pub(crate) fn status_of_survey(survey: &Survey, me: NodeId) -> StatusResponse {
 pub(super) fn explain_absence(node: &mut Node, survey: &Survey) {
     if survey.strangers.contains(&NodeId::new(node.id)) {
         "its address leads to a node of another cluster".clone_into(&mut node.not_ready_reason);
+    }
+    if survey.other_version.contains(&NodeId::new(node.id)) {
+        "it runs another version".clone_into(&mut node.not_ready_reason);
     }
     let Some(report) = survey.reports.get(&NodeId::new(node.id)) else { return };
 
@@ -83,4 +92,18 @@ fn why_not_serving(survey: &Survey, report: &NodeReport) -> Option<&'static str>
         None if is_system_damaged => "its replica of the system group waits for a repair",
         None => "it is starting",
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::survey::fixture::healthy;
+
+    #[test]
+    fn node_with_an_unreadable_report_is_not_shown_as_down() {
+        let status = status_of_survey(&healthy().with_other_version(&[3]), NodeId::new(1));
+
+        assert_eq!(status.nodes[2].not_ready_reason, "it runs another version");
+        assert!(status.problems.iter().all(|problem| problem.code != "NODE_DOWN"));
+    }
 }
