@@ -27,7 +27,14 @@ pub async fn start_with_auth(
     nodes: usize,
     extra_arguments: impl Fn(&Path) -> Result<Vec<String>>,
 ) -> Result<Cluster> {
-    let mut cluster = Cluster::new(nodes)?;
+    start_nodes_with_auth(Cluster::new(nodes)?, extra_arguments).await
+}
+
+/// Like [`start_with_auth`], for a cluster that the caller has created.
+pub async fn start_nodes_with_auth(
+    mut cluster: Cluster,
+    extra_arguments: impl Fn(&Path) -> Result<Vec<String>>,
+) -> Result<Cluster> {
     let file = cluster.directory()?.join("admin.txt");
     std::fs::write(&file, format!("{ADMIN_PASSWORD}\n"))?;
     let mut arguments = vec!["--auth".to_owned(), format!("--auth-admin-password-file={}", file.display())];

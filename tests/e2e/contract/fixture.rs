@@ -1,7 +1,7 @@
 //! The node against which a rule runs, and the ways to observe it.
 
-use super::{Adapter, Login, Outgoing};
-use crate::access::start_with_auth;
+use super::{Adapter, Login, Outgoing, other_version};
+use crate::access::start_nodes_with_auth;
 use crate::harness::{Cluster, get, wait_until};
 use crate::traces::Collector;
 use anyhow::{Context, Result, bail, ensure};
@@ -32,7 +32,7 @@ impl Fixture {
             format!("--trace-collector=127.0.0.1:{}", collector.start().await?),
             "--log-format=json".to_owned(),
         ];
-        let cluster = start_with_auth(1, |_| Ok(arguments.clone())).await?;
+        let cluster = start_nodes_with_auth(other_version::new_cluster()?, |_| Ok(arguments.clone())).await?;
         let node = Self { admin: cluster.client(0)?.vhost("shop"), cluster, collector };
 
         let users = [("app", ""), ("shovel", "impersonator")]
@@ -44,10 +44,12 @@ impl Fixture {
             node.admin.create_topic(name, Default::default()).await?;
             node.admin.create_queue(name, Default::default(), &[(name, "#")]).await?;
         }
+        other_version::hand_over(&node.cluster).await?;
         Ok(node)
     }
 
     pub async fn finish(self) -> Result<()> {
+        other_version::check_leaders(&self.cluster).await?;
         self.cluster.finish().await
     }
 

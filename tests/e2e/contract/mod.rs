@@ -8,6 +8,7 @@ mod fixture;
 mod grpc;
 mod http;
 mod mqtt;
+mod other_version;
 mod rules;
 mod vhost_rules;
 

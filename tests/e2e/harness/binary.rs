@@ -42,21 +42,28 @@ pub fn quorate() -> &'static Path {
     })
 }
 
-fn build() -> Result<()> {
+/// A cargo command in the root of the repository.
+pub fn cargo() -> Command {
     let mut cargo = Command::new(env!("CARGO"));
-    // Select the same packages as `cargo test --workspace`. Otherwise dependencies would be rebuilt with other
-    // features.
-    cargo.args(["test", "--workspace", "--no-run", "--test", "command_line"]).current_dir(root());
+    cargo.current_dir(root()).stdin(Stdio::null());
     // `cargo test` describes the package of this test in these variables. Some build scripts read them, and would run again.
     let is_package_variable =
         |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_package_variable)) {
         cargo.env_remove(name);
     }
+    cargo
+}
+
+fn build() -> Result<()> {
+    let mut cargo = cargo();
+    // Select the same packages as `cargo test --workspace`. Otherwise dependencies would be rebuilt with other
+    // features.
+    cargo.args(["test", "--workspace", "--no-run", "--test", "command_line"]);
     if target_directory().ends_with("release") {
         cargo.arg("--release");
     }
-    let status = cargo.stdin(Stdio::null()).status().context("running cargo")?;
+    let status = cargo.status().context("running cargo")?;
     ensure!(status.success(), "cargo test --no-run failed with {status}");
     Ok(())
 }

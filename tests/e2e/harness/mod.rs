@@ -16,6 +16,8 @@ mod test_lock;
 mod traffic;
 mod wait;
 
+#[allow(unused_imports, reason = "only the upgrade test runs cargo itself")]
+pub use binary::cargo;
 pub use binary::{CommandOutput, quorate, run, run_with_timeout, run_with_variables};
 pub use certificates::Authority;
 pub use cluster::{Cluster, DEFAULT_GROUP, group};

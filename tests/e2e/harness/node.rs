@@ -8,7 +8,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use std::fs::OpenOptions;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::process::{Child, ChildStdin, Command};
@@ -30,11 +30,11 @@ impl Default for Location {
 
 impl Location {
     /// Returns a command that runs the binary at this location.
-    fn command(&self) -> Command {
-        let Some(namespace) = &self.namespace else { return Command::new(quorate()) };
+    fn command(&self, binary: &Path) -> Command {
+        let Some(namespace) = &self.namespace else { return Command::new(binary) };
         let mut command = Command::new("ip");
         // `ip netns exec` replaces itself with the binary, so the process ID stays the same.
-        command.args(["netns", "exec", namespace]).arg(quorate());
+        command.args(["netns", "exec", namespace]).arg(binary);
         command
     }
 }
@@ -50,6 +50,8 @@ pub struct Node {
     pub peers: String,
     /// Extra arguments, which take effect at the next start.
     pub arguments: Vec<String>,
+    /// The binary for the next start, or `None` for the binary under test.
+    pub binary: Option<PathBuf>,
     /// The process's limit on open files, or `None` to inherit the test's.
     pub files_max: Option<u32>,
     child: Option<Child>,
@@ -63,14 +65,15 @@ impl Node {
         let arguments = Vec::new();
         let location = Location::default();
         let (files_max, child, stdin) = (None, None, None);
-        Self { id, ports, location, directory, log, peers, arguments, files_max, child, stdin }
+        Self { id, ports, location, directory, log, peers, arguments, binary: None, files_max, child, stdin }
     }
 
     fn command(&self) -> Command {
-        let Some(files) = self.files_max else { return self.location.command() };
+        let binary = self.binary.as_deref().unwrap_or_else(|| quorate());
+        let Some(files) = self.files_max else { return self.location.command(binary) };
         let mut command = Command::new("sh");
         // The shell replaces itself with the binary, so the process ID stays the same.
-        command.args(["-c", &format!("ulimit -n {files}; exec \"$0\" \"$@\"")]).arg(quorate());
+        command.args(["-c", &format!("ulimit -n {files}; exec \"$0\" \"$@\"")]).arg(binary);
         command
     }
 
