@@ -1,13 +1,12 @@
-//! Builds the two `quorate` binaries: the older one from a past commit, the newer one from this tree.
+//! Builds the two `quorate` binaries: the older one from the last release, the newer one from this tree.
 
 use super::progress::say;
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
-/// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "317a2ebf64f736ae367c3380925074b9685cc6cf";
+/// The commit of the last release, 0.1.0. Change it only after the next release.
+pub(crate) const LAST_RELEASE: &str = "7441d6e4db2dc3c23607d745fd3e8e10acde0d18";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]

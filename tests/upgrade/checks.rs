@@ -1,36 +1,44 @@
 //! Checks that the cluster works while its nodes run different versions, and after all have been upgraded.
 
-use super::cluster::{Cluster, DEFAULT_GROUP, NODES};
+use super::cluster::{MixedCluster, NODES};
 use super::fixture::VHOST;
+use super::harness::{Cluster, DEFAULT_GROUP, Run, repeat_if_too_slow};
 use super::progress::say;
 use anyhow::{Context, Result, ensure};
+use futures::future::try_join_all;
 use quorate_client::v1::quota::Scope;
 use quorate_client::v1::{Grant, Quota};
 use quorate_client::{
-    BackupReader, BackupSource, BackupWriter, Client, Commit, ConsumerOptions, Message, PublisherOptions,
-    ReadFrom, ReadOptions, Reason, RestoreError, Settings,
+    BackupReader, BackupSource, BackupWriter, Client, ClientOptions, Commit, Consumer, ConsumerOptions,
+    Message, Publisher, PublisherOptions, ReadFrom, ReadOptions, Reason, RestoreError, Settings,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const MESSAGES: u64 = 20;
 const PASSWORD: &str = "correct horse battery";
 const RESTORED: &str = "shop-again";
 
-/// Creates, publishes, consumes, commits, reads and deletes through each node in turn. `stage` makes the names unique.
-pub(crate) async fn check_each_node(cluster: &Cluster, stage: &str) -> Result<()> {
-    for index in 0..usize::from(NODES) {
-        let client = cluster.client_of(index)?;
-        let result = exercise(&client, &format!("{stage}-{}", index + 1)).await;
-        result
-            .with_context(|| format!("through node {} ({:?})", index + 1, cluster.node_versions()[index]))?;
-    }
-    Ok(())
+/// Creates, publishes, consumes, commits, reads and deletes through each node. `stage` makes the names unique.
+pub(crate) async fn check_each_node(mixed: &MixedCluster, stage: &str) -> Result<()> {
+    let through_each = mixed.versions().iter().enumerate().map(async |(index, version)| {
+        let client = mixed.cluster.client_of(index)?;
+        let mut round = 0;
+
+        let result = repeat_if_too_slow(async || {
+            round += 1;
+            exercise(&client, &format!("{stage}-{}-{round}", index + 1)).await
+        })
+        .await;
+        result.with_context(|| format!("through node {} ({version:?})", index + 1))
+    });
+
+    try_join_all(through_each).await.map(drop)
 }
 
-async fn exercise(client: &Client, name: &str) -> Result<()> {
+async fn exercise(client: &Client, name: &str) -> Result<Run> {
     let retained = Settings::new().retention_age(Duration::from_secs(86_400));
     let out = format!("{name}-out");
     for topic in [name, &out] {
@@ -41,21 +49,20 @@ async fn exercise(client: &Client, name: &str) -> Result<()> {
     for number in 0..MESSAGES {
         publisher.publish(name, Message::new(number.to_string())).await?;
     }
+
+    let started_at = Instant::now();
     let mut consumer = client.consume(name, ConsumerOptions::default()).await?;
-    for number in 0..MESSAGES {
-        let delivery = timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??;
-        ensure!(
-            delivery.offset == number && delivery.attempt == 1,
-            "unexpected delivery of offset {}",
-            delivery.offset
-        );
-        if number % 2 == 0 {
-            delivery.ack().await?;
-        } else {
-            publisher.commit(Commit::new().ack(&delivery).publish(&out, delivery.message.clone())).await?;
-        }
+    let may_have_retried = started_at.elapsed() >= ClientOptions::default().ping_timeout;
+    let settled = settle_all(&mut consumer, &publisher, &out).await;
+
+    // An overloaded host makes the consumer attach again, and its messages are then rightly redelivered.
+    let attachment = consumer.attachment().borrow().clone();
+    if settled.is_err() && (may_have_retried || !attachment.attached || attachment.generation > 1) {
+        return Ok(Run::TooSlow);
     }
+    settled?;
     consumer.close().await;
+
     let all = ReadOptions { from: ReadFrom::Oldest, limit: None, linearizable: true, key: None };
     let (mut reader, mut read) = (client.read(&out, all), 0);
     while let Some(stored) = reader.next().await {
@@ -69,6 +76,24 @@ async fn exercise(client: &Client, name: &str) -> Result<()> {
     }
     client.create_vhost(name).await?;
     client.delete_vhost(name).await?;
+    Ok(Run::Checked)
+}
+
+/// Acks half of the messages, and moves the others to the topic `out`.
+async fn settle_all(consumer: &mut Consumer, publisher: &Publisher, out: &str) -> Result<()> {
+    for number in 0..MESSAGES {
+        let delivery = timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??;
+        ensure!(
+            delivery.offset == number && delivery.attempt == 1,
+            "unexpected delivery of offset {}",
+            delivery.offset
+        );
+        if number % 2 == 0 {
+            delivery.ack().await?;
+        } else {
+            publisher.commit(Commit::new().ack(&delivery).publish(out, delivery.message.clone())).await?;
+        }
+    }
     Ok(())
 }
 
@@ -102,7 +127,7 @@ async fn restore(client: &Client, backup: &[u8]) -> Result<usize, RestoreError> 
 
 /// Checks quotas, users, roles and drains through each node, then leader transfer, restore and zones.
 pub(crate) async fn check_administration(cluster: &Cluster) -> Result<()> {
-    let client = cluster.client()?;
+    let client = cluster.client(0)?;
     for index in 0..usize::from(NODES) {
         let node_client = cluster.client_of(index)?;
         node_client.put_quota(quota()).await?;

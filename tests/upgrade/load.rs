@@ -64,22 +64,16 @@ impl Load {
             .envs(inherited_env)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(std::fs::File::create(&log)?)
+            .stderr(std::fs::File::options().create(true).append(true).open(&log)?)
             .kill_on_drop(true)
             .spawn()
             .with_context(|| format!("starting {} prove", binary.display()))?;
         Ok(Self { name, child, publishes_until: Instant::now() + options.duration, log })
     }
 
-    /// Fails if the load has stopped publishing. Every step of the upgrade must happen under load.
-    pub(crate) fn ensure_running(&mut self) -> Result<()> {
-        ensure!(
-            self.child.try_wait()?.is_none() && Instant::now() < self.publishes_until,
-            "the load of the {} binary ended before the upgrade finished: increase --duration, or see {}",
-            self.name,
-            self.log.display()
-        );
-        Ok(())
+    /// The time for which the load will still publish.
+    pub(crate) fn remaining(&self) -> Duration {
+        self.publishes_until.saturating_duration_since(Instant::now())
     }
 
     /// Interrupts the load with SIGINT, as Ctrl-C would, so that it also stops its worker processes.
@@ -94,7 +88,7 @@ impl Load {
 
     /// Waits for the load to finish, and returns its report.
     pub(crate) async fn finish(self) -> Result<Report> {
-        let limit = self.publishes_until.saturating_duration_since(Instant::now()) + VERIFY_TIMEOUT;
+        let limit = self.remaining() + VERIFY_TIMEOUT;
         let (name, log) = (self.name, self.log);
         let output = timeout(limit, self.child.wait_with_output()).await;
         let output = output.with_context(|| format!("the load of the {name} binary timed out"))??;

@@ -1,39 +1,52 @@
 //! The rolling upgrade test: `cargo xtask check upgrade`.
 //!
-//! Upgrades a cluster of real processes node by node, under load, from the binary of an older commit to the binary of
+//! Upgrades a cluster of real processes node by node, under load, from the binary of the last release to the binary of
 //! this tree, and checks that clients are not affected. It is a separate command because it builds two binaries.
+
+#![allow(unreachable_pub, reason = "a test target exports nothing; `pub` marks items shared with `e2e`")]
 
 mod binaries;
 mod checks;
 mod cluster;
+mod contract;
 mod fixture;
+#[allow(dead_code, unused_imports, reason = "`e2e` uses the rest")]
+#[path = "../e2e/flows/mod.rs"]
+mod flows;
+#[allow(dead_code, unused_imports, reason = "`e2e` uses the rest")]
+#[allow(clippy::expect_used, reason = "tests fail by panicking")]
+#[path = "../e2e/harness/mod.rs"]
+mod harness;
 mod load;
 mod progress;
 mod scenario;
+mod traffic;
+mod versions;
 
 use anyhow::{Context, Result};
-use binaries::{Binaries, OLDER_COMMIT};
-use clap::Parser;
-use cluster::Cluster;
+use binaries::{Binaries, LAST_RELEASE};
+use clap::{Parser, ValueEnum};
+use cluster::MixedCluster;
 use fixture::Fixture;
-use load::{Load, LoadOptions, Report};
+use load::LoadOptions;
 use progress::{elapsed, say};
 use scenario::{Scenario, Stats};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
+use traffic::Traffic;
 
-/// Upgrade three nodes from an older commit to this tree, under load.
+/// Upgrade three nodes from the last release to this tree, under load.
 ///
-/// Clients of both versions publish, consume and commit throughout. Nodes are also downgraded and upgraded again, and
-/// lose their disks and recover from a node with the other version. At each stage, operations must work through every
-/// node.
+/// Clients of gRPC, AMQP 0-9-1, AMQP 1.0 and MQTT publish and consume throughout, and a shovel copies messages. Nodes are also
+/// killed, downgraded and upgraded again, and lose their disks and recover from a node with the other version. At each stage,
+/// operations must work through every node. Afterwards the contract of all protocols runs under a leader of each version.
 ///
-/// Exits with status 1 if a message was lost or duplicated, or if replicas diverge.
+/// Exits with status 1 if a message was lost or stored twice, or if replicas diverge.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// The commit from which to build the older binary.
-    #[arg(long, value_name = "COMMIT", default_value = OLDER_COMMIT)]
+    #[arg(long, value_name = "COMMIT", default_value = LAST_RELEASE)]
     older: String,
 
     /// Use this older binary instead of building a commit.
@@ -44,17 +57,23 @@ struct Arguments {
     #[arg(long, value_name = "PATH")]
     newer_bin: Option<PathBuf>,
 
-    /// Duration of the load. The upgrade must finish within this time.
-    #[arg(long, value_name = "DURATION", default_value = "4m", value_parser = humantime::parse_duration)]
+    /// Duration of one run of `quorate prove`. It is repeated until the upgrade has finished.
+    #[arg(long, value_name = "DURATION", default_value = "45s", value_parser = humantime::parse_duration)]
     duration: Duration,
 
-    /// Messages per second from the clients of each version. More would overload unoptimised nodes on two cores.
-    #[arg(long, value_name = "N", default_value_t = 30)]
+    /// Messages per second from the gRPC clients. More would overload unoptimised nodes on two cores.
+    #[arg(long, value_name = "N", default_value_t = 10)]
     rate: u32,
 
-    /// Keep data and logs even if the test passes.
-    #[arg(long)]
-    keep: bool,
+    /// Run only this part.
+    #[arg(long, value_name = "PART")]
+    only: Option<Part>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Part {
+    Traffic,
+    Contract,
 }
 
 #[tokio::main]
@@ -79,60 +98,44 @@ async fn run(arguments: &Arguments) -> Result<()> {
         None => binaries::build_this_tree()?,
     };
     let binaries = Binaries { older, newer };
-    let mut cluster = Cluster::start(&binaries).await.context("starting the older binary")?;
-    say!("started three nodes with the older binary: {}", cluster.addresses().join(", "));
-    let upgraded = upgrade(&mut cluster, &binaries, arguments).await;
-    if arguments.keep || upgraded.is_err() {
-        cluster.keep_files();
-        say!("data and logs are in {}", cluster.directory().display());
+
+    if arguments.only != Some(Part::Contract) {
+        let options = LoadOptions { duration: arguments.duration, messages_per_second: arguments.rate };
+        upgrade(&binaries, options).await?;
     }
-    upgraded
+    if arguments.only != Some(Part::Traffic) {
+        contract::check(&binaries).await?;
+    }
+    Ok(())
 }
 
-async fn upgrade(cluster: &mut Cluster, binaries: &Binaries, arguments: &Arguments) -> Result<()> {
-    let fixture = Fixture::create(&cluster.client()?).await.context("creating the fixture")?;
-    let options = LoadOptions { duration: arguments.duration, messages_per_second: arguments.rate };
-    let (nodes, directory) = (cluster.addresses(), cluster.directory());
-    let mut loads = vec![
-        Load::start("older", &binaries.older, &nodes, options, &directory)?,
-        Load::start("newer", &binaries.newer, &nodes, options, &directory)?,
-    ];
-    let mut scenario = Scenario { cluster, loads: &mut loads, stats: Stats::default() };
+async fn upgrade(binaries: &Binaries, options: LoadOptions) -> Result<()> {
+    let mut mixed = MixedCluster::start(binaries.clone()).await.context("starting the older binary")?;
+    let older_version = versions::supported_version(&mixed.cluster).await?;
+    say!("started three nodes with the older binary, which has version {older_version} of the state machine");
+
+    let fixture = Fixture::create(&mixed.cluster.client(0)?).await.context("creating the fixture")?;
+    let leader = mixed.preferred_leader().await?;
+    let mut traffic = Traffic::start(&mixed.cluster, binaries.clone(), options).await?;
+
+    let mut scenario =
+        Scenario { mixed: &mut mixed, traffic: &mut traffic, older_version, leader, stats: Stats::default() };
     let result = scenario.run().await;
-    let stats = scenario.stats;
+    let Stats { upgrades, downgrades, kills, wipes } = scenario.stats;
     if result.is_err() {
-        for load in loads {
-            load.interrupt().await;
-        }
+        traffic.interrupt().await;
         return result;
     }
-    say!("upgrade complete; waiting for the load to finish and report");
-    let mut reports: Vec<Report> = Vec::new();
-    for load in loads {
-        reports.push(load.finish().await?);
-    }
-    reports.iter().try_for_each(Report::check)?;
-    fixture.check(&cluster.client()?).await.context("checking the data from before the upgrade")?;
-    let status = cluster.wait_equal().await?;
-    cluster.stop().await?;
-    cluster.check_logs()?;
+
+    say!("upgrade complete; waiting for the traffic to finish and report");
+    let summary = traffic.finish(&mixed.cluster).await?;
+    fixture.check(&mixed.cluster.client(0)?).await.context("checking the data from before the upgrade")?;
+    mixed.cluster.finish().await?;
+
+    println!("{upgrades} upgrades and {downgrades} downgrades of a node, {kills} kills, {wipes} lost disks");
+    println!("{}", summary.join("\n"));
     println!(
-        "{} upgrades and {} downgrades of a node, {} lost disks, {} snapshots sent; led by {:?} while mixed",
-        stats.upgrades, stats.downgrades, stats.wipes, stats.snapshots, stats.led_by
+        "No messages were lost or stored twice, the replicas agree, and the data from before the upgrade is intact."
     );
-    for report in &reports {
-        println!("{}", report.summary()?);
-    }
-    for group in &status.groups {
-        let state = group.replicas.first().map_or(0, |replica| replica.state_hash);
-        println!(
-            "group {}: version {}, {} replicas with state {state:016x} after entry {}",
-            group.id,
-            group.machine_version,
-            group.replicas.len(),
-            group.commit_index
-        );
-    }
-    println!("No messages were lost or duplicated, and the data from before the upgrade is intact.");
     Ok(())
 }

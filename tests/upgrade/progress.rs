@@ -1,16 +1,7 @@
-//! Prints progress to standard error, and polls for conditions. No other code in this test sleeps.
+//! Prints progress to standard error.
 
-use anyhow::{Result, bail};
 use std::sync::OnceLock;
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
-
-/// The timeout for steps that take seconds on an idle host. Generous, so that two busy cores and a debug build do not
-/// fail the test.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
-
-/// The polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+use tokio::time::Instant;
 
 /// Returns the seconds since the first call.
 pub(crate) fn elapsed() -> f64 {
@@ -25,17 +16,3 @@ macro_rules! say {
     };
 }
 pub(crate) use say;
-
-/// Calls `check` until it succeeds. On timeout, the error names `what` was awaited and the last failure.
-pub(crate) async fn wait_until<T>(what: &str, mut check: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    loop {
-        match check().await {
-            Ok(found) => return Ok(found),
-            Err(error) if Instant::now() >= deadline => {
-                bail!("waited {WAIT_TIMEOUT:?} for {what}; last error: {error:#}")
-            }
-            Err(_) => sleep(POLL_INTERVAL).await,
-        }
-    }
-}

@@ -1,88 +1,146 @@
-//! The steps of the upgrade: the order in which nodes are upgraded, downgraded and wiped, and the checks in between.
+//! The steps of the upgrade: the order in which nodes are upgraded, downgraded, killed and wiped, and the checks in between.
 
 use super::checks::{check_administration, check_each_node};
-use super::cluster::{Cluster, NODES, Version};
-use super::load::Load;
-use super::progress::{say, wait_until};
+use super::cluster::Version::{Newer, Older};
+use super::cluster::{MixedCluster, NODES, Version};
+use super::harness::wait_until;
+use super::progress::say;
+use super::traffic::Traffic;
+use super::versions;
 use anyhow::{Context, Result, ensure};
 use quorate_client::{Message, PublisherOptions, Settings};
 use quorate_machine::Machine;
-use std::collections::BTreeSet;
 
 /// Counts of the steps performed, for the summary.
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
     pub(crate) upgrades: usize,
     pub(crate) downgrades: usize,
+    pub(crate) kills: usize,
     pub(crate) wipes: usize,
-    pub(crate) snapshots: usize,
-    /// The versions that led while the cluster ran mixed versions.
-    pub(crate) led_by: BTreeSet<Version>,
 }
 
 /// The upgrade of a cluster under load.
 pub(crate) struct Scenario<'a> {
-    pub(crate) cluster: &'a mut Cluster,
-    pub(crate) loads: &'a mut [Load],
+    pub(crate) mixed: &'a mut MixedCluster,
+    pub(crate) traffic: &'a mut Traffic,
+    /// The version of the state machine in the older binary.
+    pub(crate) older_version: u32,
+    /// The index of the node to which the cluster returns the leadership of the virtual host `/`.
+    pub(crate) leader: usize,
     pub(crate) stats: Stats,
 }
 
 impl Scenario<'_> {
-    /// Takes the cluster from three older nodes to three newer nodes.
+    /// Takes the cluster from three older nodes to three newer nodes, through each mixed state.
     pub(crate) async fn run(&mut self) -> Result<()> {
-        self.cluster.wait_caught_up().await?;
-        let leader = self.cluster.leader().await?;
+        let leader = self.leader;
         let first = (leader + 1) % usize::from(NODES);
-        self.restart_node(first, Version::Newer, false).await?;
-        self.check_mixed("one newer").await?;
+        let second = (leader + 2) % usize::from(NODES);
 
-        // A downgrade is possible as long as at least one node still runs the older version.
-        self.restart_node(first, Version::Older, false).await?;
-        self.restart_node(first, Version::Newer, false).await?;
+        // One newer node, under an older leader. After the wipe it receives all data from that leader.
+        self.restart(first, Newer).await?;
+        self.check_mixed().await?;
+        self.kill(leader, Older).await?;
+        self.wipe(first).await?;
 
-        // A wiped newer node receives all data from an older leader.
-        let second = self.elect_leader_with(Version::Older).await?;
-        self.restart_node(first, Version::Newer, true).await?;
-        self.restart_node(second, Version::Newer, false).await?;
-        self.check_mixed("two newer").await?;
+        // Two newer nodes, under an older leader. After the wipe it must read the rows and blocks that a newer node sends.
+        self.restart(second, Newer).await?;
+        self.check_mixed().await?;
+        self.keep_down(leader).await?;
+        self.wipe(leader).await?;
 
-        let last = self.find_older_node()?;
-        self.elect_leader_with(Version::Newer).await?;
-        // The reverse: a wiped older node must read the rows and blocks that a newer leader sends.
-        self.restart_node(last, Version::Older, true).await?;
-        self.check_mixed("two newer, one of which leads").await?;
+        // Two newer nodes, one of which leads.
+        self.kill(second, Older).await?;
+        self.restart(leader, Newer).await?;
+        self.check_mixed().await?;
+        self.kill(leader, Newer).await?;
 
-        // A newer leader is downgraded, so the older version must read the data that the newer one wrote.
-        let leader = self.elect_leader_with(Version::Newer).await?;
-        self.restart_node(leader, Version::Older, false).await?;
-        self.check_mixed("one newer again").await?;
-        self.restart_node(leader, Version::Newer, false).await?;
-        self.restart_node(last, Version::Newer, false).await?;
+        // One newer node, which leads. The older binary must then read what that leader has left behind in a crash.
+        self.restart(first, Older).await?;
+        self.check_mixed().await?;
+        self.kill(leader, Older).await?;
+
+        for index in [leader, first, second] {
+            self.restart(index, Newer).await?;
+        }
         self.check_upgraded().await
     }
 
-    /// Stops a node cleanly and starts it with the given version, on an empty disk if `wiped` is set.
-    async fn restart_node(&mut self, index: usize, version: Version, wiped: bool) -> Result<()> {
-        for load in self.loads.iter_mut() {
-            load.ensure_running()?;
-        }
-        if wiped {
-            self.fill_log().await?;
-        }
+    /// Stops a node cleanly, and starts it with the given version.
+    async fn restart(&mut self, index: usize, version: Version) -> Result<()> {
+        self.prepare_step().await?;
+        self.mixed.stop_node(index).await?;
 
-        let previous = self.cluster.node_versions()[index];
-        let disk = if wiped { ", on an empty disk" } else { "" };
-        say!("node {}: {previous:?} to {version:?}{disk}", index + 1);
-        let before = self.cluster.snapshots_sent()?;
-        let restarted = self.cluster.restart(index, version, wiped).await;
-        restarted.with_context(|| format!("node {}: {previous:?} to {version:?}{disk}", index + 1))?;
-        let snapshots = self.cluster.snapshots_sent()? - before;
-        ensure!(snapshots > 0 || !wiped, "wiped node {} caught up without a snapshot", index + 1);
-        self.stats.snapshots += snapshots;
-        self.stats.upgrades += usize::from((previous, version) == (Version::Older, Version::Newer));
-        self.stats.downgrades += usize::from((previous, version) == (Version::Newer, Version::Older));
-        self.stats.wipes += usize::from(wiped);
+        self.start(index, version, "SIGTERM").await
+    }
+
+    /// Kills a node, and starts it with the given version once the other two confirm messages again.
+    async fn kill(&mut self, index: usize, version: Version) -> Result<()> {
+        self.send_sigkill(index).await?;
+        self.traffic.wait_for_confirms(&self.mixed.cluster).await?;
+
+        self.start(index, version, "SIGKILL").await
+    }
+
+    /// Restarts a node on an empty disk, and checks that it needs a snapshot.
+    async fn wipe(&mut self, index: usize) -> Result<()> {
+        self.fill_log().await?;
+        let snapshots = self.mixed.snapshots_sent();
+
+        self.send_sigkill(index).await?;
+        self.mixed.cluster.nodes[index].wipe()?;
+        self.stats.wipes += 1;
+
+        self.start(index, self.mixed.versions()[index], "SIGKILL and the loss of its disk").await?;
+        ensure!(self.mixed.snapshots_sent() > snapshots, "node {} caught up without a snapshot", index + 1);
         Ok(())
+    }
+
+    /// A node that is down may return with the older binary, so the newer nodes must not raise the version without it.
+    async fn keep_down(&mut self, index: usize) -> Result<()> {
+        self.send_sigkill(index).await?;
+        versions::check_kept_without(&self.mixed.cluster, index, self.older_version).await?;
+
+        self.start(index, Older, "SIGKILL and a long absence").await
+    }
+
+    async fn send_sigkill(&mut self, index: usize) -> Result<()> {
+        self.prepare_step().await?;
+
+        self.stats.kills += 1;
+        self.mixed.cluster.nodes[index].kill().await
+    }
+
+    async fn start(&mut self, index: usize, version: Version, cause: &str) -> Result<()> {
+        let previous = self.mixed.versions()[index];
+        let role = if index == self.leader { "leader" } else { "follower" };
+        let step = format!("node {} ({role}): {previous:?} to {version:?} after {cause}", index + 1);
+        say!("{step}");
+
+        self.mixed.start_node(index, version).await.with_context(|| step.clone())?;
+        self.traffic.wait_for_confirms(&self.mixed.cluster).await.context(step)?;
+        self.stats.upgrades += usize::from((previous, version) == (Older, Newer));
+        self.stats.downgrades += usize::from((previous, version) == (Newer, Older));
+
+        if self.mixed.versions().contains(&Older) {
+            versions::check_kept(&self.mixed.cluster, self.older_version).await?;
+        }
+        versions::check_status(self.mixed).await
+    }
+
+    /// Makes sure that the traffic runs, and that the usual leader confirms it.
+    async fn prepare_step(&mut self) -> Result<()> {
+        self.traffic.keep_running()?;
+
+        wait_until(&format!("node {} to lead", self.leader + 1), async || {
+            self.mixed.hand_over_to(self.leader).await?;
+            self.traffic.wait_for_confirms(&self.mixed.cluster).await?;
+
+            ensure!(self.mixed.cluster.leader().await? == self.leader, "it has lost the leadership again");
+            Ok(())
+        })
+        .await
     }
 
     /// Writes several times the threshold of a snapshot, so that the log no longer has its start. The load alone can be too small.
@@ -90,7 +148,7 @@ impl Scenario<'_> {
         const MESSAGES: usize = 32;
         const MESSAGE_BYTES: usize = 256 << 10;
 
-        let client = self.cluster.client()?;
+        let client = self.mixed.cluster.client(0)?;
         let publisher = client.publisher(PublisherOptions::default());
         client.create_topic("ballast", Settings::new()).await?;
 
@@ -98,57 +156,33 @@ impl Scenario<'_> {
             publisher.publish("ballast", Message::new(vec![0; MESSAGE_BYTES])).await?;
         }
         client.delete_topic("ballast").await?;
-        self.cluster.wait_caught_up().await.map(drop)
+        self.mixed.wait_caught_up().await
     }
 
     /// Checks that operations work through each node while versions are mixed.
-    async fn check_mixed(&mut self, stage: &str) -> Result<()> {
-        let leader = self.cluster.leader().await?;
-        let led_by = self.cluster.node_versions()[leader];
-        check_each_node(self.cluster, &stage.replace([' ', ','], "-"))
-            .await
-            .with_context(|| stage.to_owned())?;
-        say!("{stage}, led by node {} ({led_by:?}): everything works", leader + 1);
-        self.stats.led_by.insert(led_by);
+    async fn check_mixed(&mut self) -> Result<()> {
+        let stage = format!("{:?}, led by node {}", self.mixed.versions(), self.leader + 1);
+        let name = format!("mixed-{}", self.stats.kills);
+
+        self.prepare_step().await?;
+        check_each_node(self.mixed, &name).await.with_context(|| stage.clone())?;
+
+        say!("{stage}: everything works");
         Ok(())
     }
 
-    /// Restarts leaders, without changing their version, until a node with the given version leads. Returns its index,
-    /// because the cluster may balance its leaders again at any time.
-    async fn elect_leader_with(&mut self, version: Version) -> Result<usize> {
-        for _ in 0..2 * NODES {
-            let leader = self.cluster.leader().await?;
-            if self.cluster.node_versions()[leader] == version {
-                return Ok(leader);
-            }
-            self.restart_node(leader, self.cluster.node_versions()[leader], false).await?;
-        }
-        anyhow::bail!("no node with the {version:?} version became leader")
-    }
-
-    fn find_older_node(&self) -> Result<usize> {
-        self.cluster
-            .node_versions()
-            .iter()
-            .position(|version| *version == Version::Older)
-            .context("no node runs the older version")
-    }
-
-    /// Checks that everything works after the last node was upgraded.
+    /// Checks that everything works after the last node was upgraded, and that no node can go back.
     async fn check_upgraded(&mut self) -> Result<()> {
-        let cluster = &mut *self.cluster;
-        let newest = Machine::VERSION;
-        wait_until(&format!("all groups to have version {newest} of the state machine"), async || {
-            let versions = cluster.machine_versions().await?;
-            ensure!(versions == BTreeSet::from([newest]), "the groups have the versions {versions:?}");
-            Ok(())
-        })
-        .await?;
-        check_administration(cluster).await?;
-        check_each_node(cluster, "all-newer").await?;
-        for load in self.loads.iter_mut() {
-            load.ensure_running()?;
+        self.mixed.cluster.wait_for_machine_version(Machine::VERSION).await?;
+        say!("all groups have version {} of the state machine", Machine::VERSION);
+
+        if self.older_version < Machine::VERSION {
+            versions::check_older_binary_is_refused(self.mixed, self.leader).await?;
+            versions::check_older_binary_cannot_join(self.mixed, self.leader).await?;
+            self.traffic.wait_for_confirms(&self.mixed.cluster).await?;
         }
-        Ok(())
+
+        check_administration(&self.mixed.cluster).await?;
+        check_each_node(self.mixed, "all-newer").await
     }
 }
