@@ -155,6 +155,28 @@ fn new_cluster_and_new_virtual_host_have_the_newest_version_at_once() {
 }
 
 #[test]
+fn virtual_host_opens_through_a_node_that_has_not_seen_its_raise() {
+    let _core = one_core();
+    Scenario::run(
+        1,
+        |_| (),
+        |scenario| {
+            // The slow disk lets this node's replicas lag behind their leaders.
+            scenario.set_disk_latency(1, Duration::from_millis(100));
+
+            for number in 0..6 {
+                let name = format!("host-{number}");
+                let creating = scenario.spawn(Some(1), async move |client| client.create_vhost(&name).await);
+                let group = GroupId::new(scenario.finish(&creating).unwrap().group);
+
+                assert_eq!(scenario.machine_version(1, group), Some(Machine::VERSION));
+                assert!(scenario.now() < LONG_ENOUGH, "host {number} has opened after {:?}", scenario.now());
+            }
+        },
+    );
+}
+
+#[test]
 fn newer_backup_is_refused_before_its_target_is_replaced() {
     let _core = one_core();
     with_node_behind(|scenario| {

@@ -58,7 +58,7 @@ pub enum Op {
     System(SystemOp),
     /// Runs the timer tasks that are due at the current log time, within the entry's work budget.
     Tick,
-    /// Raises the group's version of the state machine. It is proposed without a session, and only when every node of the
+    /// Raises the group's version of the state machine. Only the leader proposes it, and only when every node of the
     /// cluster supports the version: a node that does not support it must stop at this entry.
     RaiseVersion {
         /// The new version. It is ignored unless it is higher than the group's version.

@@ -64,7 +64,7 @@ pub(crate) async fn restore_part(
 
     let op = Op::Vhost(VhostOp::Restore(Box::new(restore)));
     let local_group = gateway.serving_group(group)?;
-    gateway.raise_for(&op, &local_group, gateway.deadline()).await?;
+    gateway.wait_for_raise(&op, &local_group, gateway.deadline()).await?;
 
     let operation = Operation::new(Numbering::Gateway, op, payload);
     let answer = local_group.forwarder.call(operation, gateway.deadline()).await?.reply?;

@@ -67,7 +67,7 @@ pub(crate) enum Numbering {
         /// The sequence number in that session.
         sequence: u64,
     },
-    /// The operation has no sequence number, because it opens or closes a session, or raises the version.
+    /// The operation has no sequence number, because it opens or closes a session.
     None,
 }
 

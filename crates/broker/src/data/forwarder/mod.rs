@@ -5,7 +5,7 @@
 //! machine answers a retry with the original result, so no numbered operation is applied twice.
 //!
 //! The forwarder also maintains this node's own session with the group, the *gateway's session*, which numbers the
-//! operations that have no client session. Only operations that open or close a session, or raise the version, have no number.
+//! operations that have no client session. Only operations that open or close a session have no number.
 
 mod budget;
 mod handle;

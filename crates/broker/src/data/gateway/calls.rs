@@ -90,7 +90,7 @@ impl Gateway {
             }
             self.pressure().admit(&local_group.group, &op)?;
 
-            self.raise_for(&op, &local_group, deadline).await?;
+            self.wait_for_raise(&op, &local_group, deadline).await?;
             self.wait_for_moves(group, &op, Instant::now() + (deadline - Instant::now()) / 2).await;
             local_group.forwarder.call(Operation::new(numbering, op, Rope::new()), deadline).await?.reply
         })

@@ -1,11 +1,10 @@
 //! The *version of the cluster*: that of the system group, which all nodes support. Every other group follows it.
 
 use super::{Gateway, LocalGroup};
-use crate::data::forwarder::{Numbering, Operation};
 use crate::data::group_version::upgrading;
 use quorate_machine::{Machine, Op, VhostOp};
-use quorate_types::{GroupId, NodeId, Reason, Refusal, Rope, simulation};
-use tokio::time::Instant;
+use quorate_types::{GroupId, NodeId, Reason, Refusal, simulation};
+use tokio::time::{Instant, timeout_at};
 
 /// The version of release 0.1.0, whose nodes name none when they register or identify themselves.
 const VERSION_IF_UNNAMED: u32 = 2;
@@ -45,16 +44,19 @@ impl Gateway {
         Err(Refusal::new(Reason::Upgrading, text))
     }
 
-    /// Raises a group to the version of the cluster if an operation needs that. Its leader would raise it a moment later.
+    /// Waits until the leader has raised a group to the version of the cluster, if an operation needs that.
     ///
     /// A virtual host is raised before it opens, so that its first client or its restore already gets the newest rules.
-    pub(crate) async fn raise_for(
+    ///
+    /// # Errors
+    /// `NO_QUORUM` if the raise takes until the deadline.
+    pub(crate) async fn wait_for_raise(
         &self,
         op: &Op,
-        group: &LocalGroup,
+        local: &LocalGroup,
         deadline: Instant,
     ) -> Result<(), Refusal> {
-        let version = group.version.get();
+        let version = local.version.get();
         if version == Machine::VERSION {
             return Ok(());
         }
@@ -63,11 +65,20 @@ impl Gateway {
             Op::Vhost(VhostOp::Open { .. }) => self.cluster_version(),
             _ => op.since(),
         };
-        if needed > version && self.has_reached(needed, deadline).await? {
-            let raise = Operation::new(Numbering::None, Op::RaiseVersion { to: needed }, Rope::new());
+        // Versions 1 and 2 have the same rules, and a leader of release 0.1.0 raises no group while a replica is down.
+        if needed <= version.max(VERSION_IF_UNNAMED) || !self.has_reached(needed, deadline).await? {
+            return Ok(());
+        }
 
-            group.forwarder.call(raise, deadline).await?.reply?;
-            self.caught_up_replica(group.group.id(), deadline).await?;
+        let mut applied = local.group.applied();
+        while local.version.get() < needed {
+            if !matches!(timeout_at(deadline, applied.changed()).await, Ok(Ok(()))) {
+                let text = format!(
+                    "group {} has not switched to the version of the cluster yet: retry",
+                    local.group.id()
+                );
+                return Err(Refusal::new(Reason::NoQuorum, text));
+            }
         }
         Ok(())
     }
