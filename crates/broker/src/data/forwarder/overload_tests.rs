@@ -85,7 +85,7 @@ impl Routes for ToBatcher {
     }
 
     fn machine_version(&self) -> u32 {
-        quorate_machine::Machine::VERSION
+        Machine::VERSION
     }
 
     fn changed(&self) -> watch::Receiver<Leadership> {
