@@ -10,31 +10,48 @@ use crate::data::gateway::{Gateway, own_version, version_of_peer};
 use futures::future::join_all;
 use quorate_consensus::{Group, TickSchedule};
 use quorate_machine::{Machine, NodeRecord, Op, System};
-use quorate_types::{GroupId, NodeId, simulation};
+use quorate_types::{GroupId, NodeId, Refusal, simulation};
 use quorate_wire::peer::IdentifyRequest;
 use std::time::Duration;
-use tokio::time::{sleep_until, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 
 /// A node that takes longer to name its version is asked again later. The formation of a cluster waits for this long at most.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A new leader refuses proposals until a majority has answered it. A new virtual host waits for its raise, so the retry must be quick.
+const RETRY_AFTER: Duration = Duration::from_millis(10);
 
 /// Raises the group whenever that is possible, until it has the version of this binary.
 pub(super) async fn run(term: &LeaderTerm, schedule: TickSchedule) {
     let LeaderTerm { group, gateway, .. } = term;
 
     while group.read(Machine::version) < Machine::VERSION {
-        if group.id() == GroupId::SYSTEM {
+        let result = if group.id() == GroupId::SYSTEM {
             let nodes = group.read(|machine| machine.system().map(System::nodes)).unwrap_or_default();
-            raise_cluster(group, gateway, &nodes).await;
+            raise_cluster(group, gateway, &nodes).await
         } else {
-            raise(group, gateway, gateway.cluster_version()).await;
+            raise(group, gateway, gateway.cluster_version()).await
+        };
+
+        match result {
+            Ok(()) => sleep_until(next_maintenance(group, schedule)).await,
+            Err(refusal) => {
+                tracing::debug!(group = %group.id(), %refusal, "the version was not raised: retrying");
+                sleep(RETRY_AFTER).await;
+            }
         }
-        sleep_until(next_maintenance(group, schedule)).await;
     }
 }
 
 /// Raises the system group to the newest version that all of these nodes support. Does nothing unless all of them answer.
-pub(super) async fn raise_cluster(system: &Group, gateway: &Gateway, nodes: &[NodeRecord]) {
+///
+/// # Errors
+/// As [`Gateway::propose_as_leader`].
+pub(super) async fn raise_cluster(
+    system: &Group,
+    gateway: &Gateway,
+    nodes: &[NodeRecord],
+) -> Result<(), Refusal> {
     let answers = join_all(nodes.iter().map(|record| supported_by(gateway, record.node))).await;
 
     let supported = if simulation::bug_enabled("the version is raised before all nodes support it") {
@@ -43,21 +60,18 @@ pub(super) async fn raise_cluster(system: &Group, gateway: &Gateway, nodes: &[No
         answers.into_iter().min()
     };
 
-    if let Some(version) = supported.flatten() {
-        raise(system, gateway, version).await;
-    }
+    let Some(version) = supported.flatten() else { return Ok(()) };
+    raise(system, gateway, version).await
 }
 
-async fn raise(group: &Group, gateway: &Gateway, to: u32) {
+async fn raise(group: &Group, gateway: &Gateway, to: u32) -> Result<(), Refusal> {
     let from = group.read(Machine::version);
-    if to <= from {
-        return;
-    }
 
-    tracing::info!(group = %group.id(), from, to, "raising the group's state machine version: all nodes support the newer one");
-    if let Err(refusal) = gateway.propose_as_leader(group.id(), Op::RaiseVersion { to }).await {
-        tracing::debug!(group = %group.id(), %refusal, "the version was not raised: retrying");
+    if to > from {
+        gateway.propose_as_leader(group.id(), Op::RaiseVersion { to }).await?;
+        tracing::info!(group = %group.id(), from, to, "raised the group's state machine version: all nodes support the newer one");
     }
+    Ok(())
 }
 
 /// Asks a node for the newest version that it supports. An earlier answer would not do, because the node may have gone back since.

@@ -128,10 +128,13 @@ impl LeaderTasks {
     async fn form_cluster(&self, group: &Group) {
         let is_unformed = group.read(|m| m.system().is_some_and(|s| s.nodes().is_empty()));
         if is_unformed && !self.founders.is_empty() {
-            machine_version::raise_cluster(group, &self.gateway, &self.founders).await;
+            let forming = async {
+                machine_version::raise_cluster(group, &self.gateway, &self.founders).await?;
 
-            let op = Op::System(SystemOp::FormCluster { nodes: self.founders.clone() });
-            if let Err(refusal) = self.gateway.propose_as_leader(group.id(), op).await {
+                let op = Op::System(SystemOp::FormCluster { nodes: self.founders.clone() });
+                self.gateway.propose_as_leader(group.id(), op).await
+            };
+            if let Err(refusal) = forming.await {
                 tracing::debug!(%refusal, "the cluster was not formed: retrying");
             }
         }

@@ -70,7 +70,8 @@ impl Gateway {
             return Ok(());
         }
 
-        let mut applied = local.group.applied();
+        // A follower would otherwise learn only from the next heartbeat that the raise is committed.
+        let mut applied = self.caught_up_replica(local.group.id(), deadline).await?.applied();
         while local.version.get() < needed {
             if !matches!(timeout_at(deadline, applied.changed()).await, Ok(Ok(()))) {
                 let text = format!(
