@@ -5,6 +5,7 @@ use crate::one_core;
 use quorate_client::v1::{self, backup_part::Part};
 use quorate_client::{BackupItem, BackupReader, BackupSource, BackupWriter, Client, RestoreError, Settings};
 use quorate_machine::Machine;
+use quorate_node::Config;
 use quorate_sim::{PREVIOUS_VERSION, Scenario};
 use quorate_types::{GroupId, NodeId, Reason, simulation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -115,6 +116,52 @@ fn cluster_is_raised_only_when_every_node_answers_with_the_new_version() {
         wait_until_raised(scenario);
         assert_eq!(upgrade_problem(scenario), None);
     });
+}
+
+#[test]
+fn restarted_leader_counts_a_node_that_has_joined_since_its_checkpoint() {
+    let _core = one_core();
+
+    for seed in 1..=3 {
+        let rare_checkpoints = |config: &mut Config| config.consensus.checkpoint_interval = 2 * LONG_ENOUGH;
+
+        Scenario::run_unformed(seed, rare_checkpoints, |scenario| {
+            hold(3);
+            scenario.wait_until(|scenario| (1..=3).all(|node| scenario.is_ready(node)));
+            (1..=3).for_each(|node| scenario.restart(node));
+            scenario.wait_until(|scenario| (1..=3).all(|node| scenario.is_ready(node)));
+
+            let standby = scenario.join_as_standby();
+            scenario.wait_until(|scenario| {
+                (1..=3).any(|node| scenario.system(node, |system| system.nodes().len()) == Some(4))
+            });
+            (1..=standby).for_each(|node| scenario.kill(node));
+
+            hold(standby);
+            (1..=standby).for_each(|node| scenario.start(node));
+            assert_stays_behind(scenario);
+        });
+    }
+}
+
+#[test]
+fn status_advises_the_upgrade_of_a_member_that_returns_with_the_previous_release() {
+    let _core = one_core();
+    Scenario::run(
+        1,
+        |_| (),
+        |scenario| {
+            hold(3);
+            let step = scenario.status(1).next_step.unwrap().text;
+            assert!(
+                step.contains("node 3") && step.contains("start all nodes with the newest release"),
+                "{step}"
+            );
+
+            simulation::hold_version(None);
+            assert_eq!(scenario.status(1).next_step, None);
+        },
+    );
 }
 
 #[test]

@@ -11,6 +11,7 @@ pub(crate) mod identity;
 pub(crate) mod identity_file;
 pub(crate) mod leader_clock;
 pub(crate) mod liveness;
+pub(crate) mod node_version;
 pub(crate) mod peer_pool;
 pub(crate) mod recovery;
 pub(crate) mod relays;

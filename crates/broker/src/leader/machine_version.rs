@@ -6,7 +6,8 @@
 
 use super::block_work::LeaderTerm;
 use super::tasks::next_maintenance;
-use crate::data::gateway::{Gateway, own_version, version_of_peer};
+use crate::cluster::node_version::{own_version, version_of_peer};
+use crate::data::gateway::Gateway;
 use futures::future::join_all;
 use quorate_consensus::{Group, TickSchedule};
 use quorate_machine::{Machine, NodeRecord, Op, System};
@@ -27,8 +28,7 @@ pub(super) async fn run(term: &LeaderTerm, schedule: TickSchedule) {
 
     while group.read(Machine::version) < Machine::VERSION {
         let result = if group.id() == GroupId::SYSTEM {
-            let nodes = group.read(|machine| machine.system().map(System::nodes)).unwrap_or_default();
-            raise_cluster(group, gateway, &nodes).await
+            raise_cluster(group, gateway).await
         } else {
             raise(group, gateway, gateway.cluster_version()).await
         };
@@ -43,24 +43,34 @@ pub(super) async fn run(term: &LeaderTerm, schedule: TickSchedule) {
     }
 }
 
-/// Raises the system group to the newest version that all of these nodes support. Does nothing unless all of them answer.
+/// Gives a cluster that is about to be formed the version of its founders, so that its first client can use every feature.
 ///
 /// # Errors
 /// As [`Gateway::propose_as_leader`].
-pub(super) async fn raise_cluster(
+pub(super) async fn raise_new_cluster(
     system: &Group,
     gateway: &Gateway,
-    nodes: &[NodeRecord],
+    founders: &[NodeRecord],
 ) -> Result<(), Refusal> {
-    let answers = join_all(nodes.iter().map(|record| supported_by(gateway, record.node))).await;
+    let Some(version) = supported_by_all(gateway, founders).await else { return Ok(()) };
 
-    let supported = if simulation::bug_enabled("the version is raised before all nodes support it") {
-        answers.into_iter().max()
-    } else {
-        answers.into_iter().min()
+    raise(system, gateway, version).await
+}
+
+async fn raise_cluster(system: &Group, gateway: &Gateway) -> Result<(), Refusal> {
+    let read_nodes = || system.read(|machine| machine.system().map(System::nodes));
+    let nodes = read_nodes();
+
+    let supported = supported_by_all(gateway, nodes.as_deref().unwrap_or_default()).await;
+    let Some(version) = supported.filter(|version| *version > system.read(Machine::version)) else {
+        return Ok(());
     };
 
-    let Some(version) = supported.flatten() else { return Ok(()) };
+    // A raise cannot be undone. A node may have joined in the meantime, or in an entry that a new leader had not applied yet.
+    gateway.caught_up_replica(GroupId::SYSTEM, gateway.deadline()).await?;
+    if read_nodes() != nodes {
+        return Ok(());
+    }
     raise(system, gateway, version).await
 }
 
@@ -72,6 +82,16 @@ async fn raise(group: &Group, gateway: &Gateway, to: u32) -> Result<(), Refusal>
         tracing::info!(group = %group.id(), from, to, "raised the group's state machine version: all nodes support the newer one");
     }
     Ok(())
+}
+
+/// The newest version that all of these nodes support. `None` unless all of them answer.
+async fn supported_by_all(gateway: &Gateway, nodes: &[NodeRecord]) -> Option<u32> {
+    let answers = join_all(nodes.iter().map(|record| supported_by(gateway, record.node))).await;
+
+    if simulation::bug_enabled("the version is raised before all nodes support it") {
+        return answers.into_iter().max()?;
+    }
+    answers.into_iter().min()?
 }
 
 /// Asks a node for the newest version that it supports. An earlier answer would not do, because the node may have gone back since.

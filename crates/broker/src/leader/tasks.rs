@@ -129,7 +129,7 @@ impl LeaderTasks {
         let is_unformed = group.read(|m| m.system().is_some_and(|s| s.nodes().is_empty()));
         if is_unformed && !self.founders.is_empty() {
             let forming = async {
-                machine_version::raise_cluster(group, &self.gateway, &self.founders).await?;
+                machine_version::raise_new_cluster(group, &self.gateway, &self.founders).await?;
 
                 let op = Op::System(SystemOp::FormCluster { nodes: self.founders.clone() });
                 self.gateway.propose_as_leader(group.id(), op).await

@@ -20,9 +20,9 @@ use crate::cluster::formation::{format_peer_list, record_from_proto, record_to_p
 use crate::cluster::halt::Halt;
 use crate::cluster::identity::Identity;
 use crate::cluster::liveness::has_fresh_quorum;
+use crate::cluster::node_version::own_version;
 use crate::cluster::recovery::Coordinator;
 use crate::cluster::survey::Surveyor;
-use crate::data::gateway::own_version;
 use crate::limits::pressure::Shortage;
 use forward::forward;
 use futures::stream::BoxStream;

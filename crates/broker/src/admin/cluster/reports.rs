@@ -4,7 +4,7 @@
 use crate::admin::node_status::NodeStatus;
 use crate::admin::stalls::stall_to_proto;
 use crate::admin::{RpcResult, millis, remote_result};
-use crate::data::gateway::own_version;
+use crate::cluster::node_version::own_version;
 use crate::vhost::links::LinkReport;
 use futures::future::join_all;
 use quorate_consensus::Role;

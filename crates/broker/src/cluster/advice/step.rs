@@ -51,7 +51,7 @@ pub(crate) enum Pending {
     Copy(Nodes),
     /// The nodes differ, and a group needs more voters before it can do without them.
     Voters(Nodes),
-    /// The nodes run another version, whose reports this node cannot read.
+    /// The nodes run another version, whose reports this node cannot read or which the cluster refuses.
     Upgrade(Nodes),
 }
 
@@ -201,7 +201,7 @@ impl Display for Pending {
             ),
             Self::Upgrade(nodes) => write!(
                 f,
-                "the answer of {} comes from another version of quorate, and this node cannot read it. Keep all disks, finish the upgrade, and check the status again",
+                "the answer of {} comes from another version of quorate. Keep all disks, start all nodes with the newest release that any of them runs, and check the status again",
                 named(nodes)
             ),
         }

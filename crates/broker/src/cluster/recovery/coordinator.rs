@@ -71,7 +71,9 @@ impl Coordinator {
         let node = NodeId::new(request.node);
         let is_confirmed = !request.incarnation.is_empty();
         if survey.other_version.contains(&node) {
-            let text = format!("node {node} runs another version of quorate: run the command there");
+            let text = format!(
+                "node {node} runs another version of quorate: start all nodes with the newest release that any of them runs"
+            );
             return Err(Refusal::new(Reason::Upgrading, text));
         }
 

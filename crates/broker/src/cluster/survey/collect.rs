@@ -1,6 +1,7 @@
 //! Asks all nodes for their reports, and answers the same question of other nodes.
 
 use super::{NodeReport, Survey};
+use crate::cluster::node_version::{own_version, version_of_peer};
 use crate::cluster::peer_pool::PeerPool;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -21,6 +22,11 @@ const INSPECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) trait ReportSource: Send + Sync {
     /// The current report.
     fn report(&self) -> BoxFuture<'_, NodeReport>;
+
+    /// The version of the cluster, if this node runs the system group.
+    fn cluster_version(&self) -> Option<u32> {
+        None
+    }
 }
 
 /// The disk of a halted node does not change.
@@ -66,10 +72,15 @@ impl Surveyor {
     /// # Errors
     /// `UNAVAILABLE` if the report cannot be encoded.
     pub(crate) async fn answer(&self) -> Result<InspectResponse, Refusal> {
-        let report = serde_json::to_vec(&self.own_report().await);
+        let own = self.own_report().await;
+        let report = serde_json::to_vec(&own);
         let report = report.map_err(|error| Refusal::new(Reason::Unavailable, error.to_string()))?;
 
-        Ok(InspectResponse { version: VERSION, report: report.into() })
+        Ok(InspectResponse {
+            version: VERSION,
+            report: report.into(),
+            machine_version: own_version(own.voter.node),
+        })
     }
 
     /// Asks all nodes that this node knows, and all that their answers name.
@@ -118,8 +129,13 @@ impl Surveyor {
 
     async fn inspect(&self, node: NodeId) -> Inspection {
         let mut client = self.pool.client(node);
+        let needed = self.source.lock().cluster_version().unwrap_or_default();
 
         match timeout(INSPECT_TIMEOUT, client.inspect(InspectRequest {})).await {
+            // The cluster refuses such a node, so no advice about its disk would work.
+            Ok(Ok(answer)) if version_of_peer(answer.get_ref().machine_version) < needed => {
+                Inspection::OtherVersion
+            }
             Ok(Ok(answer)) => Inspection::of(node, answer.get_ref()),
             Ok(Err(_)) | Err(_) => Inspection::Silent,
         }
@@ -147,7 +163,10 @@ mod tests {
     use crate::cluster::survey::fixture::released_report;
 
     fn inspect(version: u32, report: &[u8]) -> Inspection {
-        Inspection::of(NodeId::new(1), &InspectResponse { version, report: report.to_vec().into() })
+        Inspection::of(
+            NodeId::new(1),
+            &InspectResponse { version, report: report.to_vec().into(), machine_version: 0 },
+        )
     }
 
     quorate_fuzz::frozen_format!(

@@ -28,7 +28,8 @@ pub(crate) struct Survey {
     pub(crate) reports: BTreeMap<NodeId, NodeReport>,
     /// The nodes that were asked, and have not answered.
     pub(crate) silent: BTreeSet<NodeId>,
-    /// The nodes that have answered in a format that this binary cannot read. They are not silent, and may have any data.
+    /// The nodes whose answers this binary cannot read, or whose binaries are too old for the cluster.
+    /// They are not silent, and may have any data.
     pub(crate) other_version: BTreeSet<NodeId>,
     /// The silent nodes whose addresses lead to an unrelated cluster.
     pub(crate) strangers: BTreeSet<NodeId>,

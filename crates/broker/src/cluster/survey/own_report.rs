@@ -41,6 +41,10 @@ impl ReportSource for OwnReplicas {
             NodeReport { is_starting, replicas, view: view.unwrap_or(bare.view), ..bare }
         })
     }
+
+    fn cluster_version(&self) -> Option<u32> {
+        Some(self.registry.as_ref()?.group(GroupId::SYSTEM)?.read(Machine::version))
+    }
 }
 
 impl OwnReplicas {

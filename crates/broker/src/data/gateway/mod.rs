@@ -22,5 +22,4 @@ pub(crate) use calls::unexpected_answer;
 pub(crate) use handle::{Gateway, GatewayParts};
 pub use limits::{CREDIT_DEFAULT, PUBLISH_BYTES_MAX, RequestLimits};
 pub(crate) use local_group::LocalGroup;
-pub(crate) use versions::{own_version, version_of_peer};
 pub(crate) use vhost_rules::Reservation;

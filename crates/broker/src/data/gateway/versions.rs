@@ -1,13 +1,11 @@
 //! The *version of the cluster*: that of the system group, which all nodes support. Every other group follows it.
 
 use super::{Gateway, LocalGroup};
+use crate::cluster::node_version::{VERSION_IF_UNNAMED, version_of_peer};
 use crate::data::group_version::upgrading;
 use quorate_machine::{Machine, Op, VhostOp};
-use quorate_types::{GroupId, NodeId, Reason, Refusal, simulation};
+use quorate_types::{GroupId, NodeId, Reason, Refusal};
 use tokio::time::{Instant, timeout_at};
-
-/// The version of release 0.1.0, whose nodes name none when they register or identify themselves.
-const VERSION_IF_UNNAMED: u32 = 2;
 
 impl Gateway {
     /// The version of the cluster, as far as the local replica knows it.
@@ -91,14 +89,4 @@ impl Gateway {
         }
         Ok(version <= self.cluster_version())
     }
-}
-
-/// The newest version that this node supports, as it tells the others.
-pub(crate) fn own_version(me: NodeId) -> u32 {
-    simulation::held_version(me).unwrap_or(Machine::VERSION)
-}
-
-/// The newest version that another node supports, from the field of its message.
-pub(crate) fn version_of_peer(named: u32) -> u32 {
-    named.max(VERSION_IF_UNNAMED)
 }

@@ -45,7 +45,7 @@ pub(super) async fn wait_until_joined(
         let status = client.serving_status().await?;
         Ok(match status.nodes.iter().find(|node| node.id == id) {
             None => Err(format!(
-                "node {id} has not joined; start it with `quorate serve --node {id} --join --peers …`"
+                "node {id} has not joined; start it with `quorate serve --node {id} --join --peers …`, with the release that the cluster runs"
             )),
             Some(node) if !node.reachable => Err(format!("node {id} is unreachable")),
             Some(node)
