@@ -33,7 +33,7 @@ impl Fixture {
             "--log-format=json".to_owned(),
         ];
         let cluster = start_nodes_with_auth(other_version::new_cluster()?, |_| Ok(arguments.clone())).await?;
-        let node = Self { admin: cluster.client(0)?.vhost("shop"), cluster, collector };
+        let node = Self { admin: cluster.client_of(0)?.vhost("shop"), cluster, collector };
 
         let users = [("app", ""), ("shovel", "impersonator")]
             .map(|(name, tags)| json!({ "name": name, "password": APP.password, "tags": tags }));
