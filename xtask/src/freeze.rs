@@ -7,9 +7,10 @@ use std::{fs, io};
 /// Gives the new folder to the tests that write it.
 const FOLDER_VARIABLE: &str = "QUORATE_FREEZE";
 
-/// The arguments of cargo, in order. The digests must come last, because they cover the other files.
-const STEPS: [&str; 2] = [
-    "test --workspace --tests --test e2e -- --ignored freeze_",
+/// The arguments of cargo, in order. With `--tests`, cargo ignores `--test e2e`. The digests are last, because they cover the other files.
+const STEPS: [&str; 3] = [
+    "test --workspace --tests -- --ignored freeze_",
+    "test --workspace --test e2e -- --ignored freeze_",
     "test --workspace --test tidy -- --ignored seal_release",
 ];
 

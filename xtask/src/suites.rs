@@ -274,7 +274,7 @@ pub(crate) const SUITES: &[Suite] = &[
         name: "upgrade",
         checks: "A rolling upgrade from the last release, under traffic",
         due: Due::Release,
-        minutes: 12,
+        minutes: 20,
         tools: &[],
         program: Test(Schedule::Alone, "--workspace --test upgrade --"),
     },

@@ -6,7 +6,7 @@ use std::{env, fs};
 /// Returns the folder of each release, ordered by name. The release that is being frozen is left out.
 ///
 /// # Panics
-/// If there is none, because a test of all releases could then not fail.
+/// If no release is frozen, because a test of all releases could then not fail.
 pub fn frozen_releases() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/frozen");
     let paths = fs::read_dir(&root).into_iter().flatten().flatten().map(|entry| entry.path());

@@ -98,7 +98,7 @@ fn records(usual: u32) -> u32 {
     u32::try_from(crate::simulation::page_size(usual.into())).unwrap_or(usual)
 }
 
-/// These values are frozen, because every replica of a new group starts with those of its own binary. A release changes a limit
+/// These values are frozen, because every replica of a new group starts with the defaults of its own binary. A release changes a limit
 /// when it raises the version of a group.
 impl Default for Limits {
     fn default() -> Self {

@@ -1,4 +1,4 @@
-//! The newest version of the state machine that a node supports, as nodes tell it to each other.
+//! The newest version of the state machine that a node supports, as the calls between nodes carry it.
 
 use quorate_machine::Machine;
 use quorate_types::{NodeId, simulation};

@@ -33,7 +33,7 @@ impl DirtyRows {
         self.len
     }
 
-    /// The keys other than those of topics and queues.
+    /// All keys, without the rows of topics and queues.
     pub(crate) fn other_keys(&self) -> impl Iterator<Item = RowKey> {
         self.others.iter().copied()
     }

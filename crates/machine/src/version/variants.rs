@@ -1,7 +1,7 @@
 //! Finds the newest enum variant in a value, at any depth.
 //!
 //! A match for each enum would have to name all enums that can contain it. Serde already visits them all, except inside packed bytes
-//! such as those of [`crate::Publishes`].
+//! such as [`crate::Publishes`].
 
 use crate::Machine;
 use serde::ser::{self, Serialize, Serializer};

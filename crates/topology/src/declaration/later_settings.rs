@@ -83,7 +83,7 @@ mod tests {
         Declaration::new(&Settings::from_arguments(QUEUE, &arguments).unwrap()).or_type("classic")
     }
 
-    /// What a release without the setting has stored for such a client.
+    /// The declaration that a release without the setting has stored for such a client.
     fn stored_earlier(text: &str) -> Declaration {
         Declaration::new(&Settings::new().annotation("x-later", Some(text))).or_type("classic")
     }

@@ -1,4 +1,4 @@
-//! Replays the logs that each release has frozen in `tests/frozen`, and compares the results with those of that release.
+//! Replays the logs that each release has frozen in `tests/frozen`, and checks that this tree computes the same results.
 //!
 //! A replica of a release and a replica of this tree can be in the same group, and a node replays its old log after an upgrade. So at
 //! the version of a release, every reply, effect, row and step of work must stay as it was.
