@@ -1,7 +1,7 @@
 //! Tests `Reader.Tail`: what it shows to whom, and what happens if its client is slow or its node fails.
 
 use crate::access::{IntoRefusal, no_extra_arguments, start_with_auth};
-use crate::harness::{Cluster, WAIT_TIMEOUT, mqtt};
+use crate::harness::{Cluster, WAIT_TIMEOUT, mqtt, wait_until};
 use anyhow::{Context, Result, bail, ensure};
 use quorate_client::{Message, PublisherOptions, Reason, Settings, Tail, TailEvent, TailedMessage, v1};
 use quorate_mqtt::client::ConnectOptions;
@@ -81,6 +81,10 @@ async fn topic_permission_restricts_the_filter_of_a_tail() -> Result<()> {
         read: r"^eu\.".into(),
     };
     admin.set_topic_permission("clerk", restriction).await?;
+    wait_until("the node to know the restriction", async || {
+        clerk.tail("orders", None).await.map(drop).into_refusal()
+    })
+    .await?;
 
     for filter in [None, Some("#"), Some("*.paid"), Some("us.paid")] {
         ensure!(
