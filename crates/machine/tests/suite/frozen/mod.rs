@@ -52,7 +52,7 @@ fn frozen_logs_replay_to_the_results_of_their_release() {
 #[ignore = "run by `cargo xtask check properties`"]
 fn replay_notices_a_changed_entry_and_changed_limits() {
     let logs = read(&quorate_fuzz::frozen_releases()[0].join(FILE));
-    let log = logs.iter().find(|log| log.test == SCENARIOS && log.rows.is_empty()).unwrap();
+    let log = logs.iter().find(|log| log.rows.is_empty() && log.entries.len() > 2).unwrap();
 
     let mut later = log.clone();
     later.entries[2].timestamp_ms += 1;
