@@ -70,9 +70,12 @@ impl Upgrade {
     }
 }
 
-/// Names a group that is still to be raised, although no node is behind.
+/// Names a group that is still to be raised, although no node is behind or down.
 pub(crate) fn pending_raise(cluster: &Cluster, upgrade: Option<Upgrade>) -> Option<String> {
-    if upgrade.is_some_and(Upgrade::is_held) {
+    // A standby that is stopped until its promotion is still a member.
+    let is_standby_down = cluster.standby().is_some_and(|standby| standby.retired.get());
+
+    if is_standby_down || upgrade.is_some_and(Upgrade::is_held) {
         return None;
     }
 
