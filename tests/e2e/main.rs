@@ -14,6 +14,7 @@
 )]
 
 mod access;
+mod ack_order;
 mod addresses;
 mod advice;
 mod amqp;
@@ -53,6 +54,7 @@ mod recovery;
 mod refusals;
 mod rejoin;
 mod restored_permissions;
+mod send_window;
 mod shutdown;
 mod slow_consumer;
 mod stalled_clients;

@@ -121,6 +121,13 @@ impl OpenConnection {
         }
     }
 
+    /// Lets the protocol use the operations that an upgrade has added to the virtual host.
+    pub(crate) fn check_version(&self, protocol: &mut dyn Protocol) {
+        if self.vhost().machine_version() >= 3 {
+            protocol.context_mut().operations.allow_acks_in_batches();
+        }
+    }
+
     /// The consumer timeout of a queue, according to the local replica.
     pub(crate) fn consumer_timeout(&self, queue: &str) -> Option<Duration> {
         self.vhost().read(|vhost| vhost.config_of_queue(queue)?.consumer_timeout).ok().flatten()

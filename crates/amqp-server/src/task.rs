@@ -161,6 +161,7 @@ impl ConnectionTask {
         let mut has_progressed = self.poll_events(context);
         if let Some(open) = &mut self.open {
             has_progressed |= open.poll_answers(&mut *self.protocol, context);
+            open.check_version(&mut *self.protocol);
             open.check_routing(&mut *self.protocol);
             open.check_pressure(&mut *self.protocol);
         }

@@ -82,6 +82,8 @@ pub(crate) struct Context {
     pub(crate) eviction_budget: Budget,
     /// Leases that this entry may still create. Ticks grant the rest.
     pub(crate) grant_budget: Budget,
+    /// Leases that bursts may still create. Counted when the entry first needs it, which takes time for each consumer.
+    pub(crate) burst_leases_left: Option<u64>,
     /// Steps of work that the operations of this entry have taken ([`Limits::steps_max`]).
     steps: u64,
     /// The value of `steps` when the current operation began.

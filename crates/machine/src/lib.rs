@@ -72,7 +72,7 @@ pub use op::{
     Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, ConsumerToken, DeadLetterAction,
     DeadLetterRange, DeadLetterRun, DeadLetterSource, DeleteConditions, Match, MeasuredRun, MovedBlock,
     MovedFragments, NodeFailure, NodeRecord, Op, ProducerInstance, Publish, PublishRun, RetainedRun, Rewrite,
-    RunLocation, RunRef, SessionOp, Start, SystemOp, VhostOp,
+    RunLocation, RunRef, SessionOp, SettleAndPublish, Start, SystemOp, VhostOp, WindowSize,
 };
 pub use op_error::{Entity, Invalid, InvalidMessage, Limit, OpError, RestoreError, UnsupportedVersion};
 pub use rows::{LoadError, is_page_row};

@@ -42,10 +42,11 @@ pub struct Limits {
     pub consumers_max: u32,
     /// Maximum credit with which a consumer attaches. Default 65,535, the largest prefetch of AMQP.
     pub credit_max: u32,
-    /// Maximum messages that are leased to one consumer, but not yet sent to it. Default 32,000: about as many small messages as the
-    /// buffers of a socket can hold.
+    /// Maximum messages that are leased to one consumer, but not yet sent to it. Default 32,000. Only a fast consumer or a burst
+    /// reaches it.
     pub unsent_messages_max: u32,
-    /// Maximum stored size of those messages. The last one may exceed it. Default 12 MiB, which is a few socket buffers.
+    /// Maximum stored size of those messages. The last one may exceed it. Default 12 MiB, which is a few socket buffers. A burst may
+    /// have a multiple of it.
     ///
     /// Both limits exceed what one connection may have unconfirmed. A queue that drops waiting messages would otherwise drop a part
     /// of a burst, before a fast consumer could report its progress.

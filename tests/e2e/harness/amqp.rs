@@ -2,6 +2,7 @@
 
 use super::{Cluster, WAIT_TIMEOUT};
 use anyhow::{Result, bail};
+use bytes::Bytes;
 use quorate_amqp::client::{Client, ConnectOptions, Delivery, Event, Unconfirmed};
 use quorate_amqp::codec::method::{BasicPublish, ConfirmSelect, ExchangeDeclare, QueueDeclare};
 use std::ops::Range;
@@ -30,10 +31,14 @@ impl Publisher {
     }
 
     pub async fn send(&mut self, exchange: &str, numbers: Range<u64>) -> Result<()> {
+        self.send_bodies(exchange, numbers.map(|number| number.to_string().into())).await
+    }
+
+    pub async fn send_bodies(&mut self, exchange: &str, bodies: impl Iterator<Item = Bytes>) -> Result<()> {
         let method =
             BasicPublish { exchange: exchange.as_bytes(), routing_key: b"order.new", ..Default::default() };
-        for number in numbers {
-            self.connection.publish(CHANNEL, method, PROPERTIES, &number.to_string().into());
+        for body in bodies {
+            self.connection.publish(CHANNEL, method, PROPERTIES, &body);
             self.unconfirmed.push(());
         }
 

@@ -79,7 +79,7 @@ attempts! {
             Command("link create NEW --src-exchange=TOPIC --src-exchange-key=PATTERN --dest-queue=eve.inbox"),
             Command("move QUEUE TOPIC --topic --yes"),
         ],
-        VhostOp::Publish(_) => [
+        VhostOp::Publish(_) | VhostOp::SettleAndPublish(_) => [
             Command("publish TOPIC forged --routing-key=KEY"),
             Command("publish eve.topic forged --routing-key=bob.a"),
             Command("publish --queue QUEUE forged"),
@@ -96,7 +96,7 @@ attempts! {
             Amqp("commit TOPIC KEY KEY"),
             Http(r#"POST /v1/vhosts/HOST/queues/eve.inbox/settle {"publish": [{"topic": "TOPIC", "routing_key": "KEY", "payload": ""}]}"#),
         ],
-        VhostOp::Attach { .. } | VhostOp::SetCredit { .. } | VhostOp::ReportSent { .. } | VhostOp::Settle { .. } | VhostOp::Detach { .. } => [
+        VhostOp::Attach { .. } | VhostOp::SetCredit { .. } | VhostOp::ReportSent { .. } | VhostOp::ResizeWindow { .. } | VhostOp::Settle { .. } | VhostOp::Detach { .. } => [
             // A queue that receives its own dead letters is never idle.
             Command("consume QUEUE --idle=100ms --count=1000 --reject --yes"),
             Amqp10("receive /queues/QUEUE"),
@@ -158,7 +158,7 @@ attempts! {
     }
 
     MqttOp {
-        MqttOp::Connect(_) | MqttOp::RequestFlush { .. } | MqttOp::ConfirmFlush { .. } | MqttOp::Configure { .. } => [
+        MqttOp::Connect(_) | MqttOp::RequestFlush { .. } | MqttOp::ConfirmFlush { .. } | MqttOp::Unpark { .. } | MqttOp::Configure { .. } => [
             Mqtt("clean CLIENT"),
         ],
         MqttOp::Subscribe { .. } => [

@@ -65,7 +65,7 @@ impl VirtualHost {
 
     /// Queues a publish, commit or settle, and returns a future for its final outcome. Waits for the rate quotas and for room.
     pub(crate) async fn submit(&self, op: VhostOp, fragment: Bytes) -> Result<PendingAnswer, Exception> {
-        let spans_channels = matches!(op, VhostOp::Publish(_));
+        let spans_channels = matches!(op, VhostOp::Publish(_) | VhostOp::SettleAndPublish(_));
         let is_queued;
         let answer = if let VhostOp::Settle { consumer, settlements } = op {
             let pending = self.handle.settle(consumer, Ok(settlements)).await;

@@ -34,8 +34,11 @@ struct Node {
 
 impl Node {
     fn new() -> Self {
+        let mut harness = Harness::open();
+        harness.connection.context.operations.allow_acks_in_batches();
+
         Self {
-            harness: Harness::open(),
+            harness,
             operations: VecDeque::new(),
             calls: Vec::new(),
             active: BTreeMap::new(),
@@ -83,6 +86,10 @@ impl Node {
         match &op {
             VhostOp::Publish(publishes) => assert_eq!(publishes.fragment_bytes(), fragment_bytes as u64),
             VhostOp::Settle { consumer, settlements } => self.settle(consumer.number, settlements),
+            VhostOp::SettleAndPublish(both) => {
+                assert_eq!(both.publishes.fragment_bytes(), fragment_bytes as u64);
+                both.settles.iter().for_each(|(consumer, acks)| self.settle(consumer.number, acks));
+            }
             VhostOp::Commit(commit) => {
                 assert_eq!(commit.publishes.fragment_bytes(), fragment_bytes as u64);
                 for settle in &commit.settles {
@@ -143,9 +150,10 @@ impl Node {
                 let reason = if source.boolean() { Reason::BacklogFull } else { Reason::TopicNotFound };
                 Err(Refusal::new(reason, "refused"))
             }
-            VhostOp::Publish(publishes) => Ok(appended(&publishes, source).into_iter().map(Ok).collect()),
-            VhostOp::Commit(commit) => Ok(appended(&commit.publishes, source).into_iter().map(Ok).collect()),
-            _ => Ok(Vec::new()),
+            op => {
+                let outcomes = op.publishes().map(|publishes| appended(publishes, source));
+                Ok(outcomes.into_iter().flatten().map(Ok).collect())
+            }
         };
         self.harness.connection.answered(reply);
     }

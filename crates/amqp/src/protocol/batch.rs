@@ -45,6 +45,8 @@ pub struct SubmittedBatch {
     pub publishes: Vec<Publish>,
     /// The payloads. Empty unless a message is mandatory, and may have to be returned.
     pub(crate) fragments: Bytes,
+    /// Whether the operation also acks messages.
+    pub(super) carries_acks: bool,
 }
 
 impl Batch {
@@ -117,7 +119,7 @@ impl Batch {
         EncodedBatch {
             publishes: encoded,
             fragments,
-            submitted: SubmittedBatch { publishes, fragments: returnable },
+            submitted: SubmittedBatch { publishes, fragments: returnable, carries_acks: false },
         }
     }
 }

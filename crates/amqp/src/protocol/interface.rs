@@ -100,7 +100,9 @@ pub trait Protocol: Handshake + Closing + Send {
         match (&operation, reply) {
             // The client believes that the messages are settled, so they would stay leased as long as it is connected. If the
             // consumer is missing, its queue was deleted, and its messages with it.
-            (Unanswered::Settle { .. }, Err(refusal)) if refusal.reason != Reason::ConsumerNotFound => {
+            (_, Err(refusal))
+                if operation.settles_silently() && refusal.reason != Reason::ConsumerNotFound =>
+            {
                 self.abort(ReplyCode::InternalError.because(refusal));
             }
             (_, reply) => self.finish_operation(&operation, reply),

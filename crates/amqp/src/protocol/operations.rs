@@ -2,12 +2,15 @@
 //!
 //! Messages and settlements are collected until the node asks for the next request, or until any other request is made.
 //! Everything from one socket read therefore shares one publish operation, and one settle for each consumer.
+//!
+//! The order of a channel stays. A publish follows the earlier settlements, because they can make room for it in a full queue. A
+//! settlement follows the earlier publishes, because a worker must not lose both its input and its result.
 
 use super::batch::{Batch, EncodedBatch, SubmittedBatch};
 use super::message::Message;
 use crate::request::Request;
 use bytes::Bytes;
-use quorate_machine::{Commit, CommitSettle, Settlement, VhostOp};
+use quorate_machine::{Commit, CommitSettle, SettleAndPublish, Settlement, VhostOp};
 use quorate_types::{ConsumerId, Limits};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,6 +31,11 @@ const MESSAGE_BYTES_MIN: usize = 512;
 #[derive(Debug, Default)]
 pub struct Operations {
     batch: Batch,
+    /// The acks that precede a message of `batch`. They are applied in one operation with it.
+    batch_acks: BatchAcks,
+    /// Whether the virtual host has [`VhostOp::SettleAndPublish`].
+    may_batch_acks: bool,
+    /// They follow `batch`.
     settles: BTreeMap<ConsumerId, Settle>,
     requests: VecDeque<Request>,
     /// In the order of submission, each with its size in bytes.
@@ -39,9 +47,17 @@ pub struct Operations {
     awaited: BTreeMap<u16, usize>,
 }
 
+/// The acks that a batch carries.
+#[derive(Debug, Default)]
+struct BatchAcks {
+    settles: BTreeMap<ConsumerId, Vec<Settlement>>,
+    messages: u64,
+}
+
 /// The settlements of one consumer that are not yet submitted.
 #[derive(Debug, Default)]
 struct Settle {
+    channel: u16,
     settlements: Vec<Settlement>,
     messages: u64,
     /// The consumer's channel, if it must wait for the answer.
@@ -54,6 +70,19 @@ struct Settle {
 struct CreditChange {
     from: u32,
     to: u32,
+}
+
+impl Settle {
+    fn precedes_publish_on(&self, channel: u16) -> bool {
+        self.channel == channel && !self.settlements.is_empty()
+    }
+
+    /// Removes the change of the credit if it lowers the credit.
+    fn take_lower_credit(&mut self, consumer: ConsumerId) -> Option<Request> {
+        let change = self.credit.take_if(|change| change.to < change.from)?;
+
+        Some(Request::SetLinkCredit { consumer, credit: change.to })
+    }
 }
 
 /// An operation that was submitted.
@@ -76,6 +105,15 @@ pub enum Unanswered {
 }
 
 impl Unanswered {
+    /// Whether the operation has settlements that the client takes for done.
+    pub(super) fn settles_silently(&self) -> bool {
+        match self {
+            Self::Publish(batch) => batch.carries_acks,
+            Self::Settle { .. } => true,
+            Self::Commit { .. } => false,
+        }
+    }
+
     /// The channels that wait for the answer. A channel can occur several times.
     pub fn awaited_by(&self) -> impl Iterator<Item = u16> {
         let (publishes, channel) = match self {
@@ -89,22 +127,61 @@ impl Unanswered {
 }
 
 impl Operations {
+    /// Lets acks share the operation of later publishes. Until then, each publish that follows an ack begins a new operation.
+    pub fn allow_acks_in_batches(&mut self) {
+        self.may_batch_acks = true;
+    }
+
     /// Adds a complete message to the next publish operation.
     pub fn publish(&mut self, channel: u16, message: &Message, limits: &Limits) {
+        let follows_settlements = self.settles.values().any(|settle| settle.precedes_publish_on(channel));
+
+        // A batch with acks cannot be sent in parts, so it stays well below the limit on work.
+        let has_acks = follows_settlements || self.batch_acks.messages > 0;
+        let steps_max = u64::from(limits.steps_max) / if has_acks { 2 } else { 1 };
+
         let is_full = self.batch.len() >= BATCH_MESSAGES_MAX
             || self.batch.bytes() + message.stored.len() > BATCH_BYTES_MAX
-            || self.batch.steps().saturating_add(message.steps()) > limits.steps_max.into();
+            || self.batch.steps().saturating_add(message.steps()) > steps_max;
         if is_full {
             self.submit_batch();
         }
 
+        if follows_settlements {
+            if self.can_batch_settlements(channel) {
+                self.move_acks_into_batch(channel);
+            } else {
+                self.flush();
+            }
+        }
         self.batch.push(channel, message);
+    }
+
+    /// Only acks may precede earlier publishes within an operation. A requeued message could take the room of one of them.
+    fn can_batch_settlements(&self, channel: u16) -> bool {
+        let mut settles = self.settles.values().filter(|settle| settle.precedes_publish_on(channel));
+        let messages: u64 = settles.clone().map(|settle| settle.messages).sum();
+
+        self.may_batch_acks
+            && self.batch_acks.messages + messages <= SETTLED_MESSAGES_MAX
+            && settles.all(|settle| settle.awaited_by.is_none())
+    }
+
+    fn move_acks_into_batch(&mut self, channel: u16) {
+        let settles = self.settles.iter_mut().filter(|(_, settle)| settle.precedes_publish_on(channel));
+
+        for (consumer, settle) in settles {
+            let acks = self.batch_acks.settles.entry(*consumer).or_default();
+            settle.settlements.drain(..).for_each(|ack| append_settlement(acks, ack));
+            self.batch_acks.messages += std::mem::take(&mut settle.messages);
+        }
     }
 
     /// Adds a settlement to the consumer's next settle operation.
     pub fn settle(&mut self, channel: u16, consumer: ConsumerId, mut settlement: Settlement) {
         loop {
             let settle = self.settles.entry(consumer).or_default();
+            settle.channel = channel;
             if !settlement.verdict.is_ack() {
                 settle.awaited_by = Some(channel);
             }
@@ -207,7 +284,6 @@ impl Operations {
         self.unanswered_bytes
     }
 
-    /// Publishes go first: a client that publishes a result and then acks its input must not lose both.
     fn flush(&mut self) {
         self.submit_batch();
 
@@ -218,15 +294,10 @@ impl Operations {
 
     /// A lower credit precedes the settlements, or they would make room for messages that the client has not asked for. A higher
     /// credit follows them, or new messages would overtake the requeued ones.
-    fn submit_settle(
-        &mut self,
-        consumer: ConsumerId,
-        Settle { settlements, awaited_by, credit, .. }: Settle,
-    ) {
-        let is_lower = credit.is_some_and(|change| change.to < change.from);
-        let mut credit = credit.map(|change| Request::SetLinkCredit { consumer, credit: change.to });
+    fn submit_settle(&mut self, consumer: ConsumerId, mut settle: Settle) {
+        self.requests.extend(settle.take_lower_credit(consumer));
 
-        self.requests.extend(credit.take_if(|_| is_lower));
+        let Settle { settlements, awaited_by, credit, .. } = settle;
         if !settlements.is_empty() {
             self.submit(
                 VhostOp::Settle { consumer, settlements },
@@ -234,7 +305,7 @@ impl Operations {
                 Unanswered::Settle { awaited_by },
             );
         }
-        self.requests.extend(credit);
+        self.requests.extend(credit.map(|change| Request::SetLinkCredit { consumer, credit: change.to }));
     }
 
     fn submit_batch(&mut self) {
@@ -243,7 +314,17 @@ impl Operations {
         }
 
         let EncodedBatch { publishes, fragments, submitted } = std::mem::take(&mut self.batch).encode();
-        self.submit(VhostOp::Publish(publishes), fragments, Unanswered::Publish(submitted));
+        let BatchAcks { settles, .. } = std::mem::take(&mut self.batch_acks);
+        if settles.is_empty() {
+            return self.submit(VhostOp::Publish(publishes), fragments, Unanswered::Publish(submitted));
+        }
+
+        for &consumer in settles.keys() {
+            let lower = self.settles.get_mut(&consumer).and_then(|settle| settle.take_lower_credit(consumer));
+            self.requests.extend(lower);
+        }
+        let op = VhostOp::SettleAndPublish(Box::new(SettleAndPublish { settles, publishes }));
+        self.submit(op, fragments, Unanswered::Publish(SubmittedBatch { carries_acks: true, ..submitted }));
     }
 
     fn submit(&mut self, op: VhostOp, fragment: Bytes, operation: Unanswered) {
@@ -251,10 +332,8 @@ impl Operations {
             *self.awaited.entry(channel).or_default() += 1;
         }
 
-        let messages = match &op {
-            VhostOp::Publish(publishes) => usize::try_from(publishes.messages()).unwrap_or_default(),
-            _ => 0,
-        };
+        let batch = op.publishes().filter(|_| matches!(operation, Unanswered::Publish(_)));
+        let messages = batch.map_or(0, |publishes| usize::try_from(publishes.messages()).unwrap_or_default());
         let bytes = OPERATION_BYTES + fragment.len().max(messages * MESSAGE_BYTES_MIN);
         self.unanswered_bytes += bytes;
         self.unanswered.push_back((operation, bytes));

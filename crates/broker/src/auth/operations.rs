@@ -86,6 +86,7 @@ impl<E> Rules<'_, E> {
                 commit.settles.iter().try_for_each(|settle| self.on(Consume, settle.queue.as_str()))?;
                 self.publishes(&commit.publishes)
             }
+            VhostOp::SettleAndPublish(both) => self.publishes(&both.publishes),
             VhostOp::Attach { queue, mode, .. } => {
                 self.on(Consume, queue.as_str())?;
 
@@ -97,6 +98,7 @@ impl<E> Rules<'_, E> {
             VhostOp::Detach { .. }
             | VhostOp::SetCredit { .. }
             | VhostOp::ReportSent { .. }
+            | VhostOp::ResizeWindow { .. }
             | VhostOp::MakePassive { .. }
             | VhostOp::Pull { .. }
             | VhostOp::Settle { .. } => Ok(()),
@@ -233,6 +235,7 @@ impl<E> Rules<'_, E> {
             MqttOp::Configure { .. }
             | MqttOp::Unsubscribe { .. }
             | MqttOp::Handshake { .. }
+            | MqttOp::Unpark { .. }
             | MqttOp::RequestFlush { .. }
             | MqttOp::ConfirmFlush { .. } => Ok(()),
         }

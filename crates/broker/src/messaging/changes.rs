@@ -27,7 +27,10 @@ impl VhostClient {
     /// Like [`Self::change`], without a check of permissions. Use it only for an operation that the broker has chosen, such as the
     /// creation of a standard exchange or the deletion of a closed connection's queue.
     pub fn change_as_broker(&self, op: VhostOp) -> BoxFuture<'_, Result<Answer, Refusal>> {
-        debug_assert!(!matches!(op, VhostOp::Publish(_) | VhostOp::Commit(_) | VhostOp::Settle { .. }));
+        debug_assert!(!matches!(
+            op,
+            VhostOp::Publish(_) | VhostOp::Commit(_) | VhostOp::Settle { .. } | VhostOp::SettleAndPublish(_)
+        ));
         let audited = audited_act(&op).map(|(act, name)| (act, audit_object(self.name.as_str(), name)));
 
         Box::pin(async move {

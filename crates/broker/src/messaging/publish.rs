@@ -23,7 +23,7 @@ const DEVICE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The messages of a client, in the form in which a virtual host stores them.
 #[derive(Debug)]
 pub struct EncodedPublish {
-    /// [`VhostOp::Publish`], [`VhostOp::Commit`] or [`quorate_machine::MqttOp::Publish`].
+    /// [`VhostOp::Publish`], [`VhostOp::Commit`], [`VhostOp::SettleAndPublish`] or [`quorate_machine::MqttOp::Publish`].
     pub op: VhostOp,
     /// The fragments of all publishes in `op` (see [`quorate_machine::block`]).
     pub payloads: Rope,
@@ -218,7 +218,10 @@ impl VhostClient {
         let (publishes, settles) = request.parts()?;
 
         let numbering = self.numbering_of(sequence).await?;
-        let settled_messages = self.begin_commit_settles(settles, spans);
+        let settled_messages = match &request.op {
+            VhostOp::SettleAndPublish(both) => self.begin_settles(&both.settles, spans),
+            _ => self.begin_commit_settles(settles, spans),
+        };
         let sizes = publishes.iter().map(|publish| publish.fragment_bytes).collect();
 
         let transfer_time = slow_transfer_time(request.payloads.len());

@@ -6,6 +6,7 @@ use crate::data::gateway::{ConsumerKey, unexpected_answer};
 use crate::observe::traces::Spans;
 use quorate_machine::{Answer, CommitSettle, SettleResult, Settlement, VhostOp};
 use quorate_types::{ConsumerId, Refusal, Rope};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -49,6 +50,19 @@ impl VhostClient {
         }
     }
 
+    /// Records the settlements of a [`VhostOp::SettleAndPublish`] as if they were settles. Returns the number of their messages.
+    pub(super) fn begin_settles(
+        &self,
+        settles: &BTreeMap<ConsumerId, Vec<Settlement>>,
+        spans: &mut Spans,
+    ) -> u64 {
+        for (consumer, settlements) in settles {
+            self.gateway.metrics().settle_requests.inc();
+            self.begin_settling(*consumer, settlements, spans);
+        }
+        self.count_settled(settles.values().flatten())
+    }
+
     /// Records the settlements of a commit as if they were a settle. Returns the number of their messages.
     pub(super) fn begin_commit_settles(&self, settles: &[CommitSettle], spans: &mut Spans) -> u64 {
         if settles.is_empty() {
@@ -62,9 +76,13 @@ impl VhostClient {
             }
         }
 
+        self.count_settled(settles.iter().flat_map(|settle| &settle.settlements))
+    }
+
+    fn count_settled<'a>(&self, ranges: impl Iterator<Item = &'a Settlement>) -> u64 {
         // A retry of an applied commit succeeds whatever ranges it names, so the count is capped.
         let held_max = u64::from(self.limits().machine.credit_max);
-        let ranges = settles.iter().flat_map(|settle| &settle.settlements);
+
         ranges.map(|range| range.last.saturating_sub(range.first).saturating_add(1).min(held_max)).sum()
     }
 }

@@ -155,6 +155,11 @@ impl VhostClient {
         self.gateway.caught_up_replica(self.group, self.gateway.deadline()).await.map(drop)
     }
 
+    /// The [version](quorate_machine::Machine::version) of the virtual host, according to the local replica. It only rises.
+    pub fn machine_version(&self) -> u32 {
+        self.local_group.version.get()
+    }
+
     /// Identifies a queue across all clusters. With a position, it identifies a message. A restore or a recovery uses
     /// positions again, but it also gives the virtual host a new group, and so its queues a new origin.
     pub fn queue_origin(&self, queue: &QueueName) -> Option<[u8; 16]> {

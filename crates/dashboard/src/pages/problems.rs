@@ -108,7 +108,8 @@ fn text_for<'a>(viewer: &Viewer, problem: &'a v1::Problem, status: &v1::StatusRe
             .iter()
             .chain(&group.paused_links)
             .map(|backlog| &backlog.queue)
-            .chain(&group.absent_subscribers);
+            .chain(&group.absent_subscribers)
+            .chain(&group.forbidden_sessions);
         queues.map(move |queue| viewer.sees(&group.vhost, queue))
     });
     let sees_backlogs = backlogs.all(|is_visible| is_visible);
@@ -116,6 +117,9 @@ fn text_for<'a>(viewer: &Viewer, problem: &'a v1::Problem, status: &v1::StatusRe
     match problem.code.as_str() {
         "SUBSCRIBERS_ABSENT" if !sees_backlogs => {
             "an MQTT session or shared subscription has no client, and is far behind"
+        }
+        "SUBSCRIPTIONS_FORBIDDEN" if !sees_backlogs => {
+            "messages wait in an MQTT session, because its user may no longer make the subscription"
         }
         "LINK_BACKLOG" if !sees_backlogs => "a paused link collects messages",
         "LARGEST_BACKLOG" if !sees_backlogs => "an administrator can see which backlog is the largest",
@@ -143,6 +147,9 @@ fn button_for(visit: &Visit, code: &str) -> Button {
             in_vhost_with("See the sessions", "/mqtt-sessions", |group| {
                 group.holds_devices || !group.absent_subscribers.is_empty()
             })
+        }
+        "SUBSCRIPTIONS_FORBIDDEN" => {
+            in_vhost_with("See the sessions", "/mqtt-sessions", |group| !group.forbidden_sessions.is_empty())
         }
         "DEAD_LETTERS_FULL" | "DEAD_LETTERS_WAITING" | "MESSAGES_WITHHELD" => {
             in_vhost_with("Review the dead letters", "/dead-letters", |group| {

@@ -17,6 +17,7 @@ fn envelope(source: &mut Source<'_>) -> Result<Envelope, InvalidValue> {
     match &mut envelope.op {
         Op::Vhost(VhostOp::Publish(all)) => *all = publishes(source)?,
         Op::Vhost(VhostOp::Commit(commit)) => commit.publishes = publishes(source)?,
+        Op::Vhost(VhostOp::SettleAndPublish(both)) => both.publishes = publishes(source)?,
         _ => {}
     }
     Ok(envelope)

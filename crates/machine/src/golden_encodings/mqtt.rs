@@ -93,6 +93,7 @@ fn ops() -> Vec<MqttOp> {
         MqttOp::DeleteRetained { filter: filter() },
         MqttOp::RequestFlush { former: consumer },
         MqttOp::ConfirmFlush { consumer },
+        MqttOp::Unpark { consumer, to_end: true },
     ]
 }
 

@@ -291,6 +291,15 @@ fn message_ops() -> Vec<VhostOp> {
         VhostOp::Detach { consumer: consumer(), written: 70_000, is_lost: false },
         VhostOp::SetCredit { consumer: consumer(), credit: 10 },
         VhostOp::ReportSent { consumer: consumer(), sent: 2_000 },
+        VhostOp::ResizeWindow {
+            consumer: consumer(),
+            sent: 2_000,
+            size: crate::WindowSize { messages: 4_000, takes_bursts: true },
+        },
+        VhostOp::SettleAndPublish(Box::new(crate::SettleAndPublish {
+            settles: [(consumer(), vec![settlement(Verdict::Ack)])].into(),
+            publishes: publishes(),
+        })),
         VhostOp::Settle {
             consumer: consumer(),
             settlements: vec![
@@ -433,6 +442,7 @@ fn nested_values() -> Vec<Example> {
         Verdict::Skip,
         Verdict::Deny,
         Verdict::AutoAck,
+        Verdict::Park,
     ];
     let backoffs = [
         Backoff::None,

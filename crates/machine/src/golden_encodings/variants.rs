@@ -57,7 +57,7 @@ variants! {
         Declare Configure DeleteTopic DeleteQueue RenewQueue Bind Unbind
         BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit ReportSent MakePassive Pull Settle SetPaused Purge Seek PreviewSeek
         ResolveDeadLetters Backfill Rewrite MoveDeadLetters Close CloseForRestore Open Restore
-        ConfigureVhost Measure ChangeLink Mqtt BeginTimeline PauseLinks
+        ConfigureVhost Measure ChangeLink Mqtt BeginTimeline PauseLinks ResizeWindow SettleAndPublish
     }
     "system_op" SystemOp {
         FormCluster RegisterNode JoinNode RemoveNode ForgetNode Recover BeginDrain EndDrain SetReplicas
@@ -77,12 +77,12 @@ variants! {
     }
     "mqtt_op" MqttOp {
         Connect Configure Subscribe Unsubscribe Publish Handshake PublishWill DeleteRetained
-        RequestFlush ConfirmFlush
+        RequestFlush ConfirmFlush Unpark
     }
     "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck RequestFlush }
     "origin" Origin { Session Unnumbered }
     "start" Start { Latest Offset Time }
-    "verdict" Verdict { Ack Nack Reject NackAfter Extend Release Return Skip Deny AutoAck }
+    "verdict" Verdict { Ack Nack Reject NackAfter Extend Release Return Skip Deny AutoAck Park }
     "dead_letter_source" DeadLetterSource { Retained Queued }
     "dead_letter_action" DeadLetterAction { Redrive Discard }
     "consumer_mode" ConsumerMode { Normal Exclusive Passive Mover Link PassiveLink }

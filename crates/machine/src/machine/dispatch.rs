@@ -106,6 +106,9 @@ impl Machine {
 
             VhostOp::Publish(publishes) => self.require_vhost()?.publish(publishes, payloads(fragment)?, ctx),
             VhostOp::Commit(commit) => self.require_vhost()?.commit(commit, payloads(fragment)?, ctx),
+            VhostOp::SettleAndPublish(both) => {
+                self.require_vhost()?.settle_and_publish(both, origin, payloads(fragment)?, ctx)
+            }
             VhostOp::Cancel { topic, offset } => self.require_vhost()?.cancel(topic, *offset, ctx),
 
             &VhostOp::Attach { consumer: id, ref queue, credit, priority, identity, mode, ref held } => {
@@ -121,6 +124,9 @@ impl Machine {
             }
             VhostOp::ReportSent { consumer, sent } => {
                 self.require_vhost()?.report_sent(*consumer, *sent, ctx)
+            }
+            VhostOp::ResizeWindow { consumer, sent, size } => {
+                self.require_vhost()?.resize_window(*consumer, *sent, *size, ctx)
             }
             VhostOp::MakePassive { consumer } => self.require_vhost()?.make_passive(*consumer, ctx),
             VhostOp::Pull { consumer } => self.require_vhost()?.pull(*consumer, ctx),
@@ -205,6 +211,7 @@ impl Machine {
                 self.require_vhost()?.request_flush(*former, ctx);
                 Ok(Answer::Done)
             }
+            MqttOp::Unpark { consumer, to_end } => self.require_vhost()?.unpark(*consumer, *to_end, ctx),
             MqttOp::ConfirmFlush { consumer } => self.require_vhost()?.confirm_flush(*consumer, ctx),
         }
     }
@@ -289,6 +296,7 @@ fn check_vhost_origin(op: &VhostOp, origin: Option<SessionId>, sessions: &Sessio
         | VhostOp::Detach { consumer, .. }
         | VhostOp::SetCredit { consumer, .. }
         | VhostOp::ReportSent { consumer, .. }
+        | VhostOp::ResizeWindow { consumer, .. }
         | VhostOp::MakePassive { consumer }
         | VhostOp::Pull { consumer }
         | VhostOp::Settle { consumer, .. } => node_of_consumer(*consumer, origin, sessions).map(drop),
@@ -298,6 +306,7 @@ fn check_vhost_origin(op: &VhostOp, origin: Option<SessionId>, sessions: &Sessio
 
         VhostOp::Publish(_)
         | VhostOp::Commit(_)
+        | VhostOp::SettleAndPublish(_)
         | VhostOp::Cancel { .. }
         | VhostOp::SetPaused { .. }
         | VhostOp::Purge { .. }

@@ -25,6 +25,7 @@ pub(crate) mod split_publish;
 mod start;
 mod system;
 mod vhost;
+mod window_size;
 
 pub use blocks::{
     CompactedBlock, Match, MeasuredRun, MovedBlock, MovedFragments, RetainedRun, Rewrite, RunLocation, RunRef,
@@ -35,11 +36,12 @@ pub use delete_conditions::DeleteConditions;
 pub use identity::{ConsumerIdentity, ConsumerToken, ProducerInstance};
 pub(crate) use mqtt::{HandshakeStep, MqttConnect, MqttOp, MqttUser, MqttWill};
 pub use node_record::NodeRecord;
-pub use publish::{Commit, CommitSettle, Publish, PublishRun};
+pub use publish::{Commit, CommitSettle, Publish, PublishRun, SettleAndPublish};
 pub use session::{NodeFailure, SessionOp};
 pub use start::Start;
 pub use system::SystemOp;
 pub use vhost::VhostOp;
+pub use window_size::WindowSize;
 
 use crate::codec;
 use publishes::{PublishView, Publishes};
@@ -148,6 +150,10 @@ impl Op {
                 };
                 let settles: usize = commit.settles.iter().map(settle).sum();
                 size_of::<Commit>() + settles + commit.publishes.bytes()
+            }
+            VhostOp::SettleAndPublish(both) => {
+                let settles = both.settles.values().map(|settlements| Settlement::total_bytes(settlements));
+                size_of::<SettleAndPublish>() + settles.sum::<usize>() + both.publishes.bytes()
             }
             VhostOp::Restore(restore) => restore.heap_bytes(),
             VhostOp::Backfill { matches, .. } => size_of_val(matches.as_slice()),

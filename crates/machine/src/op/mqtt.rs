@@ -91,6 +91,14 @@ pub enum MqttOp {
         /// The connection.
         consumer: ConsumerId,
     },
+    /// Makes the oldest [parked](crate::Verdict::Park) messages ready, within the budget of the entry. The connection repeats this until
+    /// none is left.
+    Unpark {
+        /// The connection.
+        consumer: ConsumerId,
+        /// Whether the messages get new positions. [`crate::VhostState::mqtt_unpark`] says when they must.
+        to_end: bool,
+    },
 }
 
 /// The arguments of [`MqttOp::Connect`].
@@ -176,6 +184,7 @@ impl MqttOp {
             | Self::Unsubscribe { consumer, .. }
             | Self::Publish { consumer, .. }
             | Self::Handshake { consumer, .. }
+            | Self::Unpark { consumer, .. }
             | Self::ConfirmFlush { consumer } => Some(*consumer),
             Self::PublishWill { .. } | Self::DeleteRetained { .. } | Self::RequestFlush { .. } => None,
         }

@@ -4,8 +4,10 @@ use super::publishes::{PublishView, Publishes, PublishesBuilder, RunView, Runs};
 use super::settlement::Settlement;
 use super::{ConsumerToken, Op, VhostOp};
 use crate::message::options::MessageOptions;
+use quorate_types::ConsumerId;
 use quorate_types::{QueueName, RoutingKey, TopicName};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// An owned [`PublishView`], from which tests build [`Publishes`]. Nodes use [`PublishesBuilder`], which does not
 /// allocate for each publish.
@@ -61,6 +63,19 @@ pub struct CommitSettle {
     pub epoch: u64,
     /// The ranges of positions to settle, each with its verdict.
     pub settlements: Vec<Settlement>,
+}
+
+/// The settlements and publishes of a client that has sent them in turns.
+///
+/// Each publish must follow the earlier settlements, which make room in a full queue. Each settlement must be durable only together
+/// with the earlier publishes. One operation for each turn would be slow, and this single one satisfies both. Unlike in a [`Commit`],
+/// each part has its own outcome.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettleAndPublish {
+    /// The settlements of each consumer, which are applied first. They are stale if the consumer has ended.
+    pub settles: BTreeMap<ConsumerId, Vec<Settlement>>,
+    /// As in [`VhostOp::Publish`], except that they are never sent in parts.
+    pub publishes: Publishes,
 }
 
 impl Publish {

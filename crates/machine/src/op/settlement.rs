@@ -71,6 +71,7 @@ enum EncodedVerdict {
     WithFailure(Verdict, FailureText),
     Deny,
     AutoAck,
+    Park,
 }
 
 impl From<Settlement> for EncodedSettlement {
@@ -86,6 +87,7 @@ impl From<Settlement> for EncodedSettlement {
             (Verdict::Skip, None) => EncodedVerdict::Skip,
             (Verdict::Deny, None) => EncodedVerdict::Deny,
             (Verdict::AutoAck, None) => EncodedVerdict::AutoAck,
+            (Verdict::Park, None) => EncodedVerdict::Park,
             (verdict, Some(failure)) => EncodedVerdict::WithFailure(verdict, failure),
         };
 
@@ -106,6 +108,7 @@ impl From<EncodedSettlement> for Settlement {
             EncodedVerdict::Skip => (Verdict::Skip, None),
             EncodedVerdict::Deny => (Verdict::Deny, None),
             EncodedVerdict::AutoAck => (Verdict::AutoAck, None),
+            EncodedVerdict::Park => (Verdict::Park, None),
             EncodedVerdict::WithFailure(verdict, failure) => (verdict, Some(failure)),
         };
 
@@ -141,6 +144,9 @@ pub enum Verdict {
     Deny,
     /// The message was sent to a consumer that sends no acks. Like `Ack`, but a trace does not claim that it was processed.
     AutoAck,
+    /// The user of an MQTT session may no longer make the subscription. The message waits for [`crate::MqttOp::Unpark`], and the
+    /// attempt does not count. Any other queue treats this like `Release`.
+    Park,
 }
 
 impl Verdict {
@@ -156,12 +162,13 @@ impl Verdict {
 
     /// Whether a message stays in its queue after this verdict in this attempt.
     pub(crate) fn keeps_message(self, config: &QueueConfig, attempt: u32) -> bool {
-        let is_free = self == Self::Release || (self == Self::Return && config.retry_type.is_some());
+        let is_free = matches!(self, Self::Release | Self::Park)
+            || (self == Self::Return && config.retry_type.is_some());
         is_free || (self.requeues_message() && !config.is_last_attempt(attempt))
     }
 
     /// Whether the consumer asks for the message to be delivered again.
     pub(crate) fn requeues_message(self) -> bool {
-        matches!(self, Self::Nack | Self::NackAfter { .. } | Self::Release | Self::Return)
+        matches!(self, Self::Nack | Self::NackAfter { .. } | Self::Release | Self::Return | Self::Park)
     }
 }

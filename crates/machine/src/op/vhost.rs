@@ -6,7 +6,7 @@ use super::publishes::Publishes;
 use super::settlement::{LeaseRange, Settlement};
 use super::{
     Commit, ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange, DeadLetterRun,
-    DeadLetterSource, DeleteConditions, Match, MqttOp, Op, Rewrite, Start,
+    DeadLetterSource, DeleteConditions, Match, MqttOp, Op, Rewrite, SettleAndPublish, Start, WindowSize,
 };
 use crate::config::deletion::ConfigureMode;
 use crate::op::restore::Restore;
@@ -164,7 +164,7 @@ pub enum VhostOp {
         credit: u32,
     },
     /// Reports how many messages a consumer's node has sent to it, so that it can be granted more than
-    /// [`quorate_types::Limits::unsent_messages_max`] without settling any. [`crate::VhostState::needs_sent_report`] says when.
+    /// its send window without settling any. [`crate::VhostState::needs_sent_report`] says when.
     ReportSent {
         /// The consumer that has received the messages.
         consumer: ConsumerId,
@@ -324,6 +324,17 @@ pub enum VhostOp {
     },
     /// Pauses all links, because another copy of the virtual host may still run. A recovery applies this before it serves clients.
     PauseLinks,
+    /// Like [`Self::ReportSent`], and changes the size of the consumer's send window. A smaller window ends no lease.
+    ResizeWindow {
+        /// The consumer to change.
+        consumer: ConsumerId,
+        /// As in [`Self::ReportSent`].
+        sent: u64,
+        /// The new size.
+        size: WindowSize,
+    },
+    /// Settles messages, and then publishes. Answer: [`crate::Answer::Published`].
+    SettleAndPublish(Box<SettleAndPublish>),
 }
 
 impl VhostOp {
@@ -346,6 +357,7 @@ impl VhostOp {
         match self {
             Self::Publish(publishes) => Some(publishes),
             Self::Commit(commit) => Some(&commit.publishes),
+            Self::SettleAndPublish(both) => Some(&both.publishes),
             Self::Mqtt(op) => match &**op {
                 MqttOp::Publish { publishes, .. } | MqttOp::PublishWill { publishes, .. } => Some(publishes),
                 _ => None,
@@ -359,6 +371,7 @@ impl VhostOp {
         let publishes = match self {
             Self::Publish(publishes) => publishes,
             Self::Commit(commit) => &mut commit.publishes,
+            Self::SettleAndPublish(both) => &mut both.publishes,
             Self::Mqtt(op) => match &mut **op {
                 MqttOp::Publish { publishes, .. } | MqttOp::PublishWill { publishes, .. } => publishes,
                 _ => return,

@@ -9,7 +9,13 @@ use std::fmt::Error;
 
 /// The variants that were added to stored enums after release 0.1.0: the enum, the variant, and the version that has introduced it.
 /// `cargo tidy` fails for a new variant that is not listed.
-pub const ADDED_VARIANTS: &[(&str, &str, u32)] = &[];
+pub const ADDED_VARIANTS: &[(&str, &str, u32)] = &[
+    ("VhostOp", "ResizeWindow", 3),
+    ("VhostOp", "SettleAndPublish", 3),
+    ("MqttOp", "Unpark", 3),
+    ("Verdict", "Park", 3),
+    ("EncodedVerdict", "Park", 3),
+];
 
 /// The first version that has all variants in `value`.
 pub(crate) fn since(value: &impl Serialize) -> u32 {

@@ -128,6 +128,7 @@ impl VhostState {
         match op {
             VhostOp::Publish(_)
             | VhostOp::Commit(_)
+            | VhostOp::SettleAndPublish(_)
             | VhostOp::Restore(_)
             | VhostOp::Backfill { .. }
             | VhostOp::MoveDeadLetters { .. } => Growth::Messages,
@@ -154,6 +155,7 @@ impl VhostState {
             | VhostOp::Detach { .. }
             | VhostOp::SetCredit { .. }
             | VhostOp::ReportSent { .. }
+            | VhostOp::ResizeWindow { .. }
             | VhostOp::MakePassive { .. }
             | VhostOp::Pull { .. }
             | VhostOp::Settle { .. }
@@ -191,6 +193,7 @@ impl VhostState {
             | MqttOp::Unsubscribe { .. }
             | MqttOp::Handshake { .. }
             | MqttOp::DeleteRetained { .. }
+            | MqttOp::Unpark { .. }
             | MqttOp::RequestFlush { .. }
             | MqttOp::ConfirmFlush { .. } => Growth::None,
         }

@@ -3,7 +3,8 @@
 use crate::config::vhost::policy_key;
 use crate::{
     Answer, DEFAULT_EXCHANGE, Declare, Entity, Invalid, KeyHash, Limit, LimitUse, LinkChange, Links,
-    LoadError, OpError, Reply, Verdict, VhostConfig, VhostOp, VhostProperties, VhostSetting, VhostState,
+    LoadError, OpError, Reply, Settlement, Verdict, VhostConfig, VhostOp, VhostProperties, VhostSetting,
+    VhostState,
 };
 use quorate_topology::{LINK_QUEUE_PREFIX, Policy, QueueType, is_link_queue, is_standard_exchange};
 use std::ops::Bound::{Included, Unbounded};
@@ -165,12 +166,11 @@ impl VhostState {
                 queue
             }
             VhostOp::MakePassive { consumer } => self.session_queue_of(*consumer)?,
-            VhostOp::Settle { consumer, settlements }
-                if settlements.iter().any(|settlement| {
-                    !settlement.verdict.completes_message() && settlement.verdict != Verdict::Release
-                }) =>
-            {
+            VhostOp::Settle { consumer, settlements } if !fits_session(settlements) => {
                 self.session_queue_of(*consumer)?
+            }
+            VhostOp::SettleAndPublish(both) => {
+                both.settles.keys().find_map(|consumer| self.session_queue_of(*consumer))?
             }
             _ => return None,
         };
@@ -200,6 +200,13 @@ impl VhostState {
         Arc::make_mut(&mut self.config).policies.insert(key, Arc::new(policy));
         Ok(())
     }
+}
+
+/// Whether an MQTT session has all of these verdicts. Its messages never fail.
+fn fits_session(settlements: &[Settlement]) -> bool {
+    let mut verdicts = settlements.iter().map(|settlement| settlement.verdict);
+
+    verdicts.all(|verdict| verdict.completes_message() || matches!(verdict, Verdict::Release | Verdict::Park))
 }
 
 /// Whether the type or the name is that of a queue which only the virtual host itself creates.

@@ -40,6 +40,11 @@ impl VhostState {
                     add(&|_| self.steps_of_settle(consumer, settlements));
                 }
             }
+            Op::Vhost(VhostOp::SettleAndPublish(both)) => {
+                for (consumer, settlements) in &both.settles {
+                    add(&|_| self.steps_of_settle(*consumer, settlements));
+                }
+            }
             Op::Vhost(VhostOp::MoveDeadLetters { queue, runs }) => {
                 let topic = runs.first().and_then(|run| self.destination_of(*queue, run.first));
 
@@ -79,7 +84,7 @@ impl VhostState {
             VhostOp::SetCredit { consumer, credit } => {
                 1 + self.queue_of(*consumer).map_or(0, |queue| queue.steps_of_grants(*credit))
             }
-            VhostOp::ReportSent { consumer, .. } => {
+            VhostOp::ReportSent { consumer, .. } | VhostOp::ResizeWindow { consumer, .. } => {
                 let granted_max = limits.unsent_messages_max;
                 1 + self.queue_of(*consumer).map_or(0, |queue| queue.steps_of_grants(granted_max))
             }

@@ -184,6 +184,36 @@ def test_mistake_in_a_permission_costs_a_sleeping_device_no_message(site):
     assert payloads(site.connect(user="lamp", **LASTING).messages(10)) == [str(number) for number in range(10)]
 
 
+@pytest.mark.parametrize("reconnects", [False, True])
+def test_mistake_in_a_permission_costs_a_connected_device_no_message(site, reconnects):
+    def problems():
+        return str(site.cluster.status()["problems"])
+
+    def check_named():
+        assert f"may no longer make the subscription: {site.root}device" in problems()
+
+    device = site.connect(user=site.add_user("meter"), **LASTING)
+    device.subscribe("~/down")
+    device.subscribe("~/news")
+
+    site.restrict("meter", "news$")
+    site.backend.publish_all([("~/down", number) for number in range(300)] + [("~/news", "passes")])
+    assert payloads(device.messages(1)) == ["passes"]
+    site.wait_for_session(waiting=300, unacked=0)
+    eventually(check_named)
+
+    if reconnects:
+        device.disconnect()
+    site.backend.publish_all([("~/down", number) for number in range(300, 310)])
+    site.restrict("meter", ".*")
+    if reconnects:
+        device = site.connect(user="meter", **LASTING)
+
+    assert payloads(device.messages(310)) == [str(number) for number in range(310)]
+    site.wait_for_session(waiting=0, unacked=0)
+    assert "SUBSCRIPTIONS_FORBIDDEN" not in problems()
+
+
 def test_client_that_may_not_use_its_session_is_closed_and_keeps_its_messages(site):
     device = site.connect(user=site.add_user("valve"), receive_maximum=1, **LASTING)
     device.subscribe("~/a")

@@ -4,5 +4,6 @@ mod closing;
 mod consuming;
 mod handshake;
 pub(super) mod harness;
+mod order;
 mod publishing;
 mod transactions;

@@ -175,6 +175,9 @@ fn describe_request(request: &Request) -> String {
                 .map(|range| format!("{:?} {}..={}", range.verdict, range.first, range.last));
             format!("consumer {}: {}", consumer.number, Vec::from_iter(ranges).join(", "))
         }
+        Request::Submit { op: VhostOp::SettleAndPublish(both), .. } => {
+            format!("acks of {} consumer(s) and publish {}", both.settles.len(), both.publishes.messages())
+        }
         Request::SetLinkCredit { credit, .. } => format!("credit {credit}"),
         Request::Drain { drain, .. } => format!("drain {drain}"),
         Request::Call { call: Call::Consume(request), .. } => {

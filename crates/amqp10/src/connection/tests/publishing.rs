@@ -70,6 +70,22 @@ fn split_message_is_published_once_and_an_aborted_one_never() {
 }
 
 #[test]
+fn publish_follows_an_earlier_ack_and_its_lower_credit() {
+    let mut harness = publisher();
+    harness.connection.context.operations.allow_acks_in_batches();
+    let consumer = harness.attach_receiver(Attach { handle: 1, ..Attach::default() });
+    harness.send(harness.flow(1, 0, 1));
+    harness.connection.deliver(0, consumer, &super::deliveries(7, 1));
+    harness.publish(0, b"m");
+    harness.requests();
+
+    harness.send(settle(0, 0, Outcome::Accepted));
+    harness.publish(1, b"m");
+
+    assert_eq!(harness.requests(), ["credit 0", "acks of 1 consumer(s) and publish 1"]);
+}
+
+#[test]
 fn shortage_holds_messages_and_credit_but_no_settlement() {
     let mut harness = publisher();
     let consumer = harness.attach_receiver(Attach { handle: 1, ..Attach::default() });

@@ -23,6 +23,15 @@ pub(super) fn mqtt_problems(group: &Group, name: &str) -> Vec<Problem> {
         let advice = "start their clients, or remove unused sessions with `quorate mqtt delete-session`. `quorate mqtt sessions --absent --largest-first` lists all absent sessions";
         problems.push(problem(Severity::Notice, "SUBSCRIBERS_ABSENT", text, advice));
     }
+    if !group.forbidden_sessions.is_empty() {
+        let text = format!(
+            "{name}: messages wait in these MQTT sessions, because their users may no longer make the subscription: {}",
+            join_subscribers(&group.forbidden_sessions)
+        );
+        let advice = "correct `read` with `quorate permission set-topic`, and each client receives its messages as soon as it is connected. If the change was intended, remove the sessions with `quorate mqtt delete-session`";
+        problems.push(problem(Severity::Warning, "SUBSCRIPTIONS_FORBIDDEN", text, advice));
+    }
+
     if !group.full_sessions.is_empty() {
         let text = format!(
             "{name}: these MQTT sessions are full or far behind, and miss messages: {}",

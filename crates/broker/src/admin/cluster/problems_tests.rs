@@ -83,6 +83,7 @@ fn each_problem_has_its_code() {
     assert_eq!(codes(|s| s.nodes[0].vhosts_over_share.push("shop".into())), ["SHARE_USED_UP"]);
     assert_eq!(codes(|s| s.groups[0].holds_devices = true), ["DEVICES_HELD"]);
     assert_eq!(codes(|s| s.groups[0].absent_subscribers.push("debug".into())), ["SUBSCRIBERS_ABSENT"]);
+    assert_eq!(codes(|s| s.groups[0].forbidden_sessions.push("meter".into())), ["SUBSCRIPTIONS_FORBIDDEN"]);
     assert_eq!(codes(|s| s.nodes[0].damaged_entries = 1), ["LOG_DAMAGED"]);
     assert_eq!(codes(|s| s.nodes[0].not_ready_reason = "it starts".to_owned()), ["NODE_UNREADY"]);
     assert_eq!(codes(|s| s.groups[0].replicas[0].set_role(Role::Follower)), ["NO_LEADER"]);

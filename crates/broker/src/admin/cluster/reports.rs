@@ -149,6 +149,7 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
             stalls: group.read(stalls),
             full_sessions: group.read(full_sessions),
             absent_subscribers: group.read(absent_subscribers),
+            forbidden_sessions: group.read(forbidden_sessions),
             // A standby serves no devices.
             holds_devices: replica.role != Role::Learner && pressure.holds_devices(replica.group),
             largest_backlog: group.read(largest_backlog),
@@ -201,6 +202,12 @@ fn absent_subscribers(machine: &Machine) -> Vec<String> {
     let absent = machine.vhost().into_iter().flat_map(|state| state.absent_mqtt_subscribers());
 
     absent.take(FULL_QUEUES_LISTED_MAX).map(ToString::to_string).collect()
+}
+
+fn forbidden_sessions(machine: &Machine) -> Vec<String> {
+    let sessions = machine.vhost().into_iter().flat_map(|state| state.mqtt_sessions_with_parked_messages());
+
+    sessions.take(FULL_QUEUES_LISTED_MAX).map(ToString::to_string).collect()
 }
 
 fn near_limits(machine: &Machine) -> Vec<v1::LimitUse> {

@@ -49,6 +49,7 @@ impl ClusterService {
                 .flat_map(|stall| [&mut stall.queue, &mut stall.destination])
                 .chain(&mut group.full_sessions)
                 .chain(&mut group.absent_subscribers)
+                .chain(&mut group.forbidden_sessions)
                 .chain(
                     group
                         .largest_backlog
@@ -212,6 +213,7 @@ fn group_to_proto(
         required_replicas: 0,
         time_ahead_ms: lower_median(replica_reports.iter().map(|r| r.time_ahead_ms)),
         full_sessions: newest.map(|r| r.full_sessions.clone()).unwrap_or_default(),
+        forbidden_sessions: newest.map(|r| r.forbidden_sessions.clone()).unwrap_or_default(),
         absent_subscribers: newest.map(|r| r.absent_subscribers.clone()).unwrap_or_default(),
         holds_devices: replica_reports.iter().any(|r| r.holds_devices),
         paused_links: newest.map(|r| r.paused_links.clone()).unwrap_or_default(),

@@ -31,6 +31,10 @@ pub(super) fn message_count(op: &Op) -> u64 {
             let settlements: usize = commit.settles.iter().map(|s| s.settlements.len()).sum();
             (commit.publishes.messages() + settlements as u64).max(1)
         }
+        Op::Vhost(VhostOp::SettleAndPublish(both)) => {
+            let settlements: usize = both.settles.values().map(Vec::len).sum();
+            (both.publishes.messages() + settlements as u64).max(1)
+        }
         Op::Vhost(VhostOp::Settle { settlements, .. }) => settlements.len().max(1) as u64,
         _ => op.batch().map_or(1, |publishes| publishes.messages().max(publishes.count()).max(1)),
     }

@@ -1,8 +1,9 @@
 //! The channel through which delivery passes granted leases to one consumer, and closes it.
 
+use super::pace::Pace;
 use crate::net::LastAck;
 use parking_lot::Mutex;
-use quorate_machine::LeaseRun;
+use quorate_machine::{LeaseRun, WindowSize};
 use quorate_types::{Limits, Refusal};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -29,6 +30,7 @@ struct State {
     closed: Option<Refusal>,
     /// See [`quorate_machine::MqttOp::RequestFlush`].
     is_flush_requested: bool,
+    pace: Pace,
     waker: Option<Waker>,
 }
 
@@ -93,8 +95,42 @@ impl ConsumerChannel {
         }
 
         state.runs.push_back(run);
+        state.pace.record_waiting();
         state.wake();
         true
+    }
+
+    /// Records the credit that the client asks for.
+    pub(crate) fn set_requested_credit(&self, credit: u32) {
+        self.state.lock().pace.set_credit(credit);
+    }
+
+    /// Records that the connection has taken the first `sent` granted messages. `has_unread` says whether it keeps further runs
+    /// that it has [taken](Self::take_runs) from this channel.
+    pub(crate) fn record_read(&self, sent: u64, has_unread: bool) {
+        let mut state = self.state.lock();
+        let has_more = has_unread || !state.runs.is_empty();
+
+        state.pace.record_read(sent, has_more);
+    }
+
+    /// Calls `submit` with the number of sent messages and a new size, if the send window needs one. `submit` returns whether it has
+    /// queued the operation. Returns the size that the window will have.
+    pub(super) fn resize_window(&self, submit: impl FnOnce(u64, WindowSize) -> bool) -> WindowSize {
+        // The lock keeps the operations of the connection and of the delivery task in order.
+        let pace = &mut self.state.lock().pace;
+
+        if let Some(size) = pace.next_size()
+            && submit(pace.sent(), size)
+        {
+            pace.record_resized(size);
+        }
+        pace.size()
+    }
+
+    /// See [`Pace::is_idle`].
+    pub(super) fn is_idle(&self) -> bool {
+        self.state.lock().pace.is_idle()
     }
 
     /// Closes the consumer. Does nothing if it is already closed.

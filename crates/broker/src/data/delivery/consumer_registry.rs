@@ -36,6 +36,8 @@ pub(super) struct ConsumerRegistry {
     entries: BTreeMap<u64, Entry>,
     /// Number of entries whose connection has not ended.
     connected_count: usize,
+    /// The consumers that were granted messages since they were last [idle](ConsumerChannel::is_idle).
+    active: BTreeSet<u64>,
     /// The node's current session with the group. Consumers of other sessions are stale.
     session: Option<SessionId>,
 }
@@ -103,7 +105,25 @@ impl ConsumerRegistry {
         // A consumer without an entry has no connection. Reconciling detaches it.
         let Some(entry) = self.entries.get_mut(&consumer.number) else { return true };
         entry.seen_in_state = true;
+        self.active.insert(consumer.number);
         entry.written_at_disconnect.is_none() && runs.iter().any(|run| !entry.queue(*run, false))
+    }
+
+    /// The connected consumers whose send windows may need a new size. Takes no time for idle ones.
+    pub(super) fn active_consumers(&mut self) -> Vec<(ConsumerId, Arc<ConsumerChannel>)> {
+        let mut consumers = Vec::new();
+
+        self.active.retain(|&number| {
+            let Some(entry) = self.entries.get(&number) else { return false };
+            if entry.written_at_disconnect.is_some() || entry.channel.is_idle() {
+                return false;
+            }
+
+            let id = entry.session.map(|session| ConsumerId { session, number });
+            consumers.extend(id.map(|id| (id, Arc::clone(&entry.channel))));
+            true
+        });
+        consumers
     }
 
     /// Records that a commit has acked messages of a consumer.
@@ -191,7 +211,9 @@ impl ConsumerRegistry {
                 }
                 Some(entry) => {
                     entry.seen_in_state = true;
+                    let granted_before = entry.granted_count;
                     leases(consumer).into_iter().all(|run| entry.queue(run, true));
+                    self.active.extend((entry.granted_count > granted_before).then_some(consumer.number));
                 }
             }
         }

@@ -13,6 +13,7 @@ mod consumer_registry;
 mod effects;
 mod message_reader;
 mod origin_headers;
+mod pace;
 mod replica;
 mod task;
 #[cfg(test)]

@@ -10,7 +10,7 @@ use crate::data::forwarder::{Completion, Forwarder, Operation, Submitted};
 use parking_lot::Mutex;
 use quorate_consensus::GroupEvent;
 use quorate_consensus::spawn_supervised;
-use quorate_machine::{Effect, Op, VhostOp};
+use quorate_machine::{Effect, Op, VhostOp, WindowSize};
 use quorate_types::{ConsumerId, NodeId, Reason, Refusal, simulation};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-/// How often the task checks that this node may still deliver: a small fraction of half a session timeout (5 s).
+/// How often the task checks that this node may still deliver, and whether sockets have stalled: a small fraction of half a
+/// session timeout (5 s).
 const LIVENESS_PERIOD: Duration = Duration::from_millis(250);
 /// How often the task reconciles when nothing has triggered it.
 const RECONCILE_PERIOD: Duration = Duration::from_secs(5);
@@ -113,6 +114,16 @@ impl Delivery {
         }
     }
 
+    /// Adapts a consumer's send window to the progress of its connection, and returns the size that it will have.
+    ///
+    /// If the forwarder has no room, or the group is not upgraded yet, a later call tries again.
+    pub(crate) fn resize_window(&self, consumer: ConsumerId, channel: &ConsumerChannel) -> WindowSize {
+        channel.resize_window(|sent, size| {
+            let op = Op::Vhost(VhostOp::ResizeWindow { consumer, sent, size });
+            self.forwarder.submit(Operation::of_gateway(op)).is_ok()
+        })
+    }
+
     /// Closes all consumers.
     pub(crate) fn close_all(&self, refusal: &Refusal) {
         self.registry.lock().close_all(refusal);
@@ -171,6 +182,7 @@ impl Delivery {
 
         loop {
             self.check_liveness();
+            self.resize_windows();
 
             // Without consumers, liveness needs no frequent checks.
             let is_idle = self.connected_count() == 0;
@@ -206,6 +218,15 @@ impl Delivery {
             simulation::reached("cut-off node closed its consumers");
             let text = "this node cannot reach the group's leader: attach to another node";
             registry.close_all(&Refusal::new(Reason::Unavailable, text));
+        }
+    }
+
+    /// A connection that reads adapts its window by itself. This covers the connections that have stalled, or that have become idle.
+    fn resize_windows(&self) {
+        let consumers = self.registry.lock().active_consumers();
+
+        for (consumer, channel) in consumers {
+            self.resize_window(consumer, &channel);
         }
     }
 

@@ -387,6 +387,7 @@ fn reply_for_stale_consumer(op: &Op, session: SessionId) -> Option<RenderedReply
         Op::Vhost(
             VhostOp::SetCredit { consumer, .. }
             | VhostOp::ReportSent { consumer, .. }
+            | VhostOp::ResizeWindow { consumer, .. }
             | VhostOp::Settle { consumer, .. }
             | VhostOp::MakePassive { consumer }
             | VhostOp::Pull { consumer },

@@ -30,7 +30,7 @@ const MQTT_SETUPS_MAX: usize = 256;
 pub(crate) struct LocalGroup {
     /// The local replica.
     pub(crate) group: Group,
-    pub(super) version: GroupVersion,
+    pub(crate) version: GroupVersion,
     /// Builds log entries while this node leads.
     pub(crate) batcher: Batcher,
     /// Sends this node's operations to the leader.

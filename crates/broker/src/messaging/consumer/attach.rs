@@ -156,6 +156,7 @@ impl VhostClient {
         let number = self.gateway.next_consumer_number();
         let (mut registration, channel) = Registration::new(Arc::clone(&self.local_group.delivery), number);
 
+        channel.set_requested_credit(credit);
         let mut window = Window::new(self.limits().machine.credit_max);
         window.request(credit, |increase| self.reserve_credit(&queue, increase));
 

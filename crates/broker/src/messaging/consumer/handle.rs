@@ -1,10 +1,10 @@
-//! An attached consumer: waits for granted messages, reads them, and detaches.
+//! An attached consumer: waits for granted messages, changes its credit, and detaches.
 
-use super::granted_runs::{GrantedRuns, part_after};
+use super::granted_runs::GrantedRuns;
 use super::registration::Registration;
 use super::unsent;
 use super::window::Window;
-use crate::data::delivery::{ConsumerChannel, MessageReader, MessageRun, Replica};
+use crate::data::delivery::{ConsumerChannel, Replica};
 use crate::data::forwarder::{Completion, Operation, Submitted};
 use crate::data::gateway::ActiveGuard;
 use crate::limits::quotas::OpenStream;
@@ -13,11 +13,10 @@ use crate::net::{Charge, ConsumerDetails, ListedConsumer};
 use crate::observe::metrics::ConsumerGuard;
 use futures::future::BoxFuture;
 use quorate_consensus::spawn_supervised;
-use quorate_machine::{LeaseRun, Op, Verdict, VhostOp};
-use quorate_types::{ConsumerId, QueueName, Reason, Refusal};
+use quorate_machine::{Op, Verdict, VhostOp};
+use quorate_types::{ConsumerId, QueueName, Refusal};
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -28,9 +27,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// The memory of an idle consumer, on this node and in the virtual host. Measured with 36,000 AMQP consumers: 5.5 KiB.
 const CONSUMER_BYTES: usize = 6 << 10;
 
-/// A read of this size needs no room among the buffers of the node, so small messages never wait for large ones.
-const SMALL_READ_BYTES: usize = 16 << 10;
-
 /// How long a consumer waits for memory before it releases its messages, or asks for more credit again.
 const MEMORY_WAIT: Duration = Duration::from_secs(1);
 
@@ -38,21 +34,21 @@ const MEMORY_WAIT: Duration = Duration::from_secs(1);
 ///
 /// While it exists, it is listed in its connection's details, and counted in the metrics and the quotas on streams.
 pub struct Consumer {
-    vhost: Arc<VhostClient>,
+    pub(super) vhost: Arc<VhostClient>,
     registration: Registration,
-    channel: Arc<ConsumerChannel>,
-    runs: GrantedRuns,
+    pub(super) channel: Arc<ConsumerChannel>,
+    pub(super) runs: GrantedRuns,
     /// Number of messages that the consumer kept from its former attachment.
     kept: u64,
     /// The number in the last [`VhostOp::ReportSent`].
-    reported: u64,
+    pub(super) reported: u64,
     listed: ListedConsumer,
-    active: ActiveGuard,
+    pub(super) active: ActiveGuard,
     /// The newest extension of the leases of unsent messages. Only one is in flight at a time.
     pending_extension: Option<oneshot::Receiver<Completion>>,
-    window: Window,
+    pub(super) window: Window,
     /// Since when reads have stopped at a message for which the node had no room.
-    lacks_room_since: Option<Instant>,
+    pub(super) lacks_room_since: Option<Instant>,
     /// Ends the task of [`Self::watch_access`].
     access_watch: Option<DropGuard>,
     _memory: Charge,
@@ -60,45 +56,6 @@ pub struct Consumer {
     _counted: ConsumerGuard,
     /// `None` for a consumer of an MQTT connection, which counts as one stream in all.
     _open_stream: Option<OpenStream>,
-}
-
-/// The limits of one [`Consumer::read`].
-#[derive(Clone, Copy, Debug)]
-pub struct ReadLimits {
-    /// The most messages.
-    pub messages_max: u64,
-    /// The last message may exceed this limit.
-    pub bytes_max: usize,
-}
-
-/// Consecutive messages that are leased to a consumer.
-#[derive(Debug)]
-pub struct DeliveryRun {
-    /// The position of the first message in the queue.
-    pub first_position: u64,
-    /// The delivery attempt, from 1.
-    pub attempt: u32,
-    /// Number of earlier attempts that do not count, because another message failed.
-    pub revocations: u32,
-    /// Number of messages that were granted to the consumer before the first one.
-    pub granted_before: u64,
-    /// Whether a redrive has returned the messages to the queue.
-    pub is_redriven: bool,
-    /// The messages, with their topic and offsets.
-    pub messages: MessageRun,
-    lease: LeaseRun,
-}
-
-impl DeliveryRun {
-    /// Number of messages.
-    pub fn count(&self) -> u64 {
-        self.messages.run.messages.len() as u64
-    }
-
-    /// The value for [`Consumer::set_sent`] once the whole run is sent.
-    pub fn granted_end(&self) -> u64 {
-        self.granted_before + self.count()
-    }
 }
 
 impl Consumer {
@@ -158,7 +115,7 @@ impl Consumer {
     }
 
     /// The consumer's virtual host, queue and client.
-    fn details(&self) -> &ConsumerDetails {
+    pub(super) fn details(&self) -> &ConsumerDetails {
         self.listed.details()
     }
 
@@ -212,6 +169,7 @@ impl Consumer {
     /// Changes the credit that the client asks for.
     pub fn request_credit(&mut self, credit: u32) {
         let queue = &self.active.consumer.queue;
+        self.channel.set_requested_credit(credit);
         self.window.request(credit, |increase| self.vhost.reserve_credit(queue, increase));
     }
 
@@ -254,7 +212,7 @@ impl Consumer {
         self.vhost.read(|state| state.is_drained(self.id(), self.sent(), now)) == Ok(true)
     }
 
-    fn has_room(&self) -> bool {
+    pub(super) fn has_room(&self) -> bool {
         self.vhost.client.admission.has_output_room()
     }
 
@@ -294,124 +252,6 @@ impl Consumer {
     /// Returns whether [`quorate_machine::MqttOp::RequestFlush`] has arrived since the last call.
     pub(crate) fn take_flush_request(&self) -> bool {
         self.channel.take_flush_request()
-    }
-
-    /// Reads the next granted messages. Waits for the disk, but not for grants. The result is empty if no granted
-    /// message is still leased and stored, or if the consumer [lacks room](Self::lacks_room).
-    ///
-    /// Not cancel safe: the messages of a cancelled read stay leased, and are not returned again.
-    ///
-    /// # Errors
-    /// `UNAVAILABLE` if this node has lost contact with the leader; `STORAGE_FAILED` if a block cannot be read;
-    /// `OVERLOADED` if the group needs a report of the progress, and there is no room for it within the operation timeout.
-    pub async fn read(&mut self, limits: ReadLimits) -> Result<Vec<DeliveryRun>, Refusal> {
-        let deliveries = self.peek(limits).await?;
-        self.record_delivered(&deliveries);
-        Ok(deliveries)
-    }
-
-    /// Marks the first `count` messages of [`Self::peek`] as sent. The next read returns the others again.
-    pub(crate) fn take_peeked(&mut self, mut runs: Vec<DeliveryRun>, mut count: usize) {
-        let mut unread = Vec::new();
-
-        for run in &mut runs {
-            let whole = LeaseRun { count: run.granted_end() - run.lease.granted_before, ..run.lease };
-            run.messages.run.messages.truncate(count);
-            count -= run.messages.run.messages.len();
-
-            unread.extend(part_after(whole, run.granted_end()));
-            if run.count() > 0 {
-                self.set_sent(run.granted_end());
-            }
-        }
-
-        unread.into_iter().rev().for_each(|run| self.runs.push_front(run));
-        self.record_delivered(&runs);
-    }
-
-    /// Like [`Self::read`], for a caller that must see the messages before it knows how many it can send.
-    pub(crate) async fn peek(&mut self, limits: ReadLimits) -> Result<Vec<DeliveryRun>, Refusal> {
-        let replica = self.replica();
-        if !replica.may_deliver() {
-            let text = "this node has lost contact with the leader: attach to another node";
-            return Err(Refusal::new(Reason::Unavailable, text));
-        }
-
-        let id = self.id();
-        let mut reader = self.reader();
-        let mut deliveries = Vec::new();
-        let mut messages = 0;
-        let mut bytes = 0;
-        let bytes_max =
-            if self.has_room() { limits.bytes_max } else { limits.bytes_max.min(SMALL_READ_BYTES) };
-
-        let lacked_room_since = self.lacks_room_since.take();
-        self.runs.refill(&self.channel);
-
-        while messages < limits.messages_max
-            && bytes < bytes_max
-            && let Some(run) = self.runs.pop_leased(&*replica, id)
-        {
-            let count = run.count.min(limits.messages_max - messages);
-            let read = reader.read(run.topic, run.offset, count, bytes_max - bytes).await;
-            let read = read.inspect_err(|_| self.channel.is_lost.store(true, Ordering::Relaxed))?;
-
-            // Only the read reveals the size, and other consumers may have taken the room during the read.
-            if !self.has_room() && read.runs.iter().any(|run| run.bytes > SMALL_READ_BYTES) {
-                self.lacks_room_since =
-                    Some(lacked_room_since.filter(|_| messages == 0).unwrap_or_else(Instant::now));
-                self.runs.push_front(run);
-                break;
-            }
-
-            for mut message_run in read.runs {
-                if run.is_redriven {
-                    reader.restore_address(&mut message_run);
-                }
-
-                let skipped = message_run.first - run.offset;
-                let delivery = DeliveryRun {
-                    first_position: run.position + skipped,
-                    attempt: run.attempt,
-                    revocations: run.revocations,
-                    granted_before: run.granted_before + skipped,
-                    is_redriven: run.is_redriven,
-                    messages: message_run,
-                    lease: run,
-                };
-                messages += delivery.count();
-                bytes += delivery.messages.bytes;
-                deliveries.push(delivery);
-            }
-
-            let read_count = read.end - run.offset;
-            if let Some(unread) = part_after(run, run.granted_before + read_count) {
-                self.runs.push_front(unread);
-            }
-            if read_count < count {
-                // The next message exceeds the byte limit.
-                break;
-            }
-        }
-
-        self.runs.shrink();
-        self.window.record_sent(messages);
-        if let Some(last) = deliveries.last() {
-            self.report_sent(last.granted_end()).await?;
-        }
-        Ok(deliveries)
-    }
-
-    /// Tells the group that the connection has taken the first `sent` granted messages, if it needs that to grant more.
-    async fn report_sent(&mut self, sent: u64) -> Result<(), Refusal> {
-        let consumer = self.id();
-
-        if self.vhost.read(|state| state.needs_sent_report(consumer, self.reported, sent))? {
-            let op = Op::Vhost(VhostOp::ReportSent { consumer, sent });
-            drop(Box::pin(self.vhost.submit_when_room(op, self.vhost.gateway.deadline())).await?);
-            self.reported = sent;
-        }
-        Ok(())
     }
 
     /// Number of granted messages, counted from the first, that the client may have received.
@@ -532,6 +372,7 @@ impl Consumer {
         let kept = self.sent().max(self.runs.released());
         let releases = unsent::settlements(&leases, kept, Verdict::Release);
         self.runs.release(leases.last().map_or(0, |run| run.granted_before + run.count));
+        self.channel.record_read(0, false);
 
         let deadline = self.vhost.gateway.deadline();
         for settlements in releases {
@@ -569,26 +410,8 @@ impl Consumer {
         }
     }
 
-    fn record_delivered(&self, deliveries: &[DeliveryRun]) {
-        let gateway = &self.vhost.gateway;
-        gateway.metrics().delivered_messages.inc_by(deliveries.iter().map(DeliveryRun::count).sum());
-
-        let mut traced = self.active.consumer.traced.lock();
-        for delivery in deliveries {
-            traced.deliver(gateway.traces(), delivery.first_position, &delivery.messages.run);
-        }
-    }
-
-    fn replica(&self) -> Arc<dyn Replica> {
+    pub(super) fn replica(&self) -> Arc<dyn Replica> {
         self.vhost.local_group.delivery.replica()
-    }
-
-    /// Creates a reader for one read. Between reads the consumer holds no block, because the client may be slow.
-    fn reader(&self) -> MessageReader {
-        let client = &self.vhost.client;
-        MessageReader::new(self.replica())
-            .for_client(Arc::clone(&client.admission))
-            .for_consumer(self.details().queue.clone(), self.vhost.options.form)
     }
 
     fn submit(&self, op: Op) -> Submitted {

@@ -11,10 +11,12 @@ mod attach;
 mod granted_runs;
 mod handle;
 mod pull;
+mod reading;
 mod registration;
 mod unsent;
 mod window;
 
 pub use attach::AttachRequest;
-pub use handle::{Consumer, DeliveryRun, ReadLimits};
+pub use handle::Consumer;
 pub use pull::{PullRequest, Pulled};
+pub use reading::{DeliveryRun, ReadLimits};

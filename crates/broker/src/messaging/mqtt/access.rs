@@ -17,10 +17,11 @@ impl MqttSession {
         if session.is_some_and(|session| session.subscriptions > 0) {
             self.vhost.authorize("consume", |rules| rules.session())?;
         }
+        Box::pin(self.unpark_if_allowed()).await?;
         Box::pin(self.follow_shares()).await
     }
 
-    /// Must pass before a forbidden message is removed. The denial could come from an outdated copy of the users, or from the loss
+    /// Must pass before a forbidden message is removed or parked. The denial could come from an outdated copy of the users, or from the loss
     /// of the whole session's permissions, which only closes the connection.
     pub(super) async fn check_session_with_newest_users(&mut self) -> Result<(), Refusal> {
         self.vhost.gateway.catch_up_with_users().await?;

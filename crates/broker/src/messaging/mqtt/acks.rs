@@ -47,7 +47,7 @@ impl MqttSession {
                 Ok(Answered::default())
             }));
         }
-        if steps.is_empty() {
+        if steps.is_empty() && replies.is_empty() {
             return Ok(());
         }
 

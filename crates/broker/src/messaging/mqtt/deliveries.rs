@@ -1,7 +1,8 @@
 //! Turns leased messages into deliveries.
 //!
 //! A binding can match more than its filter, and a message can become unwanted while it waits. Such a message is skipped. A message
-//! that the user may not read ends as `unauthorized`, unless it belongs to a shared subscription.
+//! that the user may not read ends as `unauthorized` if the user may still make one of its subscriptions. Otherwise it is parked, or offered
+//! to the other members of its shared subscription.
 
 use super::in_flight::{Acknowledged, Leased};
 use super::session::{MqttSession, Share};
@@ -30,6 +31,8 @@ struct Candidate {
     /// `None` if no subscription asks for the message.
     matched: Option<MqttMatch>,
     is_forbidden: bool,
+    /// The message is forbidden, and waits for a corrected permission.
+    is_parked: bool,
 }
 
 /// The results of one read.
@@ -68,34 +71,12 @@ impl MqttSession {
         let runs = source.consumer.peek(ReadLimits { messages_max, bytes_max }).await?;
 
         let access_changed = self.vhost.access_changed();
-        let may_read_all = self.vhost.evaluate(|rules| rules.receive(None)).is_ok();
+        let is_own_queue = source.share.is_none();
 
         let mut candidates = candidates_of(source.consumer.id(), &runs);
-        let filters = self.vhost.read(|state| state.mqtt_filters(self.id))?;
-        let mut turn_ends = Instant::now() + MATCHING_TURN;
-        for candidate in &mut candidates {
-            candidate.match_filters(filters.as_ref(), source.share.as_ref(), self.client_id.as_str());
-            if let Some(decoded) =
-                candidate.decoded.as_ref().filter(|_| !may_read_all && candidate.matched.is_some())
-            {
-                let name = &decoded.message.topic;
-                let position = candidate.leased.position;
-                let matching = || {
-                    let own = filters.iter().flat_map(|filters| filters.matching(position, name));
-                    source.share.iter().map(|share| &share.filter).chain(own)
-                };
-                candidate.is_forbidden =
-                    self.vhost.authorize("consume", |rules| rules.receive_through(name, matching())).is_err();
-            }
+        self.match_candidates(&mut candidates).await?;
 
-            if Instant::now() > turn_ends {
-                yield_now().await;
-                turn_ends = Instant::now() + MATCHING_TURN;
-            }
-        }
-        drop(filters);
-
-        if source.share.is_none() && candidates.iter().any(|candidate| candidate.is_forbidden) {
+        if is_own_queue && candidates.iter().any(|candidate| candidate.is_forbidden) {
             let checked = Box::pin(self.check_session_with_newest_users()).await;
 
             // With new permissions, the next read checks the messages again.
@@ -120,6 +101,44 @@ impl MqttSession {
         Ok(batch.deliveries)
     }
 
+    /// Matches the messages of the last read source with the subscriptions, and checks the permissions.
+    async fn match_candidates(&mut self, candidates: &mut [Candidate]) -> Result<(), Refusal> {
+        let share = self.sources.back().and_then(|source| source.share.as_ref());
+        let may_read_all = self.vhost.evaluate(|rules| rules.receive(None)).is_ok();
+        let (filters, parks_qos_0) =
+            self.vhost.read(|state| (state.mqtt_filters(self.id), state.mqtt_parks_qos_0(self.id)))?;
+
+        let mut turn_ends = Instant::now() + MATCHING_TURN;
+        for candidate in candidates {
+            candidate.match_filters(filters.as_ref(), share, self.client_id.as_str());
+
+            if !may_read_all
+                && let Some(DecodedMessage { message, .. }) = &candidate.decoded
+                && let Some(matched) = &candidate.matched
+            {
+                let name = &message.topic;
+                let position = candidate.leased.position;
+                let own = || filters.iter().flat_map(|filters| filters.matching(position, name));
+                let matching = || share.iter().map(|share| &share.filter).chain(own());
+
+                candidate.is_forbidden =
+                    self.vhost.authorize("consume", |rules| rules.receive_through(name, matching())).is_err();
+
+                let has_room = parks_qos_0 || message.qos.min(matched.qos) > Qos::AtMostOnce;
+                candidate.is_parked = candidate.is_forbidden
+                    && share.is_none()
+                    && has_room
+                    && self.parked.must_park(&self.vhost, name, own());
+            }
+
+            if Instant::now() > turn_ends {
+                yield_now().await;
+                turn_ends = Instant::now() + MATCHING_TURN;
+            }
+        }
+        Ok(())
+    }
+
     fn put_back(&mut self, runs: Vec<DeliveryRun>) {
         if let Some(source) = self.sources.back_mut() {
             source.consumer.take_peeked(runs, 0);
@@ -142,6 +161,11 @@ impl MqttSession {
 
         let has_qos_2 =
             candidate.decoded.as_ref().is_some_and(|decoded| decoded.message.qos == Qos::ExactlyOnce);
+        if candidate.is_parked {
+            self.in_flight.park(leased, has_qos_2, &mut batch.acknowledged);
+            return Some(());
+        }
+
         let has_free_id = is_own_queue && self.in_flight.is_free(leased.position);
         let verdict_if_unsent = if candidate.is_forbidden { Verdict::Deny } else { Verdict::Skip };
 
@@ -160,6 +184,7 @@ impl MqttSession {
             qos if is_own_queue => {
                 if qos == Qos::ExactlyOnce {
                     self.in_flight.clear_id(leased.position, &mut batch.acknowledged)?;
+                    self.in_flight.clear_parked_id(leased, &mut batch.acknowledged)?;
                 }
                 delivery.packet_id = self.in_flight.begin(leased, qos)?;
                 delivery.is_duplicate = leased.attempt > 1;
@@ -242,6 +267,7 @@ fn candidates_of(consumer: ConsumerId, runs: &[DeliveryRun]) -> Vec<Candidate> {
                 decoded,
                 matched: None,
                 is_forbidden: false,
+                is_parked: false,
             });
         }
     }

@@ -53,6 +53,8 @@ pub(super) struct InFlight {
     pub(super) unknown_ids: UnknownIds,
     /// The last identifier of the block that is being released.
     clearing: Option<u16>,
+    /// The positions of parked messages with QoS 2 that an earlier connection may have sent, by their identifiers.
+    parked: BTreeMap<u16, u64>,
 }
 
 /// The operations that some acknowledgements need.
@@ -98,6 +100,7 @@ impl InFlight {
             newest: 0,
             unknown_ids: UnknownIds::default(),
             clearing: None,
+            parked: BTreeMap::new(),
         }
     }
 
@@ -188,6 +191,26 @@ impl InFlight {
         None
     }
 
+    /// Parks a message. If the client may remember its identifier, that stays unreleased, so that a later delivery is no duplicate.
+    pub(super) fn park(&mut self, leased: Leased, has_qos_2: bool, out: &mut Acknowledged) {
+        if has_qos_2 && leased.attempt > 1 {
+            self.parked.insert(session_packet_id(leased.position), leased.position);
+        }
+        out.settle(leased, Verdict::Park);
+    }
+
+    /// `None` if another, parked message has the identifier of this one. That identifier is released first, or the client could
+    /// discard this message.
+    pub(super) fn clear_parked_id(&mut self, leased: Leased, out: &mut Acknowledged) -> Option<()> {
+        let packet_id = session_packet_id(leased.position);
+        let other = self.parked.remove(&packet_id).filter(|position| *position != leased.position);
+        let Some(position) = other else { return Some(()) };
+
+        self.await_completion(leased.consumer, position);
+        out.replies.push(AckReply::Release(packet_id));
+        None
+    }
+
     /// Skips or denies a message with QoS 2, and releases its identifier, which the client may remember from an earlier connection.
     pub(super) fn settle_and_release(&mut self, leased: Leased, verdict: Verdict, out: &mut Acknowledged) {
         let packet_id = session_packet_id(leased.position);
@@ -270,6 +293,26 @@ mod tests {
         let mut out = Acknowledged::default();
         acks.iter().for_each(|ack| in_flight.acknowledge(*ack, &mut out));
         out
+    }
+
+    #[test]
+    fn identifier_of_a_parked_message_is_released_only_for_another_message() {
+        let mut in_flight = InFlight::new(10, 10);
+        let mut out = Acknowledged::default();
+        let repeated = Leased { attempt: 2, ..leased(0) };
+
+        in_flight.park(repeated, true, &mut out);
+        assert_eq!(in_flight.clear_parked_id(repeated, &mut out), Some(()));
+        assert_eq!(out.replies, []);
+
+        in_flight.park(repeated, true, &mut out);
+        let later = leased(SESSION_PACKET_IDS.into());
+        assert_eq!(in_flight.clear_parked_id(later, &mut out), None);
+        assert_eq!(out.replies, [AckReply::Release(1)]);
+        assert_eq!(in_flight.begin(later, Qos::ExactlyOnce), None);
+
+        in_flight.acknowledge(Ack::Completed(1), &mut out);
+        assert_eq!(in_flight.begin(later, Qos::ExactlyOnce), Some(1));
     }
 
     #[test]

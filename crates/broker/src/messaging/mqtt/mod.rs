@@ -9,6 +9,7 @@ mod connect;
 mod deliveries;
 mod in_flight;
 mod pace;
+mod parking;
 mod publish;
 mod session;
 pub(crate) mod stored;

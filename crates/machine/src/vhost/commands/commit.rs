@@ -136,8 +136,8 @@ impl VhostState {
                 pending.push(PendingSettlement { consumer, queue, name, settlement });
             }
         }
-        let lease_count = |id: ConsumerId| self.consumers.get(&id).map_or(0, |c| c.lease_starts.len() as u64);
-        ctx.count_steps(settle::validate(pending.iter().map(|e| (e.settlement, lease_count(e.consumer))))?);
+        let with_lease_counts = pending.iter().map(|e| (e.settlement, self.lease_count_of(e.consumer)));
+        ctx.count_steps(settle::validate(with_lease_counts)?);
         for one in &pending {
             let holder = self.queues.get(&one.queue).zip(self.consumers.get(&one.consumer));
             let lease_check = holder.map_or(Err(one.settlement.first), |(queue, consumer)| {

@@ -7,6 +7,7 @@
 use super::settle::validate;
 use crate::context::{Context, STEPS_PER_LEASE};
 use crate::expected::Expected;
+use crate::op::WindowSize;
 use crate::op::applied::{Answer, Effect, Reply};
 use crate::op::settlement::{LeaseRange, Settlement, Verdict};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
@@ -231,6 +232,23 @@ impl VhostState {
 
         self.change_consumer(id, ctx, |consumer| {
             consumer.send_window.record_sent(sent.min(consumer.granted));
+        })
+    }
+
+    /// Applies [`crate::VhostOp::ResizeWindow`].
+    pub(crate) fn resize_window(
+        &mut self,
+        id: ConsumerId,
+        sent: u64,
+        size: WindowSize,
+        ctx: &mut Context,
+    ) -> Reply {
+        simulation::reached("send window resized");
+        let limits = ctx.limits.clone();
+
+        self.change_consumer(id, ctx, |consumer| {
+            consumer.send_window.record_sent(sent.min(consumer.granted));
+            consumer.send_window.resize(size, &limits);
         })
     }
 

@@ -5,14 +5,15 @@
 //! consumer in the same attempt. A settlement names a range of positions, which can include several leases or parts of
 //! leases. Messages in the range that the consumer does not hold are counted as stale and left unchanged.
 
+use super::publish;
 use crate::context::{Context, STEPS_PER_LEASE};
-use crate::op::VhostOp;
 use crate::op::applied::{Answer, Reply, SettleResult};
 use crate::op::settlement::{Settlement, Verdict};
+use crate::op::{SettleAndPublish, VhostOp};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::vhost::VhostState;
 use quorate_topology::Backoff;
-use quorate_types::{ConsumerId, QueueId};
+use quorate_types::{ConsumerId, QueueId, SessionId, simulation};
 use std::time::Duration;
 
 /// The most leases that the ranges of one request may cover in total, counting overlaps, so that a request cannot stall
@@ -45,8 +46,7 @@ impl VhostState {
         // An earlier operation in the same log entry may have requeued a message. Later messages with the same key are
         // redelivered after it, so the consumer can no longer settle them.
         self.revoke_out_of_order_leases(queue_id, ctx);
-        let lease_count =
-            self.consumers.get(&consumer_id).map_or(0, |consumer| consumer.lease_starts.len() as u64);
+        let lease_count = self.lease_count_of(consumer_id);
         ctx.count_steps(validate(settlements.iter().map(|s| (s, lease_count)))?);
         let mut results = Vec::with_capacity(settlements.len());
         for settlement in settlements {
@@ -59,6 +59,40 @@ impl VhostState {
         }
         ctx.touch_queue(queue_id);
         Ok(Answer::Settled { results })
+    }
+
+    /// Applies [`VhostOp::SettleAndPublish`]. A refused operation settles nothing.
+    ///
+    /// `origin` is the session that has sent it, and only its consumers can settle.
+    pub(crate) fn settle_and_publish(
+        &mut self,
+        both: &SettleAndPublish,
+        origin: Option<SessionId>,
+        fragment: u32,
+        ctx: &mut Context,
+    ) -> Reply {
+        let own = both.settles.iter().filter(|(id, _)| origin == Some(id.session));
+        let settles = Vec::from_iter(own.filter(|(id, _)| self.consumers.contains_key(id)));
+
+        publish::check_size(&both.publishes, ctx)?;
+        validate(settles.iter().flat_map(|(id, settlements)| {
+            let lease_count = self.lease_count_of(**id);
+            settlements.iter().map(move |settlement| (settlement, lease_count))
+        }))?;
+
+        for (consumer, settlements) in settles {
+            let settled = self.settle(*consumer, settlements, ctx);
+            debug_assert!(settled.is_ok(), "the settlements were checked");
+        }
+        self.update_limited_queues(ctx);
+
+        simulation::reached("settled and published in one operation");
+        self.publish(&both.publishes, fragment, ctx)
+    }
+
+    /// Number of leases that a consumer holds. Each can have many messages.
+    pub(super) fn lease_count_of(&self, id: ConsumerId) -> u64 {
+        self.consumers.get(&id).map_or(0, |consumer| consumer.lease_starts.len() as u64)
     }
 
     /// Applies one settlement to all of the consumer's leases that overlap its range.

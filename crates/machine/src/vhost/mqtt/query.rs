@@ -1,6 +1,7 @@
 //! Read-only queries on MQTT sessions, wills and retained messages, for connections and for operators.
 
 use super::{DueWill, MqttFilters, MqttSessionView, MqttStats, RetainedView, UnknownIds};
+use crate::MqttOp;
 use crate::vhost::{Queue, Session, VhostState};
 use quorate_types::mqtt::{ClientId, SESSION_PREFIX, SubscriptionOptions, TopicFilter, TopicPath};
 use quorate_types::{ConsumerId, Millis, QueueName};
@@ -24,6 +25,28 @@ impl VhostState {
     /// The queues of the sessions and shared subscriptions that have no client, and are far behind. Takes time for each queue.
     pub fn absent_mqtt_subscribers(&self) -> impl Iterator<Item = &QueueName> {
         self.live_queues().filter(|queue| queue.is_absent_and_far_behind()).map(Queue::name)
+    }
+
+    /// The queues of the sessions that have [parked](crate::Verdict::Park) messages. Takes time for each queue.
+    pub fn mqtt_sessions_with_parked_messages(&self) -> impl Iterator<Item = &QueueName> {
+        let sessions = self.live_queues().filter(|queue| queue.mqtt_session().is_some());
+
+        sessions.filter(|queue| queue.parked_runs().next().is_some()).map(Queue::name)
+    }
+
+    /// The operation that returns the parked messages of a connection's session. `None` if it has none. Repeat the same operation until
+    /// then, so that the messages keep their order.
+    pub fn mqtt_unpark(&self, consumer: ConsumerId) -> Option<MqttOp> {
+        let queue = self.queues.get(&self.consumers.get(&consumer)?.queue)?;
+
+        Some(MqttOp::Unpark { consumer, to_end: queue.must_unpark_to_end()? })
+    }
+
+    /// Whether a connection's session may park another message that it would send with QoS 0.
+    pub fn mqtt_parks_qos_0(&self, consumer: ConsumerId) -> bool {
+        let queue = self.consumers.get(&consumer).and_then(|found| self.queues.get(&found.queue));
+
+        queue.is_some_and(Queue::parks_qos_0)
     }
 
     /// Looks up a session.

@@ -1,5 +1,6 @@
 //! Queries on consumers, their leases and their demand.
 
+use crate::WindowSize;
 use crate::op::applied::LeaseRun;
 use crate::vhost::{Consumer, ConsumerView, Queue, VhostState};
 use quorate_types::{ConsumerId, Millis, NodeId, QueueName, SessionId};
@@ -63,11 +64,17 @@ impl VhostState {
     }
 
     /// Whether a node that has sent the first `sent` messages of a consumer must now submit [`crate::VhostOp::ReportSent`].
-    /// `reported` is the number in its last report, which need not be applied yet.
-    pub fn needs_sent_report(&self, consumer: ConsumerId, reported: u64, sent: u64) -> bool {
+    /// `reported` is the number in its last report, and `size` the last size that it has asked for. Neither need be applied yet.
+    pub fn needs_sent_report(
+        &self,
+        consumer: ConsumerId,
+        reported: u64,
+        sent: u64,
+        size: WindowSize,
+    ) -> bool {
         self.consumers
             .get(&consumer)
-            .is_some_and(|consumer| consumer.send_window.needs_report(reported, sent))
+            .is_some_and(|consumer| consumer.send_window.needs_report(reported, sent, size.messages.into()))
     }
 
     /// Whether a consumer has received all messages that its queue can give it now. `sent` counts the granted messages that it has

@@ -10,7 +10,7 @@
 use std::cmp::Reverse;
 
 use super::packed_runs::BYTES;
-use super::search::PENDING_RUNS_MAX;
+use super::search::{PENDING_RUNS_MAX, merge};
 use crate::context::Context;
 use crate::message::provenance::DeathReason;
 use crate::vhost::routing::admission::TTL_MIN;
@@ -120,9 +120,8 @@ impl Queue {
     /// The run that is evicted next, with its position. RabbitMQ evicts the message that it would deliver next.
     fn next_to_evict(&self) -> Option<(u64, QueuedRun)> {
         if self.mqtt.is_some() {
-            return self
-                .unleased_ending_after(self.sent_below())
-                .find(|(_, queued)| queued.messages().attempts == 0);
+            let mut waiting = merge(self.parked_runs(), self.unleased_ending_after(self.sent_below()));
+            return waiting.find(|(_, queued)| queued.messages().attempts == 0);
         }
 
         let front = self
@@ -202,6 +201,9 @@ impl Queue {
 
         ctx.touch_queue(self.id);
         self.update(tables, ctx);
+        if self.config.backlog.rejects_publishes() && self.counted_messages() >= before {
+            self.grant_burst(tables, ctx);
+        }
         if !ctx.grant_budget.is_exhausted() {
             self.expire_messages(ctx.now.after(TTL_MIN), tables, ctx);
         }

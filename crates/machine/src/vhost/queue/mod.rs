@@ -52,6 +52,7 @@ use crate::op::ConsumerToken;
 use crate::paged::PagedMap;
 use crate::rows::RowKey;
 use crate::rows::queue::{positions_per_page, stored_counters};
+use crate::vhost::sets::set_member;
 use crate::vhost::{MessageIds, Session};
 use activity::QueueActivity;
 use dead_letter_store::DeadLetters;
@@ -159,6 +160,9 @@ pub(crate) struct Queue {
     /// Attached consumers that have credit left. Derived.
     #[serde(skip)]
     with_credit: RoundRobin,
+    /// Attached consumers that would have credit left with a larger send window. Derived.
+    #[serde(skip)]
+    with_full_window: BTreeSet<ConsumerId>,
     /// All attached consumers by rank, if only one is active at a time. The first is the active one. Derived.
     #[serde(skip)]
     standby_order: BTreeSet<Rank>,
@@ -222,6 +226,7 @@ impl Queue {
             closed_consumers: BTreeSet::new(),
             identities: BTreeMap::new(),
             with_credit: RoundRobin::default(),
+            with_full_window: BTreeSet::new(),
             standby_order: BTreeSet::new(),
             topics: BTreeSet::new(),
             binding_count: 0,
@@ -323,9 +328,7 @@ impl Queue {
         if self.config.kind.has_single_active_consumer() {
             self.standby_order.insert(consumer.rank());
         }
-        if consumer.available_credit() > 0 {
-            self.with_credit.insert(consumer);
-        }
+        self.update_credit_of(consumer);
     }
 
     /// Unregisters a consumer. The caller must still requeue its leases, and update the index of lifetimes.
@@ -334,19 +337,23 @@ impl Queue {
         self.closed_consumers.remove(&consumer.id);
         self.standby_order.remove(&consumer.rank());
         self.with_credit.remove(consumer);
+        self.with_full_window.remove(&consumer.id);
 
         if self.consumers.remove(&consumer.id) && self.consumers.is_empty() {
             self.mark_unused(consumer.mode, now);
         }
     }
 
-    /// Must be called when the available credit of a consumer has changed for a reason other than its leases.
+    /// Must be called when the available credit of a consumer has changed.
     pub(crate) fn update_credit_of(&mut self, consumer: &Consumer) {
         if consumer.available_credit() > 0 {
             self.with_credit.insert(consumer);
         } else {
             self.with_credit.remove(consumer);
         }
+
+        let has_full_window = consumer.has_full_window() && self.consumers.contains(&consumer.id);
+        set_member(&mut self.with_full_window, consumer.id, has_full_window);
     }
 
     /// Forgets the identities of all consumers, so that no returning consumer can claim a lease.

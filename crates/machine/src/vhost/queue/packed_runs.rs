@@ -21,10 +21,13 @@ pub(crate) const BYTES: usize = 1;
 pub(crate) const BY_EXPIRY: usize = 0;
 /// The order of the ready runs with a priority above 0, by [`priority_rank`].
 pub(crate) const BY_PRIORITY: usize = 1;
-/// The order of the delayed runs that wait after a failed attempt, by [`priority_rank`].
+/// The order of the delayed runs that wait after a failed attempt, by [`priority_rank`], and then the parked ones.
 pub(crate) const BY_BACKOFF: usize = 1;
-/// The order of all delayed runs, by the time at which they become ready.
+/// The order of all delayed runs but the parked ones, by the time at which they become ready.
 pub(crate) const BY_DUE_TIME: usize = 2;
+
+/// Follows every [`priority_rank`], so a parked run holds back no ready one.
+const PARKED_RANK: u64 = 1 << 32;
 
 /// The values of [`Label::redriven`], by their number in a page.
 const REDRIVE_REASONS: [Option<DeathReason>; 5] = [
@@ -148,6 +151,9 @@ impl Record for DelayedRun {
     }
 
     fn ranks(&self) -> Ranks {
+        if self.is_parked() {
+            return [self.run.expiry_rank(), Some(PARKED_RANK), None];
+        }
         let backoff = (self.run.attempts > 0).then(|| priority_rank(self.run.label.priority));
 
         [self.run.expiry_rank(), backoff, Some(self.due.get())]

@@ -130,3 +130,17 @@ pub(crate) struct DelayedRun {
     pub(crate) run: ReadyRun,
     pub(crate) due: Millis,
 }
+
+impl DelayedRun {
+    /// The due time of a parked run: the last second of the year 9999, which no delay reaches, and which every page can show.
+    const PARKED_DUE: Millis = Millis::new(253_402_300_799_000);
+
+    /// A run that waits for [`crate::MqttOp::Unpark`].
+    pub(crate) fn parked(run: ReadyRun) -> Self {
+        Self { run, due: Self::PARKED_DUE }
+    }
+
+    pub(crate) fn is_parked(&self) -> bool {
+        self.due == Self::PARKED_DUE
+    }
+}

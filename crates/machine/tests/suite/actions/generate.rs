@@ -117,6 +117,8 @@ fn consumer_actions(names: &'static Names) -> Table {
         9 => (index(), index()).prop_map(|(node, consumer)| Action::Pull { node, consumer }),
         2 => (consumer(), credit()).prop_map(|(consumer, credit)| Action::SetCredit { consumer, credit }),
         3 => (consumer(), position()).prop_map(|(consumer, sent)| Action::ReportSent { consumer, sent }),
+        2 => (consumer(), any::<bool>())
+            .prop_map(|(consumer, takes_bursts)| Action::ResizeWindow { consumer, takes_bursts }),
         3 => (consumer(), position()).prop_map(|(consumer, written)| Action::Detach { consumer, written }),
         9 => (consumer(), vec(settlement(), 1..4))
             .prop_map(|(consumer, settlements)| Action::Settle { consumer, settlements }),

@@ -213,6 +213,11 @@ pub(crate) enum Action {
         consumer: ConsumerChoice,
         sent: u64,
     },
+    /// Keeps the window open, because the model has none.
+    ResizeWindow {
+        consumer: ConsumerChoice,
+        takes_bursts: bool,
+    },
     Detach {
         consumer: ConsumerChoice,
         written: u64,

@@ -310,6 +310,11 @@ fn consumer_op(driver: &Driver, action: &Action, session: SessionId) -> Option<(
             let consumer = resolve_consumer(driver, session, consumer)?;
             Some((consumer, VhostOp::ReportSent { consumer, sent }))
         }
+        Action::ResizeWindow { consumer, takes_bursts } => {
+            let consumer = resolve_consumer(driver, session, consumer)?;
+            let size = quorate_machine::WindowSize { messages: u32::MAX, takes_bursts };
+            Some((consumer, VhostOp::ResizeWindow { consumer, sent: 0, size }))
+        }
         Action::Detach { consumer, written } => {
             let consumer = resolve_consumer(driver, session, consumer)?;
             Some((consumer, VhostOp::Detach { consumer, written, is_lost: false }))

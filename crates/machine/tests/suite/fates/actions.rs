@@ -330,9 +330,20 @@ impl Host {
         if consumer.mode.only_forwards() {
             self.publish(Some((consumer, ack)));
         } else if self.driver.state().queue_config(consumer.queue).unwrap().queue_type.is_mqtt() {
-            let verdict =
-                self.pick(&[Verdict::Ack, Verdict::AutoAck, Verdict::Skip, Verdict::Deny, Verdict::Release]);
+            let verdict = self.pick(&[
+                Verdict::Ack,
+                Verdict::AutoAck,
+                Verdict::Skip,
+                Verdict::Deny,
+                Verdict::Release,
+                Verdict::Park,
+            ]);
             assert!(self.settle(&consumer, Settlement { verdict, ..ack }), "a device cannot settle");
+
+            if self.below(3) == 0 {
+                let to_end = self.below(2) == 0;
+                self.run(MqttOp::Unpark { consumer: consumer.consumer, to_end });
+            }
         } else {
             let verdict = self.pick(&[
                 Verdict::Ack,

@@ -28,6 +28,7 @@ impl Host {
 
         self.correct_settings();
         self.attach_everywhere();
+        self.unpark_everywhere();
         let is_drained = (0..50).any(|_| {
             self.wait(PAUSE_MS);
             self.ack_all();
@@ -46,6 +47,14 @@ impl Host {
 
         self.wait(FOREVER_MS);
         assert_eq!(self.driver.machine.next_due(), None, "a task still writes");
+    }
+
+    fn unpark_everywhere(&mut self) {
+        for consumer in self.driver.consumers() {
+            while let Some(op) = self.driver.state().mqtt_unpark(consumer.consumer) {
+                assert!(self.run(op));
+            }
+        }
     }
 
     /// The leader has no work, so each dead letter that still awaits its move must have a reason.

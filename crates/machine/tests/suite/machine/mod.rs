@@ -33,6 +33,7 @@ mod rules;
 mod scenarios;
 mod script;
 mod send_window;
+mod settle_and_publish;
 mod stats;
 mod system_voters;
 mod takeover;

@@ -141,7 +141,7 @@ impl Model {
                 holder.credit = u64::from(*credit);
                 Ok(Answer::Done)
             }
-            VhostOp::ReportSent { consumer, .. } => {
+            VhostOp::ReportSent { consumer, .. } | VhostOp::ResizeWindow { consumer, .. } => {
                 self.consumers.get(consumer).map(|_| Answer::Done).ok_or(Reason::ConsumerNotFound)
             }
             VhostOp::Detach { consumer, written, .. } => {

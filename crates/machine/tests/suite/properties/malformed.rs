@@ -89,6 +89,12 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
         (consumer(), any::<u32>())
             .prop_map(|(consumer, credit)| Op::Vhost(VhostOp::SetCredit { consumer, credit })),
         (consumer(), number()).prop_map(|(consumer, sent)| Op::Vhost(VhostOp::ReportSent { consumer, sent })),
+        (consumer(), number(), any::<u32>(), any::<bool>()).prop_map(
+            |(consumer, sent, messages, takes_bursts)| {
+                let size = quorate_machine::WindowSize { messages, takes_bursts };
+                Op::Vhost(VhostOp::ResizeWindow { consumer, sent, size })
+            }
+        ),
         (consumer(), any::<u32>(), any::<i32>(), 0u8..3, number()).prop_map(
             |(consumer, credit, priority, who, epoch)| Op::Vhost(VhostOp::Attach {
                 consumer,

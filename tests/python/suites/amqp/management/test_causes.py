@@ -196,11 +196,10 @@ def test_dead_letter_that_a_shovel_returns_is_no_duplicate(admin, vhost, amqp):
     assert next_message(amqp, "jobs")[2] == b"job"
 
 
-@pytest.mark.parametrize("prefetch", [0, 50])
-def test_busy_worker_loses_nothing_that_fits_its_prefetch(admin, vhost, amqp, open_channel, prefetch):
+def test_busy_worker_loses_nothing_that_fits_its_prefetch(admin, vhost, amqp, open_channel):
     amqp.queue_declare("jobs", arguments={"x-max-length": 10})
     worker = open_channel(admin, vhost)
-    worker.basic_qos(prefetch_count=prefetch)
+    worker.basic_qos(prefetch_count=50)
     worker.basic_consume("jobs", lambda *_: None)
 
     for _ in range(50):

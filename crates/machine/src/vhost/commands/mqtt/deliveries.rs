@@ -1,4 +1,4 @@
-//! Advances the exchanges with QoS 2 of an MQTT session.
+//! Advances the exchanges with QoS 2 of an MQTT session, and returns its parked messages.
 
 use crate::context::Context;
 use crate::op::HandshakeStep;
@@ -43,6 +43,12 @@ impl VhostState {
         }
 
         ctx.touch_queue(id);
+        Ok(Answer::Done)
+    }
+
+    /// Applies [`crate::MqttOp::Unpark`].
+    pub(crate) fn unpark(&mut self, consumer: ConsumerId, to_end: bool, ctx: &mut Context) -> Reply {
+        self.connected_queue_mut(consumer)?.unpark(to_end, ctx);
         Ok(Answer::Done)
     }
 

@@ -67,7 +67,7 @@ impl Queue {
             node,
             queue: self.id,
             credit,
-            send_window: SendWindow::new(&ctx.limits),
+            send_window: SendWindow::first(&ctx.limits, ctx.version),
             priority: if ignores_priority { 0 } else { priority },
             attach_order: former_order.unwrap_or(self.attach_count),
             identity,
@@ -114,6 +114,7 @@ impl Queue {
         let refusal = OpError::QueueDeleted(self.name.clone());
 
         self.with_credit.clear();
+        self.with_full_window.clear();
         self.standby_order.clear();
         self.identities.clear();
         let mut attached = std::mem::take(&mut self.consumers);

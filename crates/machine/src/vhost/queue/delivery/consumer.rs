@@ -45,10 +45,19 @@ pub(crate) struct Consumer {
 impl Consumer {
     /// Number of additional messages that the consumer may be granted.
     pub(crate) fn available_credit(&self) -> u64 {
+        self.unused_credit().min(self.send_window.free_messages())
+    }
+
+    /// Whether only a full send window keeps the consumer from being granted messages.
+    pub(crate) fn has_full_window(&self) -> bool {
+        self.unused_credit() > 0 && self.send_window.is_full()
+    }
+
+    fn unused_credit(&self) -> u64 {
         if self.is_passive() || self.suspended_after.is_some() {
             return 0;
         }
-        u64::from(self.credit).saturating_sub(self.outstanding).min(self.send_window.free_messages())
+        u64::from(self.credit).saturating_sub(self.outstanding)
     }
 
     /// Number of new messages that the consumer is certain to take, if they have `bytes` in total.

@@ -203,7 +203,7 @@ pub(crate) fn lease_run(
     consumer.send_window.record_granted(consumer.granted, bytes);
 
     if consumer.available_credit() == 0 {
-        queue.with_credit.remove(consumer);
+        queue.update_credit_of(consumer);
     }
     queue.last_served = Some(consumer.id);
     run.count

@@ -84,8 +84,8 @@ impl Queue {
             ctx.touch(consumer.row_key());
         }
 
-        if consumer.available_credit() > 0 && self.consumers.contains(&consumer.id) {
-            self.with_credit.insert(consumer);
+        if self.consumers.contains(&consumer.id) {
+            self.update_credit_of(consumer);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Delivery: the consumers of a queue, how messages are leased to them, and what happens when a lease ends.
 
 pub(crate) mod attachment;
+mod bursts;
 pub(crate) mod consumer;
 mod demand;
 mod grant;

@@ -2,7 +2,10 @@
 //!
 //! Credit alone is no such bound, because most clients set no prefetch limit. A client that stops reading would be leased a whole
 //! backlog. Other consumers could not have those messages, and they would escape the time to live and the length limit of their queue.
+//!
+//! The consumer's node [sets the size](crate::VhostOp::ResizeWindow), because only it sees whether the socket makes progress.
 
+use crate::op::WindowSize;
 use crate::vhost::Topic;
 use quorate_types::Limits;
 use serde::{Deserialize, Serialize};
@@ -11,6 +14,9 @@ use std::collections::VecDeque;
 /// The window is refilled in this many parts, so that the node can send one part while the next is granted.
 const PARTS: u64 = 4;
 
+/// A burst may have this multiple of [`Limits::unsent_bytes_max`]: 60 MiB, or 200 messages of 300 kB. RabbitMQ buffers 200 messages.
+const BURST_BYTES_FACTOR: u64 = 5;
+
 /// The unsent messages of one consumer. Messages are counted in the order in which they were granted to it.
 ///
 /// A message counts as sent once the node has [reported it](crate::VhostOp::ReportSent), or once its lease or a later one has
@@ -18,10 +24,11 @@ const PARTS: u64 = 4;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SendWindow {
     messages_max: u64,
+    /// Below [`Limits::unsent_bytes_max`] if the consumer takes no bursts.
     bytes_max: u64,
     /// Number of granted messages, counted from the first, that are no longer in the window.
     sent: u64,
-    /// The messages in the window, oldest first. Each part but the last is full, so there are at most [`PARTS`] + 1.
+    /// The messages in the window, oldest first. Each part but the last is full, so there are only a few.
     parts: VecDeque<Part>,
 }
 
@@ -33,8 +40,25 @@ struct Part {
     bytes: u64,
 }
 
+/// The limits to which a window returns after a burst.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bounds {
+    messages_max: u64,
+    bytes_max: u64,
+}
+
 impl SendWindow {
-    pub(crate) fn new(limits: &Limits) -> Self {
+    /// The window of a new consumer. Before version 3, every window has the largest size.
+    pub(crate) fn first(limits: &Limits, version: u32) -> Self {
+        let mut window = Self::new(limits);
+
+        if version >= 3 {
+            window.resize(WindowSize::first(limits), limits);
+        }
+        window
+    }
+
+    fn new(limits: &Limits) -> Self {
         Self {
             messages_max: limits.unsent_messages_max.into(),
             bytes_max: limits.unsent_bytes_max.into(),
@@ -49,8 +73,42 @@ impl SendWindow {
             return 0;
         }
 
-        let unsent = self.parts.back().map_or(0, |last| last.end.saturating_sub(self.sent));
-        self.messages_max.saturating_sub(unsent)
+        self.messages_max.saturating_sub(self.unsent())
+    }
+
+    /// Number of messages in the window.
+    pub(super) fn unsent(&self) -> u64 {
+        self.parts.back().map_or(0, |last| last.end.saturating_sub(self.sent))
+    }
+
+    /// Whether the window has no room now, but is not closed.
+    pub(super) fn is_full(&self) -> bool {
+        self.messages_max > 0 && self.free_messages() == 0
+    }
+
+    pub(crate) fn resize(&mut self, size: WindowSize, limits: &Limits) {
+        let bytes_max = u64::from(limits.unsent_bytes_max);
+
+        self.messages_max = size.messages.min(limits.unsent_messages_max).into();
+        self.bytes_max = if size.takes_bursts { bytes_max } else { bytes_max.div_ceil(2) };
+    }
+
+    /// Makes room for a burst of up to `messages`, until [`Self::relax`]. `None` if the consumer takes no bursts.
+    pub(super) fn stretch(&mut self, messages: u64, limits: &Limits) -> Option<Bounds> {
+        let bounds = Bounds { messages_max: self.messages_max, bytes_max: self.bytes_max };
+        if bounds.bytes_max < limits.unsent_bytes_max.into() {
+            return None;
+        }
+
+        let wanted = self.unsent().saturating_add(messages).min(limits.unsent_messages_max.into());
+        self.messages_max = bounds.messages_max.max(wanted);
+        self.bytes_max = bounds.bytes_max * BURST_BYTES_FACTOR;
+        Some(bounds)
+    }
+
+    pub(super) fn relax(&mut self, bounds: Bounds) {
+        self.messages_max = bounds.messages_max;
+        self.bytes_max = bounds.bytes_max;
     }
 
     pub(crate) fn free_bytes(&self) -> u64 {
@@ -90,13 +148,15 @@ impl SendWindow {
     }
 
     /// Whether a report of `sent` messages would free a part of the window, beyond an earlier report of `reported`.
+    /// The node has last asked for a window of `messages_max`, which need not be applied yet.
     ///
     /// This is always true if the window is full and all of its messages are sent, so a consumer never waits forever.
-    pub(crate) fn needs_report(&self, reported: u64, sent: u64) -> bool {
+    pub(crate) fn needs_report(&self, reported: u64, sent: u64, messages_max: u64) -> bool {
         let known = self.sent.max(reported);
         let is_freed = |part: &Part| known < part.end && part.end <= sent && part.bytes >= self.part_bytes();
+        let part_messages = self.messages_max.min(messages_max).div_ceil(PARTS).max(1);
 
-        sent.saturating_sub(known) >= self.messages_max.div_ceil(PARTS) || self.parts.iter().any(is_freed)
+        sent.saturating_sub(known) >= part_messages || self.parts.iter().any(is_freed)
     }
 
     fn part_bytes(&self) -> u64 {
@@ -138,7 +198,7 @@ mod tests {
                 prop_assert!(window.parts.len() as u64 <= PARTS + 1);
 
                 sent = granted.min(sent + batch);
-                if window.needs_report(reported, sent as u64) {
+                if window.needs_report(reported, sent as u64, u64::MAX) {
                     reported = sent as u64;
                     window.record_sent(reported);
                 }

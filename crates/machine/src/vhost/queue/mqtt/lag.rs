@@ -29,6 +29,11 @@ impl Queue {
         self.config.queue_type.is_mqtt() && self.consumers.is_empty() && self.is_far_behind()
     }
 
+    /// Whether the parked messages are fewer than the backlog at which messages with QoS 0 are skipped.
+    pub(crate) fn parks_qos_0(&self) -> bool {
+        self.counters.delayed < BEHIND_MESSAGES
+    }
+
     /// Records the stored size of the messages that have just arrived.
     pub(crate) fn record_arrival(&mut self, bytes: u64) {
         let Milestones { ends, bytes_since } = &mut self.milestones;
@@ -47,7 +52,8 @@ impl Queue {
             (self.counters.ready + self.counters.leased).min(self.next_position.saturating_sub(first));
 
         let [older, newer] = self.milestones.ends;
-        let is_waiting = |end: u64| end > 0 && self.has_unsettled_in(end - 1..end);
+        let is_waiting =
+            |end: u64| end > 0 && self.has_unsettled_in(end - 1..end) && !self.is_parked(end - 1);
         count >= BEHIND_MESSAGES
             || (self.backlog() > 1 && [older, newer, self.next_position].into_iter().all(is_waiting))
     }

@@ -4,6 +4,7 @@ mod absence;
 mod connection;
 mod filters;
 mod lag;
+mod parked;
 mod retained_copies;
 mod session;
 mod subscriptions;

@@ -5,6 +5,7 @@ mod dead_letters;
 mod deliveries;
 mod fixture;
 mod model;
+mod parked;
 mod random;
 mod retained;
 mod sessions;

@@ -1,0 +1,61 @@
+//! The *parked* messages of a session: those whose subscription its user was not allowed at their delivery.
+//!
+//! They are delayed messages without an end. So they count towards the limits of the session, and hold back no other message.
+
+use super::SESSION_PACKET_IDS;
+use crate::context::Context;
+use crate::vhost::queue::packed_runs::BY_BACKOFF;
+use crate::vhost::queue::search::PlacedRun;
+use crate::vhost::{DelayedRun, LeasePart, Queue, QueuedRun};
+use quorate_types::mqtt::Qos;
+use quorate_types::simulation;
+
+impl Queue {
+    /// Parks the messages of an ended lease. They were not sent in this attempt.
+    pub(crate) fn park(&mut self, part: &LeasePart, ctx: &mut Context) {
+        simulation::reached("MQTT message parked");
+        let run = part.lease.to_ready(part.lease.attempt.saturating_sub(1));
+
+        self.put(part.position, QueuedRun::Delayed(DelayedRun::parked(run)), ctx);
+        ctx.touch_queue(self.id);
+    }
+
+    /// Applies [`crate::MqttOp::Unpark`].
+    pub(crate) fn unpark(&mut self, to_end: bool, ctx: &mut Context) {
+        let first_runs = self.parked_runs().take_while(|_| ctx.spend());
+
+        for position in Vec::from_iter(first_runs.map(|(position, _)| position)) {
+            let Some(run) = self.take_from_run(position, (0, u64::MAX), ctx) else { continue };
+
+            // The client may know a message of an earlier attempt by the packet identifier of its position.
+            let moves = to_end && run.attempts == 0;
+            let position = if moves { self.positions_at_end(run.count) } else { position };
+            self.put_back(position, run, ctx);
+        }
+        ctx.touch_queue(self.id);
+    }
+
+    /// The parked runs, in order of position.
+    pub(crate) fn parked_runs(&self) -> impl Iterator<Item = PlacedRun> {
+        let runs = self.delayed.ranked_in(BY_BACKOFF, 0).filter(|(_, delayed)| delayed.is_parked());
+
+        runs.map(|(position, delayed)| (position, QueuedRun::Delayed(*delayed)))
+    }
+
+    pub(super) fn is_parked(&self, position: u64) -> bool {
+        self.delayed.containing(position).is_some_and(|(_, delayed)| delayed.is_parked())
+    }
+
+    /// Whether the parked messages must move to the end of the session. `None` if no message is parked.
+    ///
+    /// Their old positions keep the order. But a later message can have the same packet identifier. With QoS 2, a client that still
+    /// remembers that identifier would discard the parked message.
+    pub(crate) fn must_unpark_to_end(&self) -> Option<bool> {
+        let session = self.mqtt.as_ref()?;
+        let (first, _) = self.parked_runs().next()?;
+
+        let shares_ids = self.next_position - first > SESSION_PACKET_IDS.into();
+        let mut filters = session.filters.iter();
+        Some(shares_ids && filters.any(|(_, stored)| stored.options.qos == Qos::ExactlyOnce))
+    }
+}
