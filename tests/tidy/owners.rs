@@ -14,6 +14,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("prost", &["wire", "amqp", "broker", "grpc", "amqp-server", "http-api", "client", "consensus"]),
     ("rustls", &["wire"]),
     ("tokio-rustls", &["wire"]),
+    ("encoding_rs_io", &["wire"]),
     ("argon2", &["broker"]),
     ("fancy-regex", &["broker", "management"]),
     ("ring", &["broker", "links", "management", "dashboard", "cli"]),

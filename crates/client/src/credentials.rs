@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use quorate_wire::TOKEN_BYTES_MAX;
+use quorate_wire::{TOKEN_BYTES_MAX, text_file};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -63,7 +63,7 @@ impl Credentials {
     /// # Errors
     /// If the file is unreadable, or its content cannot be a token.
     pub fn token_file(path: &Path) -> io::Result<Self> {
-        let credentials = Self::token(&std::fs::read_to_string(path)?).map_err(io::Error::other)?;
+        let credentials = Self::token(&text_file::read(path)?).map_err(io::Error::other)?;
 
         // A pipe can be read only once.
         if path.is_file() {
@@ -109,7 +109,7 @@ async fn follow_token_file(path: PathBuf, credentials: Weak<watch::Sender<Header
         let Some(credentials) = credentials.upgrade().map(Credentials) else { return };
 
         // While the file is being replaced, it can be missing or lack some of the three parts of a token.
-        if let Ok(text) = tokio::fs::read_to_string(&path).await
+        if let Ok(text) = text_file::read_async(&path).await
             && text.split('.').count() == 3
             && let Ok(token) = Credentials::token(&text)
         {

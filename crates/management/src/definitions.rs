@@ -12,6 +12,9 @@ use quorate_wire::{CLIENT_BYTES_MAX, v1};
 use serde_json::json;
 use std::convert::Infallible;
 
+/// The kinds of report lines that skip no object. Tools expect the status 204 for a file with unknown fields and tags.
+const REMARKS: [&str; 2] = ["field", "tag"];
+
 pub(crate) async fn export(request: &ApiRequest<'_>, host: Option<&str>) -> Reply {
     let export = v1::ExportDefinitionsRequest { virtual_host: host.map(str::to_owned), ..Default::default() };
     request.wait_for_large_read().await;
@@ -43,13 +46,13 @@ pub(crate) async fn import(request: &ApiRequest<'_>, host: Option<&str>) -> Repl
         report => report?,
     };
 
-    let skipped = report.objects.iter().filter(|object| object.action == "skip").count();
-    if skipped == 0 && !import.dry_run {
+    let skipped = Vec::from_iter(report.objects.iter().filter(|object| object.action == "skip"));
+    if skipped.iter().all(|object| REMARKS.contains(&object.kind.as_str())) && !import.dry_run {
         return no_content();
     }
     let mut json = json!({
         "dry_run": import.dry_run,
-        "skipped": skipped,
+        "skipped": skipped.len(),
         "removed_messages": report.removed_messages,
         "objects": report.objects,
     });

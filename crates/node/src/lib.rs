@@ -16,4 +16,4 @@ pub use quorate_broker::{
 };
 pub use quorate_consensus::ConsensusOptions;
 pub use quorate_storage::{DiskOpenError, StorageOptions};
-pub use quorate_wire::{ExternalTls, InProcess, TlsError};
+pub use quorate_wire::{ExternalTls, InProcess, TlsError, text_file};

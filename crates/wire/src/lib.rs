@@ -8,6 +8,7 @@
 pub mod framed;
 pub mod peer;
 pub mod raw_messages;
+pub mod text_file;
 pub mod unbuffered_stream;
 pub mod v1;
 pub mod vectored_body;

@@ -17,6 +17,9 @@ pub(super) const POLICYMAKER: &str = "policymaker";
 /// May publish messages with the `user_id` of another user.
 pub(super) const IMPERSONATOR: &str = "impersonator";
 
+/// The tags that grant something. A user can also have others.
+pub(crate) const KNOWN: [&str; 5] = [ADMINISTRATOR, MONITORING, MANAGEMENT, POLICYMAKER, IMPERSONATOR];
+
 /// A user's own grants, and the grants of the user's tags.
 pub(crate) fn personal_grants(user: &UserRecord) -> Vec<Grant> {
     let mut grants = grants_of_tags(user);

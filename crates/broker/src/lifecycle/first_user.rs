@@ -11,6 +11,7 @@ use crate::cluster::state::ClusterState;
 use crate::config::auth::{AuthConfig, DefaultUser};
 use quorate_machine::{AccessChange, System, UserChange, UserRecord};
 use quorate_types::{Reason, Refusal, RoleName, UserName, VhostName};
+use quorate_wire::text_file;
 use serde_json::json;
 use std::path::Path;
 
@@ -85,8 +86,9 @@ async fn listed_users(
 
 async fn admin(service: &AccessService, file: &Path) -> Result<UserRecord, Refusal> {
     let unreadable = |error| Refusal::invalid(format!("cannot read {}: {error}", file.display()));
-    let text = tokio::fs::read_to_string(file).await.map_err(unreadable)?;
-    let password = service.passwords.hash_new_password(text.trim_end_matches(['\r', '\n'])).await?;
+    let text = text_file::read_async(file).await.map_err(unreadable)?;
+    let password = text_file::new_password(&text).map_err(unreadable)?;
+    let password = service.passwords.hash_new_password(password).await?;
 
     let name = UserName::parse(UserName::ADMIN).map_err(Refusal::invalid)?;
     let role = RoleName::parse(RoleName::ADMIN).map_err(Refusal::invalid)?;

@@ -2,7 +2,7 @@
 
 use crate::config::links::{Endpoint, LinksConfig};
 use quorate_types::VhostName;
-use quorate_wire::{Connect, ExternalTls, KeyFiles, Socket};
+use quorate_wire::{Connect, ExternalTls, KeyFiles, Socket, text_file};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -85,8 +85,8 @@ impl Outgoing {
         let Some(name) = text.strip_prefix(SECRET_PREFIX) else { return Ok(text.to_owned()) };
         let path = self.secret_path(vhost, name)?;
 
-        match tokio::fs::read_to_string(&path).await {
-            Ok(content) => Ok(content.trim_end_matches(['\r', '\n']).to_owned()),
+        match text_file::read_async(&path).await {
+            Ok(content) => Ok(text_file::secret(&content).to_owned()),
             Err(error) => Err(ConnectError::UnreadableSecret(path, error)),
         }
     }
@@ -185,11 +185,13 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         std::fs::create_dir(root.path().join("shop")).unwrap();
         std::fs::write(root.path().join("shop/key"), "sesame\n").unwrap();
+        std::fs::write(root.path().join("shop/windows"), "\u{feff}sesame\r\n").unwrap();
         let outgoing =
             outgoing(LinksConfig { secrets_dir: Some(root.path().into()), ..LinksConfig::default() });
 
         for (vhost, text, expected) in [
             ("shop", "secret:key", Some("sesame")),
+            ("shop", "secret:windows", Some("sesame")),
             ("shop", "key", Some("key")),
             ("other", "secret:key", None),
             ("other", "secret:../shop/key", None),

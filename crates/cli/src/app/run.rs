@@ -13,6 +13,7 @@ use crate::output::Output;
 use crate::output::failure::{Exit, Failure};
 use crate::process::runtime::{Work, block_on};
 use clap::CommandFactory;
+use quorate_client::Reason;
 use std::process::ExitCode;
 
 /// Parses the command line, runs the command and returns its exit status.
@@ -29,7 +30,15 @@ pub fn main() -> ExitCode {
     let output = Output::new(cli.output);
     match run(cli, &invocation, output) {
         Ok(()) => Exit::Success.into(),
-        Err(failure) => output.failure(&failure).into(),
+        Err(failure) => {
+            let exit = output.failure(&failure);
+            if failure.code() == Reason::Unauthenticated.code()
+                && let Some(hint) = invocation.client.and_then(|client| client.access.login_hint())
+            {
+                output.note(format!("hint: {hint}"));
+            }
+            exit.into()
+        }
     }
 }
 

@@ -2,11 +2,12 @@
 
 use super::raw::RawSettings;
 use crate::output::config_failure::ConfigFailure;
+use quorate_node::text_file;
 use std::path::Path;
 
 /// Reads a configuration file. An unknown key is an error.
 pub(crate) fn read(path: &Path) -> Result<RawSettings, ConfigFailure> {
-    let text = std::fs::read_to_string(path)
+    let text = text_file::read(path)
         .map_err(|source| ConfigFailure::Unreadable { path: path.to_owned(), source })?;
     toml::from_str(&text).map_err(|error| ConfigFailure::Syntax {
         path: path.to_owned(),

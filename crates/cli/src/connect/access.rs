@@ -66,6 +66,20 @@ impl AccessArgs {
         Ok(options)
     }
 
+    /// Names a flaw of the password or token file that can explain a refused login. An existing password may have such a flaw on
+    /// purpose, so the login is tried first.
+    pub(crate) fn login_hint(&self) -> Option<String> {
+        // A pipe can be read only once.
+        let file = self.password_file.as_ref().or(self.token_file.as_ref()).filter(|file| file.is_file())?;
+        let secret = secrets::from_file(file).ok()?;
+
+        if secret.is_empty() {
+            return Some(format!("{} is empty", file.display()));
+        }
+        let is_padded = self.password_file.is_some() && secret.trim() != secret;
+        is_padded.then(|| format!("the password in {} begins or ends with white space", file.display()))
+    }
+
     /// Returns the same options as arguments for a child process.
     pub(crate) fn arguments(&self) -> Vec<String> {
         let paths = [

@@ -4,9 +4,9 @@
 
 use crate::output::failure::Failure;
 use crate::output::suggest;
+use quorate_node::text_file;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -132,7 +132,7 @@ fn file_path() -> Result<PathBuf, Failure> {
 
 fn read(path: &Path) -> Result<String, Failure> {
     let unreadable = Failure::cannot_read(path);
-    let mut file = match std::fs::File::open(path) {
+    let file = match std::fs::File::open(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(String::new()),
         opened => opened.map_err(unreadable)?,
     };
@@ -140,9 +140,7 @@ fn read(path: &Path) -> Result<String, Failure> {
         let why = "other users can change it, and could send your password to their own server";
         return Err(invalid(path, &format!("{why}; run `chmod 600 {}`", path.display())));
     }
-    let mut text = String::new();
-    file.read_to_string(&mut text).map_err(unreadable)?;
-    Ok(text)
+    text_file::read_from(file).map_err(unreadable)
 }
 
 fn invalid(path: &Path, why: &str) -> Failure {

@@ -18,6 +18,9 @@ pub(crate) const LINE_BYTES_MAX: usize = 128 << 20;
 /// Why a line cannot be decoded.
 #[derive(Debug, Error)]
 pub(crate) enum LineError {
+    /// The file has another encoding.
+    #[error("not valid UTF-8: save the file as UTF-8")]
+    Encoding,
     /// The line is not the JSON form of a message.
     #[error("not a valid JSON message: {0}")]
     Json(#[from] serde_json::Error),
@@ -112,7 +115,7 @@ pub(crate) fn encode(topic: &str, stored: StoredMessage) -> Result<Vec<u8>, Line
 /// # Errors
 /// [`LineError`] if the line is not a valid message.
 pub(crate) fn decode(line: &[u8]) -> Result<Message, LineError> {
-    let line: Line = serde_json::from_slice(line)?;
+    let line: Line = serde_json::from_str(str::from_utf8(line).map_err(|_| LineError::Encoding)?)?;
     let header = |Header { name, value, value_base64 }| {
         decode_bytes("a header's value", value, value_base64).map(|value| (name, value))
     };

@@ -5,14 +5,18 @@
 use crate::output::failure::Failure;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_node::text_file;
 use ring::rand::{SecureRandom, SystemRandom};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
-use std::io::{BufRead, IsTerminal, Write};
+use std::io::{BufRead, BufReader, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 /// The permissions of a file that only its owner can read and write.
 pub(crate) const PRIVATE: u32 = 0o600;
+
+/// The name of standard input in errors.
+const STDIN: &str = "standard input";
 
 /// Random bytes in a password: 144 bits, which are 24 characters in base64.
 const PASSWORD_BYTES: usize = 18;
@@ -40,19 +44,20 @@ pub(crate) fn write_new(path: &Path, content: &str, mode: u32) -> std::io::Resul
 
 /// Reads a secret from a file, without the trailing line break that editors add.
 pub(crate) fn from_file(path: &Path) -> Result<String, Failure> {
-    let text = std::fs::read_to_string(path).map_err(Failure::cannot_read(path))?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    let text = text_file::read(path).map_err(Failure::cannot_read(path))?;
+    Ok(text_file::secret(&text).to_owned())
 }
 
 /// Reads a new password from `file`. Without a file, prompts twice if standard input is a terminal, and otherwise reads
 /// the first line of standard input.
 pub(crate) fn new_password(user: &str, file: Option<&Path>) -> Result<String, Failure> {
     if let Some(file) = file {
-        return from_file(file);
+        return check_new_password(&text_file::read(file).map_err(Failure::cannot_read(file))?, file);
     }
     if !std::io::stdin().is_terminal() {
-        return read_stdin_line();
+        return check_new_password(&read_redirected_line()?, Path::new(STDIN));
     }
+
     let first = prompt_without_echo(&format!("New password for {user}: "))?;
     if prompt_without_echo("Repeat the password: ")? == first {
         Ok(first)
@@ -66,15 +71,18 @@ pub(crate) fn password(question: &str, file: Option<&Path>) -> Result<String, Fa
     match file {
         Some(file) => from_file(file),
         None if std::io::stdin().is_terminal() => prompt_without_echo(question),
-        None => read_stdin_line(),
+        None => Ok(text_file::secret(&read_redirected_line()?).to_owned()),
     }
 }
 
-/// Writes a question to standard error, and reads one line of standard input.
+/// Writes a question to standard error, and reads one line from the terminal.
 pub(crate) fn prompt(question: &str) -> Result<String, Failure> {
     // A failure to write to standard error cannot be reported anywhere.
     let _ = write!(std::io::stderr(), "{question}").and_then(|()| std::io::stderr().flush());
-    read_stdin_line()
+
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer).map_err(Failure::cannot_read(Path::new(STDIN)))?;
+    Ok(text_file::secret(&answer).to_owned())
 }
 
 fn prompt_without_echo(question: &str) -> Result<String, Failure> {
@@ -84,11 +92,17 @@ fn prompt_without_echo(question: &str) -> Result<String, Failure> {
     answer
 }
 
-fn read_stdin_line() -> Result<String, Failure> {
-    let mut text = String::new();
-    let input = |source| Failure::Input { path: "standard input".into(), source };
-    std::io::stdin().lock().read_line(&mut text).map_err(input)?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+fn check_new_password(text: &str, source: &Path) -> Result<String, Failure> {
+    text_file::new_password(text).map(str::to_owned).map_err(Failure::cannot_read(source))
+}
+
+/// Returns the first line of a standard input that is a file or a pipe, with its line end.
+fn read_redirected_line() -> Result<String, Failure> {
+    let unreadable = Failure::cannot_read(Path::new(STDIN));
+    let mut line = Vec::new();
+    BufReader::new(text_file::reader(std::io::stdin())).read_until(b'\n', &mut line).map_err(unreadable)?;
+
+    text_file::into_string(line).map_err(unreadable)
 }
 
 /// Disables the terminal's echo until it is dropped.

@@ -11,6 +11,7 @@ mod signals;
 mod silent_loss;
 #[cfg(target_os = "linux")]
 mod terminal;
+mod text_files;
 
 use std::path::Path;
 use std::process::{Command, Output};

@@ -16,6 +16,14 @@ pub enum TlsError {
         /// The I/O error.
         source: io::Error,
     },
+    /// The file is binary, such as DER, or has another encoding than UTF-8.
+    #[error("{path} is not a text file in PEM format: {source}")]
+    NotText {
+        /// Path of the file.
+        path: PathBuf,
+        /// Names the first invalid line.
+        source: io::Error,
+    },
     /// The file contains no certificate.
     #[error("{path} contains no certificate: expected a PEM file with a BEGIN CERTIFICATE section")]
     NoCertificate {

@@ -1,10 +1,12 @@
 //! The paths of certificate and key files, and the parsing of their PEM contents.
 
 use super::TlsError;
+use crate::text_file;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -69,8 +71,11 @@ pub(super) type Contents = BTreeMap<PathBuf, Vec<u8>>;
 
 /// Reads all files in `paths`.
 pub(super) fn read(paths: &[PathBuf]) -> Result<Contents, TlsError> {
-    let read = |path: &PathBuf| match std::fs::read(path) {
-        Ok(bytes) => Ok((path.clone(), bytes)),
+    let read = |path: &PathBuf| match text_file::read(path) {
+        Ok(text) => Ok((path.clone(), text.into_bytes())),
+        Err(source) if source.kind() == ErrorKind::InvalidData => {
+            Err(TlsError::NotText { path: path.clone(), source })
+        }
         Err(source) => Err(TlsError::Unreadable { path: path.clone(), source }),
     };
     paths.iter().map(read).collect()

@@ -2,10 +2,9 @@
 //! password.
 
 use quorate_types::Refusal;
+use quorate_wire::text_file;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value as Json};
-
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Limits the memory of a parsed text. It is enough for about 120,000 queues and bindings.
 const PARSED_BYTES_MAX: usize = 256 << 20;
@@ -26,8 +25,9 @@ pub fn decode_json_value(text: &[u8]) -> Result<Json, Refusal> {
         return Err(Refusal::invalid("the JSON text has too many objects: split it into several files"));
     }
 
-    let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
-    serde_json::from_slice(text).map_err(|error| Refusal::invalid(format!("invalid JSON: {error}")))
+    let text =
+        text_file::read_from(text).map_err(|error| Refusal::invalid(format!("invalid JSON: {error}")))?;
+    serde_json::from_str(&text).map_err(|error| Refusal::invalid(format!("invalid JSON: {error}")))
 }
 
 /// Estimates the memory that [`decode_json`] needs apart from strings. The smallest object takes one node of a `BTreeMap`, which

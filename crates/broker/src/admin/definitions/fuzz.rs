@@ -1,9 +1,10 @@
 //! Fuzz target for definitions files. See docs/development/fuzzing.md.
 
-use super::fields::decode_json;
+use super::fields::{Fields, decode_json};
 use super::file::File;
 use super::host_plan;
 use super::steps::Report;
+use super::unknown_names;
 use super::wanted::Wanted;
 use crate::admin::topology::listing::catalog::Catalog;
 use crate::vhost::host_settings::HostSettings;
@@ -26,6 +27,7 @@ const FILE: &str = r#"{
 /// Plans the import into an empty cluster, and returns the number of skipped objects.
 fn plan(json: &Json) -> Option<usize> {
     let mut report = Report::default();
+    unknown_names::report(Fields(json), &mut report);
 
     for (name, part) in File::new(json, None, &mut report).ok()?.virtual_hosts {
         let changes = host_plan::plan(name, &part, HostSettings::default().config(), &mut report);

@@ -21,6 +21,7 @@ mod plan;
 pub mod policies;
 mod restored_user;
 mod steps;
+mod unknown_names;
 pub mod users;
 mod vhost_plan;
 mod wanted;

@@ -1,10 +1,11 @@
 //! Plans the import of a whole file, and applies that plan.
 
 use super::access_plan::{self, Origin};
-use super::fields::decode_json;
+use super::fields::{Fields, decode_json};
 use super::file::File;
 use super::link_plan::{LinkImport, LinkPlan};
 use super::steps::{self, NAMED_MAX, Report, Step};
+use super::unknown_names;
 use super::vhost_plan::VhostPlan;
 use crate::admin::access::AccessService;
 use crate::admin::administrators;
@@ -33,6 +34,9 @@ impl Plan {
         let mut report = Report::default();
         let json = decode_json(&request.file)?;
         let file = File::new(&json, request.virtual_host.as_deref(), &mut report)?;
+        if origin != Origin::Backup {
+            unknown_names::report(Fields(&json), &mut report);
+        }
 
         let link_import =
             LinkImport { gateway, caller, file: &file, pauses: request.pause_links || request.is_restore };

@@ -3,6 +3,7 @@
 use super::key::{Key, KeyFingerprint, parse_jwks};
 use super::verifier::{Claims, TokenError, Verifier};
 use parking_lot::RwLock;
+use quorate_wire::text_file;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,9 +52,9 @@ impl TokenKeys {
     /// # Errors
     /// [`TokenKeysError`] if the file is unreadable or malformed, or has only unsupported keys.
     pub fn new(path: &Path, issuer: &str, audience: &str) -> Result<Self, TokenKeysError> {
-        let content = std::fs::read(path)
+        let content = text_file::read(path)
             .map_err(|source| TokenKeysError::Unreadable { path: path.to_owned(), source })?;
-        let keys = parse_jwks(&content)
+        let keys = parse_jwks(content.as_bytes())
             .map_err(|source| TokenKeysError::Format { path: path.to_owned(), source })?;
         if !keys.is_empty() && keys.iter().all(Option::is_none) {
             return Err(TokenKeysError::NoKey { path: path.to_owned() });
@@ -80,14 +81,15 @@ impl TokenKeys {
         let mut handled = None;
 
         loop {
-            let content = tokio::fs::read(&self.path).await.map_err(|error| error.to_string());
+            let content = text_file::read_async(&self.path).await.map_err(|error| error.to_string());
 
             if previous.as_ref() != Some(&content) {
                 previous = Some(content);
             } else if handled != previous {
                 handled.clone_from(&previous);
 
-                match content.and_then(|content| parse_jwks(&content).map_err(|error| error.to_string())) {
+                match content.and_then(|text| parse_jwks(text.as_bytes()).map_err(|error| error.to_string()))
+                {
                     Ok(keys) => {
                         self.replace(keys.into_iter().flatten().collect());
                         on_change();

@@ -5,6 +5,7 @@ use crate::output::failure::Failure;
 use crate::output::line_ranges::LineRanges;
 use crate::output::suggest::closest;
 use crate::output::{Output, counted};
+use crate::process::input::{self, Text};
 use crate::process::runtime::Work;
 use bytes::Bytes;
 use clap::Args;
@@ -20,8 +21,7 @@ use serde::Serialize;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::fs::File;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, BufReader, stdin};
+use tokio::io::AsyncBufReadExt;
 
 /// Reading lines pauses while more than this many messages are unconfirmed.
 const WINDOW_MESSAGES: usize = 1_000;
@@ -59,6 +59,8 @@ pub(crate) struct PublishArgs {
     #[arg(long, value_name = "PATH")]
     file: Option<PathBuf>,
     /// Publish each line of the file as a message.
+    ///
+    /// A line ends with LF or CRLF. A byte order mark is removed, and UTF-16 with a mark is converted to UTF-8.
     #[arg(long, requires = "file")]
     lines: bool,
     /// Routing key: words separated by dots.
@@ -143,15 +145,15 @@ async fn execute(args: PublishArgs, output: Output) -> Result<(), Failure> {
     match (&args.message, &args.file) {
         (Some(text), _) => publish_one(&args, &client, text.clone().into(), output).await,
         (None, Some(path)) if args.lines => {
-            let file = File::open(path).await.map_err(Failure::cannot_read(path))?;
-            publish_lines(&args, &client, BufReader::new(file), path, output).await
+            publish_lines(&args, &client, input::open_text(path).await?, path, output).await
         }
         (None, Some(path)) => {
             let content = tokio::fs::read(path).await.map_err(Failure::cannot_read(path))?;
             publish_one(&args, &client, content.into(), output).await
         }
         (None, None) => {
-            publish_lines(&args, &client, BufReader::new(stdin()), Path::new("standard input"), output).await
+            let lines = input::open_text(Path::new("-")).await?;
+            publish_lines(&args, &client, lines, Path::new("standard input"), output).await
         }
     }
 }
@@ -321,23 +323,22 @@ async fn suggest_similar_topic(client: &Client, topic: &str, output: Output) {
 async fn publish_lines(
     args: &PublishArgs,
     client: &Client,
-    lines: impl AsyncBufRead + Unpin,
+    mut lines: Text,
     source: &Path,
     output: Output,
 ) -> Result<(), Failure> {
     let destination = args.destination();
     let mut publisher = args.publisher(client).await?;
     let spinner = output.spinner("publishing");
-    let mut lines = lines.split(b'\n');
     let mut unconfirmed = VecDeque::new();
     let mut totals = Totals { topic: destination.topic(), ..Totals::default() };
 
     while totals.error.is_none()
-        && let Some(line) = lines.next_segment().await.map_err(Failure::cannot_read(source))?
+        && let Some(line) = next_line(&mut lines).await.map_err(Failure::cannot_read(source))?
     {
         // `--message-id` allows only one line, so look for a second line before sending the first.
         if !args.message_id.is_empty()
-            && lines.next_segment().await.map_err(Failure::cannot_read(source))?.is_some()
+            && next_line(&mut lines).await.map_err(Failure::cannot_read(source))?.is_some()
         {
             let text = "--message-id applies to a single message, but the input has several lines: publish each line separately";
             return Err(Failure::Usage(text.to_owned()));
@@ -361,6 +362,19 @@ async fn publish_lines(
     }
     spinner.finish_and_clear();
     totals.finish(output)
+}
+
+/// Returns the bytes of the next line without its end, which is LF or CRLF.
+async fn next_line(lines: &mut Text) -> std::io::Result<Option<Vec<u8>>> {
+    let mut line = Vec::new();
+    if lines.read_until(b'\n', &mut line).await? == 0 {
+        return Ok(None);
+    }
+
+    if line.pop_if(|byte| *byte == b'\n').is_some() {
+        line.pop_if(|byte| *byte == b'\r');
+    }
+    Ok(Some(line))
 }
 
 /// The outcomes of the lines that have been confirmed. Also serialized as the JSON output.

@@ -14,7 +14,7 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
 /// Most imports end before the first note.
@@ -79,8 +79,7 @@ pub(crate) async fn run(
                 .await
         }
         DefinitionsCommand::Import { file, dry_run, yes, allow_skipped, pause_links } => {
-            let mut text = Vec::new();
-            input::open(&file).await?.read_to_end(&mut text).await.map_err(Failure::cannot_read(&file))?;
+            let text = input::read_text(&file).await?;
 
             // The file can contain passwords.
             args.lazy_client()?.check_can_send_password()?;

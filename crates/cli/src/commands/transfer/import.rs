@@ -75,7 +75,7 @@ pub(crate) fn run(args: ImportArgs, output: Output) -> Work<'static> {
 }
 
 async fn execute(args: ImportArgs, output: Output) -> Result<(), Failure> {
-    let mut input = input::open(&args.file).await?;
+    let mut input = input::open_text(&args.file).await?;
     let mut importer = Importer::connect(&args).await?;
 
     let sent = importer.send_all(&mut input, output).await;

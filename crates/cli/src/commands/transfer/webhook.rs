@@ -181,7 +181,7 @@ impl RotateArgs {
 impl KeyArgs {
     fn read_or_generate(&self) -> Result<String, Failure> {
         match &self.key_file {
-            Some(path) => secrets::from_file(path),
+            Some(path) => Ok(secrets::from_file(path)?.trim().to_owned()),
             None => Ok(format!(
                 "whsec_{}",
                 STANDARD.encode(secrets::random_bytes::<KEY_BYTES>().map_err(Failure::Output)?)

@@ -126,6 +126,7 @@ class TestOldExport(RulesForEveryFile):
         "queue amq.gen-Zm91cmRvdWdoLXN0YXJ0ZXI",
         "exchange amq.rabbitmq.log",
         "shovel to-head-office",
+        "tag night-shift",
         "policy key ha-mode of mirror-all",
         "policy key ha-params of mirror-all",
         "policy key ha-sync-mode of mirror-all",
@@ -171,7 +172,7 @@ class TestOldExport(RulesForEveryFile):
 
 class TestWrittenByHand(RulesForEveryFile):
     file = "2-written-by-hand.json"
-    skipped = ['binding library to renewals with "renew"']
+    skipped = ['binding library to renewals with "renew"', "field description of queues"]
 
     def test_objects_exist(self, admin, imported):
         assert imported.text.startswith("\ufeff")
@@ -367,6 +368,13 @@ class TestOneVirtualHost(RulesForEveryFile):
 
         assert report["skipped"] == 2
         assert admin.get("definitions/post-2") == admin.get("definitions/post")
+
+    def test_unknown_field_is_named_only_in_a_dry_run_over_http(self, admin):
+        file = {"queues": [{"name": "letters", "colour": "red"}]}
+
+        plan = admin.call("POST", "definitions/post-3?dry_run=true", file)
+        assert "colour of queues" in [line["name"] for line in plan["objects"]]
+        assert admin.request("POST", "definitions/post-3", file).status == 204
 
     def test_headers_select_the_queue(self, post):
         labels = {

@@ -5,6 +5,7 @@ use super::node::{CLIENT_PORT, DIRECTORY_PREFIX, Node, Role};
 use crate::commands::cluster::authority::{Authority, CertifiedKey};
 use crate::output::failure::Failure;
 use crate::process::secrets::{self, PRIVATE, write_new};
+use quorate_node::text_file;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -194,5 +195,5 @@ fn read_node(id: u64, names_file: &Path) -> Result<Node, Failure> {
 }
 
 fn read(path: &Path) -> Result<String, Failure> {
-    fs::read_to_string(path).map_err(Failure::cannot_read(path))
+    text_file::read(path).map_err(Failure::cannot_read(path))
 }

@@ -6,8 +6,8 @@ use crate::process::input;
 use clap::Args;
 use quorate_client::syntax::{Command, shovel_definition};
 use quorate_client::{Client, v1};
+use quorate_node::decode_json_value;
 use std::path::PathBuf;
-use tokio::io::AsyncReadExt;
 
 const EXAMPLES: &str = "\
 A shovel consumes messages from its source, and acks each after its destination has confirmed it. An end without a URI
@@ -76,11 +76,10 @@ impl CreateArgs {
     }
 
     async fn definition(&self, virtual_host: &str) -> Result<String, Failure> {
-        let mut from_file = String::new();
-        if let Some(path) = &self.file {
-            let mut file = input::open(path).await?;
-            file.read_to_string(&mut from_file).await.map_err(Failure::cannot_read(path))?;
-        }
+        let from_file = match &self.file {
+            Some(path) => input::read_text(path).await?,
+            None => String::new(),
+        };
         let others = [&from_file].into_iter().chain(&self.others).map(String::as_str);
 
         let options = [
@@ -95,6 +94,13 @@ impl CreateArgs {
         ];
         let texts = options.into_iter().filter_map(|(key, value)| Some((key, value.as_deref()?)));
 
-        shovel_definition(virtual_host, texts, others).map_err(Failure::Usage)
+        shovel_definition(virtual_host, texts, others).map_err(|problem| {
+            match self.file.as_ref().zip(decode_json_value(from_file.as_bytes()).err()) {
+                Some((path, refusal)) => {
+                    Failure::Usage(format!("cannot use {}: {}", path.display(), refusal.message))
+                }
+                None => Failure::Usage(problem),
+            }
+        })
     }
 }
