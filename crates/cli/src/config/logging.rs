@@ -19,7 +19,12 @@ use tracing_subscriber::registry::LookupSpan;
 pub(crate) fn install(settings: &LogSettings, node: u64) -> Result<(), Failure> {
     let filter = EnvFilter::try_new(&settings.filter)
         .map_err(|e| Failure::Usage(format!("log.filter {:?}: {e}", settings.filter)))?;
-    let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+
+    // A terminal that has hung up refuses every write. The report of that error would panic.
+    let logs = tracing_subscriber::fmt()
+        .log_internal_errors(false)
+        .with_env_filter(filter)
+        .with_writer(std::io::stderr);
     match settings.format {
         LogFormat::Text if std::io::stderr().is_terminal() => {
             logs.with_ansi(true).fmt_fields(format::debug_fn(write_escaped).delimited(" ")).init();

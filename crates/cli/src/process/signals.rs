@@ -1,5 +1,5 @@
 //! Handles SIGINT and SIGTERM for the commands that call [`Signals::catch`] in order to stop cleanly. The first signal
-//! asks the command to stop, and the second exits immediately.
+//! asks the command to stop, and the second exits immediately. A node also ignores SIGHUP.
 
 use crate::output::failure::Failure;
 use std::time::Duration;
@@ -60,6 +60,18 @@ impl Signals {
     pub(crate) fn exit_on_next(self) {
         drop(self.0);
     }
+}
+
+/// Keeps SIGHUP from ending the process. Tools send it to make a service reload its files, and systemd would not restart the node.
+pub(crate) fn ignore_hangup() -> Result<(), Failure> {
+    let mut hangups = signal(SignalKind::hangup()).map_err(|source| Failure::Runtime { source })?;
+
+    tokio::spawn(async move {
+        while hangups.recv().await.is_some() {
+            tracing::info!("ignoring SIGHUP: certificates reload by themselves, and settings need a restart");
+        }
+    });
+    Ok(())
 }
 
 async fn next_signal((interrupt, terminate): &mut (Signal, Signal)) -> &'static str {

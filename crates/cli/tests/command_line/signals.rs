@@ -95,3 +95,28 @@ async fn interrupted_move_counts_every_message_that_it_moved() {
     let printed = crate::stdout(&child.wait_with_output().unwrap());
     assert!(started.is_ok() && printed.starts_with(&format!("moved {} message", acked())), "{printed}");
 }
+
+/// After a hangup, the terminal of a node also refuses its log, as this closed pipe does.
+#[test]
+fn node_survives_a_hangup_and_the_loss_of_its_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut serve = crate::command(&[
+        "serve",
+        "--exit-with-parent",
+        "--listen-client=127.0.0.1:0",
+        "--listen-peer=127.0.0.1:0",
+    ]);
+    serve
+        .args(["http", "dashboard", "amqp", "mqtt", "management"].map(|port| format!("--listen-{port}=off")));
+    serve.arg("--data-dir").arg(dir.path());
+    let mut node = serve.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut log = BufReader::new(node.stderr.take().unwrap()).lines().map(Result::unwrap);
+
+    assert!(log.any(|line| line.contains("listening")));
+    kill_process(Pid::from_child(&node), Signal::HUP).unwrap();
+    assert!(log.any(|line| line.contains("ignoring SIGHUP")), "the node has exited");
+
+    // The wait closes standard input, and the node logs that it stops.
+    drop(log);
+    assert_eq!(node.wait().unwrap().code(), Some(0));
+}

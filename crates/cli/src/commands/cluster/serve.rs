@@ -6,7 +6,7 @@ use crate::output::SLOW_BUILD_WARNING;
 use crate::output::failure::Failure;
 use crate::process::default_user;
 use crate::process::runtime::block_on;
-use crate::process::signals::Signals;
+use crate::process::signals::{Signals, ignore_hangup};
 use clap::Args;
 use quorate_node::{Environment, Node, Protocol};
 use std::convert::Infallible;
@@ -76,6 +76,8 @@ pub(crate) fn run(args: ServeArgs, output: Output) -> Result<(), Failure> {
 
 async fn serve(settings: Settings, exit_with_parent: bool, output: Output) -> Result<(), Failure> {
     let signals = Signals::catch()?;
+    ignore_hangup()?;
+
     let environment = Environment::production(&settings.data_dir, &settings.node)?;
     // Reading a long log takes time. The node has confirmed nothing until that is done, so a signal can stop it
     // immediately, just as a kill could.
