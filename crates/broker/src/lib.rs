@@ -42,6 +42,7 @@ pub use cluster::identity::IdentityError;
 pub use config::address_range::AddressRange;
 pub use config::amqp::AmqpConfig;
 pub use config::auth::{AuthConfig, DefaultUser};
+pub use config::inherited::Inherited;
 pub use config::links::{AllowRule, Endpoint, LinksConfig};
 pub use config::mqtt::MqttConfig;
 pub use config::ports::Protocol;

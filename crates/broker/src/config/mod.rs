@@ -4,6 +4,7 @@ pub(crate) mod address_range;
 pub(crate) mod amqp;
 pub(crate) mod auth;
 mod dashboard;
+pub(crate) mod inherited;
 pub(crate) mod links;
 pub(crate) mod mqtt;
 pub(crate) mod ports;
@@ -12,6 +13,7 @@ pub(crate) mod tls;
 use crate::config::address_range::AddressRange;
 use crate::config::amqp::AmqpConfig;
 use crate::config::auth::AuthConfig;
+use crate::config::inherited::Inherited;
 use crate::config::links::LinksConfig;
 use crate::config::mqtt::MqttConfig;
 use crate::config::ports::TlsMode;
@@ -54,6 +56,8 @@ pub struct Config {
     pub proxy_protocol_from: Vec<AddressRange>,
     /// A definitions file that the node imports before it is ready, if the file has changed. Default: none.
     pub definitions_file: Option<PathBuf>,
+    /// The settings that come from RabbitMQ's configuration. Default: none.
+    pub inherited: Inherited,
     /// Allows listening on a non-loopback address without TLS or authentication. Default: off.
     pub insecure: bool,
     /// Allows this node to be added to an existing cluster that does not know its ID. If the node is not in `peers`, it
@@ -245,6 +249,7 @@ impl Default for Config {
             links: LinksConfig::default(),
             proxy_protocol_from: Vec::new(),
             definitions_file: None,
+            inherited: Inherited::default(),
             insecure: false,
             join: false,
             standby: false,

@@ -35,6 +35,8 @@ pub(super) struct Provisioning {
     pub(super) service: AccessService,
     pub(super) config: Config,
     pub(super) start: NodeStart,
+    /// Whether this data directory has formed the cluster, at this start or an earlier one.
+    pub(super) is_founder: bool,
     pub(super) failure: FailureSignal,
     /// Cancelled when logins no longer need to wait.
     pub(super) ready: CancellationToken,
@@ -140,6 +142,12 @@ impl Provisioning {
             tracing::info!("a standby receives its definitions from the cluster, and not from the file");
             return;
         };
+        if !self.follows_file() {
+            tracing::warn!(
+                "the cluster does not use RabbitMQ's definitions file: to import it, set QUORATE_DEFINITIONS_FILE"
+            );
+            return;
+        }
 
         let auth = &self.config.auth;
         let file = NodeFile {
@@ -170,6 +178,13 @@ impl Provisioning {
             self.report_ready();
             attempt.await;
         }
+    }
+
+    /// Whether the file applies to this cluster: see [`Inherited`](crate::Inherited). The replica must have caught up.
+    fn follows_file(&self) -> bool {
+        !self.config.inherited.definitions_file
+            || self.is_founder
+            || self.status.state.read(|system| system.definitions().is_empty()) == Some(false)
     }
 
     /// `None` for a standby, which must become ready without a majority.

@@ -216,6 +216,10 @@ impl Startup {
         };
         self.services.peers.set_identity(&self.identity);
 
+        if self.config.inherited.default_user && !self.identity.is_founder() {
+            self.config.auth.default_user = None;
+        }
+
         let identity_file =
             Arc::new(IdentityFile::new(Arc::clone(&self.environment.disk), self.identity.clone()));
         let watch = ClusterWatch {
@@ -412,6 +416,7 @@ impl Startup {
             status,
             config: self.config.clone(),
             start,
+            is_founder: self.identity.is_founder(),
             failure: self.failure.clone(),
         };
         spawn_supervised(

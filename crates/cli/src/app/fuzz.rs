@@ -1,5 +1,6 @@
 //! Fuzz targets for the files that users supply: import lines, configuration and profiles. See docs/development/fuzzing.md.
 
+use crate::config::rabbitmq::syntax::{self, Setting};
 use crate::config::{RawSettings, Settings};
 use crate::connect::profiles::{self, Profile};
 use crate::output::json_line::{self, LineError};
@@ -68,6 +69,26 @@ fn fuzz_config() {
             let again = Settings::resolve(settings.effective.clone()).unwrap();
             assert_eq!(again.effective, settings.effective);
         }
+    });
+}
+
+/// A quoted value of `rabbitmq.conf` round-trips, and no text makes a reader of RabbitMQ's configuration panic.
+#[test]
+fn fuzz_rabbitmq_config() {
+    run!(|source, stats| {
+        let value = source.text().replace(['\'', '\r', '\n'], "");
+        let conf = format!("# The user.\r\ndefault_pass = '{value}' # why\r\n");
+        assert_eq!(syntax::parse_conf(&conf), Ok(vec![Setting { key: "default_pass".to_owned(), value }]));
+        stats.count_valid();
+
+        let mut bytes =
+            (conf + r#"arguments = -rabbit load_definitions "$(A)" cluster_nodes {[a@b]}"#).into_bytes();
+        source.damage(&mut bytes);
+        let text = String::from_utf8_lossy(&bytes);
+
+        assert!(syntax::scan_erlang(&text).iter().all(|setting| text.contains(&setting.value)));
+        assert_eq!(syntax::substitute(&text, |name| Some(format!("$({name})"))).unwrap(), text);
+        stats.count_damaged(syntax::parse_conf(&text).is_ok());
     });
 }
 

@@ -47,8 +47,15 @@ pub(crate) fn leave_root(settings: &Settings) -> Result<(), Failure> {
     )))
 }
 
-/// Names each mounted file that no setting mentions. `config` is the node's own file.
-pub(crate) fn warn_about_ignored_files(settings: &Settings, config: Option<&Path>) {
+/// Names each mounted file that no setting mentions. `config` is the node's own file, and `inherited` are RabbitMQ's files that the
+/// node has read.
+pub(crate) fn warn_about_ignored_files(settings: &Settings, config: Option<&Path>, inherited: &[PathBuf]) {
+    for path in inherited {
+        tracing::warn!(
+            "only the definitions file and the first user are taken from {}: for other settings, use the variables of `quorate serve --help`",
+            path.display()
+        );
+    }
     if settings.effective.data_volumes.is_none() {
         return;
     }
@@ -60,6 +67,8 @@ pub(crate) fn warn_about_ignored_files(settings: &Settings, config: Option<&Path
 
     for path in files {
         let is_used = Some(path.as_path()) == config
+            || inherited.contains(&path)
+            || Some(&path) == settings.node.definitions_file.as_ref()
             || mentioned.contains(&*path.to_string_lossy())
             || settings.node.links.secrets_dir.as_ref().is_some_and(|secrets| path.starts_with(secrets));
 

@@ -8,6 +8,7 @@ pub(crate) mod container;
 
 mod file;
 pub(crate) mod logging;
+pub(crate) mod rabbitmq;
 mod raw;
 mod settings;
 mod units;

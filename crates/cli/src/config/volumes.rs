@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 /// The data directory within a volume, which may also hold the files of RabbitMQ.
 const SUBDIRECTORY: &str = "quorate";
-/// A file that every data directory has.
-const IDENTITY_FILE: &str = "identity";
+/// Every data directory has one of these files.
+const IDENTITY_FILES: [&str; 2] = ["identity", "identity.copy"];
 
 /// The variables with which users of RabbitMQ move its data to another volume.
 const RABBITMQ_VARIABLES: [&str; 2] = ["RABBITMQ_MNESIA_DIR", "RABBITMQ_MNESIA_BASE"];
@@ -33,6 +33,14 @@ pub(super) fn find_data_dir(
     // The last path may be an anonymous volume, so it must stay the last choice.
     let moved = moved.filter(|path| Some(path) != paths.last());
     choose(given, &Vec::from_iter(moved.chain(paths.iter().cloned())), &mounts)
+}
+
+/// Returns the data directory of the node in whose container this command runs. `None` outside a container.
+pub(super) fn data_dir_from_environment() -> Option<PathBuf> {
+    let volumes = std::env::var("QUORATE_DATA_VOLUMES").ok()?;
+    let given = std::env::var_os("QUORATE_DATA_DIR").map(PathBuf::from);
+
+    find_data_dir(given, &Vec::from_iter(volumes.split(',').map(PathBuf::from))).ok().flatten()
 }
 
 /// Only Linux has this file. The second field of each line is a mount point (`proc_mounts(5)`).
@@ -67,8 +75,8 @@ fn is_volume(mount: &Path, path: &Path) -> bool {
     mount == path || (mount.parent() == Some(path) && mount.to_string_lossy().contains('@'))
 }
 
-fn has_data(directory: &Path) -> bool {
-    directory.join(IDENTITY_FILE).exists()
+pub(super) fn has_data(directory: &Path) -> bool {
+    IDENTITY_FILES.iter().any(|name| directory.join(name).exists())
 }
 
 #[cfg(test)]
@@ -98,7 +106,7 @@ mod tests {
         let paths = ["new", "old"].map(|name| root.path().join(name));
         let data_dir = paths[1].join(SUBDIRECTORY);
         std::fs::create_dir_all(&data_dir).unwrap();
-        std::fs::write(data_dir.join(IDENTITY_FILE), "").unwrap();
+        std::fs::write(data_dir.join(IDENTITY_FILES[0]), "").unwrap();
 
         assert_eq!(choose(None, &paths, &[&paths[1]]).unwrap(), Some(data_dir));
         assert!(choose(None, &paths, &[&paths[0], &paths[1]]).is_err());

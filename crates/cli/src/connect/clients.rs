@@ -1,9 +1,9 @@
 //! The common options for connecting to a cluster, and the clients that commands create from them.
 
+use crate::config::rabbitmq;
 use crate::connect::access::AccessArgs;
 use crate::output::COMMON_OPTIONS;
 use crate::output::failure::Failure;
-use crate::process::default_user;
 use clap::{Args, Command};
 use quorate_client::{Client, ClientOptions, Credentials};
 use quorate_node::DefaultUser;
@@ -69,7 +69,7 @@ impl ClientArgs {
         let AccessArgs { user, token_file, cert, .. } = &self.access;
         let has_login = user.is_some() || token_file.is_some() || cert.is_some();
 
-        default_user::from_environment().filter(|_| !has_login && self.nodes.join(",") == LOCAL_NODES)
+        (!has_login && self.nodes.join(",") == LOCAL_NODES).then(rabbitmq::container_user).flatten()
     }
 
     /// Returns a client that connects on first use.

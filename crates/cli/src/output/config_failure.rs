@@ -24,11 +24,17 @@ pub(crate) enum ConfigFailure {
         found = found.display()
     )]
     DataInOtherVolume { found: PathBuf, chosen: PathBuf },
+    #[error("cannot use `{key}` of RabbitMQ's configuration: {problem}")]
+    RabbitMq { key: String, problem: String },
     #[error(transparent)]
     Invalid(#[from] ConfigError),
 }
 
 impl ConfigFailure {
+    pub(crate) fn rabbitmq(key: &str, problem: impl Into<String>) -> Self {
+        Self::RabbitMq { key: key.to_owned(), problem: problem.into() }
+    }
+
     /// Returns the error code. Codes are stable, so that scripts can match them.
     pub(crate) fn code(&self) -> &'static str {
         if matches!(self, Self::Unreadable { .. }) { "CONFIG_UNREADABLE" } else { "CONFIG_INVALID" }

@@ -1,6 +1,5 @@
 //! Access to the operating system: a runtime, signals, files, secrets and child processes.
 
-pub(crate) mod default_user;
 pub(crate) mod input;
 pub(crate) mod output_file;
 pub(crate) mod runtime;

@@ -221,6 +221,22 @@ def test_checks_of_rabbitmq_tell_the_truth(image, name):
         assert (result.returncode == 0) == passes, result
 
 
+def test_node_and_commands_follow_the_mounted_configuration_of_rabbitmq(image, name, tmp_path):
+    files = {
+        "rabbitmq.conf": "default_user = app\ndefault_pass = secret\ndefault_vhost = shop\n",
+        "conf.d/20-definitions.conf": "load_definitions = /etc/rabbitmq/definitions.json\n",
+        "definitions.json": json.dumps({"queues": [{"vhost": "shop", "name": "packing", "durable": True}]}),
+    }
+    mounts = []
+    for number, (path, text) in enumerate(files.items()):
+        (tmp_path / str(number)).write_text(text)
+        mounts.append(f"--volume={tmp_path}/{number}:/etc/rabbitmq/{path}")
+
+    docker("run", "--detach", "--name", name, "--network=none", "--health-interval=300ms", *mounts, image)
+    wait_until_healthy(name)
+    assert "packing" in docker("exec", name, "quorate", "queue", "list").stdout
+
+
 def test_log_names_only_the_mounted_files_that_are_ignored(image, name, tmp_path):
     (tmp_path / "file").write_text(json.dumps({"vhosts": [{"name": "shop"}]}))
     mounts = [f"--volume={tmp_path}/file:{path}" for path in ["/etc/rabbitmq/rabbitmq.conf", "/opt/unused.json", "/opt/used.json"]]

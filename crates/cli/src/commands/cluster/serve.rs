@@ -1,17 +1,17 @@
 //! `quorate serve`: loads the configuration and runs one node until it is stopped or fails.
 
+use crate::config::rabbitmq::{self, default_user};
 use crate::config::{LogFormat, RawSettings, Settings, container, read};
 use crate::output::Output;
 use crate::output::SLOW_BUILD_WARNING;
 use crate::output::failure::Failure;
-use crate::process::default_user;
 use crate::process::runtime::block_on;
 use crate::process::signals::{Signals, ignore_hangup};
 use clap::Args;
 use quorate_node::{Environment, Node, Protocol};
 use std::convert::Infallible;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use std::{env, io};
@@ -57,7 +57,7 @@ pub(crate) struct ServeArgs {
 
 pub(crate) fn run(args: ServeArgs, output: Output) -> Result<(), Failure> {
     let file = args.config.as_deref().map(read).transpose()?.unwrap_or_default();
-    let mut settings = Settings::resolve(args.settings.or(file))?;
+    let settings = Settings::resolve(args.settings.or(file))?;
     if args.print_config {
         return print(&settings.effective, output);
     }
@@ -65,20 +65,30 @@ pub(crate) fn run(args: ServeArgs, output: Output) -> Result<(), Failure> {
     settings.node.check_exposure()?;
     container::leave_root(&settings)?;
     crate::config::logging::install(&settings.log, settings.node.node.get())?;
-    default_user::apply(&mut settings.node.auth);
-    container::warn_about_ignored_files(&settings, args.config.as_deref());
     if let Some(warning) = SLOW_BUILD_WARNING {
         tracing::warn!("{warning}");
     }
 
-    block_on(settings.worker_threads, Box::pin(serve(settings, args.exit_with_parent, output)))
+    block_on(
+        settings.worker_threads,
+        Box::pin(serve(settings, args.config.as_deref(), args.exit_with_parent, output)),
+    )
 }
 
-async fn serve(settings: Settings, exit_with_parent: bool, output: Output) -> Result<(), Failure> {
+async fn serve(
+    mut settings: Settings,
+    config_file: Option<&Path>,
+    exit_with_parent: bool,
+    output: Output,
+) -> Result<(), Failure> {
     let signals = Signals::catch()?;
     ignore_hangup()?;
 
     let environment = Environment::production(&settings.data_dir, &settings.node)?;
+    let inherited = rabbitmq::inherit(&mut settings)?;
+    default_user::warn_about_risks(&settings.node);
+    container::warn_about_ignored_files(&settings, config_file, &inherited);
+
     // Reading a long log takes time. The node has confirmed nothing until that is done, so a signal can stop it
     // immediately, just as a kill could.
     let mut node = tokio::select! {
