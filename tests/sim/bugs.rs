@@ -111,6 +111,7 @@ pub const BUGS: &[PlantedBug] = &[
     bug("a plan hides that it takes a group back").needs_operator(),
     bug("a silent node counts as lost").needs_operator(),
     bug("a replacement is advised without a majority").needs_operator(),
+    bug("a group with too few replicas is balanced").needs_operator(),
 ];
 
 /// Looks up a name in [`BUGS`].

@@ -61,6 +61,7 @@ pub(crate) fn fact(fact: &Fact) {
         Fact::NodeExpiring { by, group, node } => {
             line(format_args!("node {by} expires node {node} in group {group}"))
         }
+        Fact::GivingUp { group, node, .. } => line(format_args!("group {group} moves away from node {node}")),
         Fact::Truncated { voter, group, last } => {
             line(format_args!("{voter} truncates the log of group {group} after {last:?}"));
         }

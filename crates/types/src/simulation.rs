@@ -161,6 +161,17 @@ pub enum Fact {
         /// The leader's term.
         term: u64,
     },
+    /// The leader of the system group is about to start a move that takes a replica off a node that stays in the cluster.
+    GivingUp {
+        /// The group that moves.
+        group: GroupId,
+        /// The node that will delete its replica.
+        node: NodeId,
+        /// Number of the group's replicas before the move.
+        replicas: usize,
+        /// The group's replica count.
+        wanted: usize,
+    },
 }
 
 /// A digest of bytes for a [`Fact`]: FNV-1a (Fowler, Noll, Vo).

@@ -4,7 +4,7 @@
 //! truthfully, and runs the real commands. Two properties must hold:
 //!
 //! - *Safety:* a confirmed message is missing only for a reason that the [`ledger`] accepts. That also reveals a second set of
-//!   nodes that confirms for the cluster. A recovery pauses all links.
+//!   nodes that confirms for the cluster. A recovery pauses all links. A group with too few replicas gives none up.
 //! - *Progress:* a few steps lead to a cluster without problems, which confirms in every virtual host.
 
 mod clients;

@@ -2,7 +2,7 @@
 
 use super::site::{Pod, Site};
 use crate::cluster::ProcessState;
-use crate::oracle::Violation;
+use crate::oracle::{Violation, balancing};
 use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::{determinism, trace};
@@ -159,8 +159,11 @@ impl Stage {
         self.now += TICK;
         determinism::set_elapsed(self.now);
 
-        // A disk that goes back in time breaks the rules of Raft, so the facts are only traced.
-        simulation::take_facts().iter().for_each(trace::fact);
+        // A disk that goes back in time breaks the rules of Raft, so those are not checked.
+        for fact in simulation::take_facts() {
+            trace::fact(&fact);
+            balancing::check(&fact)?;
+        }
         if self.now >= self.observed_at + OBSERVE_INTERVAL {
             self.observed_at = self.now;
             for site in &mut self.sites {

@@ -6,6 +6,7 @@
 
 mod acked;
 mod backlog;
+pub(crate) mod balancing;
 pub(crate) mod conservation;
 mod content;
 mod dead_letters;
@@ -125,6 +126,7 @@ impl Oracle {
             Fact::HeartbeatReceived { .. } | Fact::NodeExpiring { .. } => {
                 self.expiry.check(fact, determinism::elapsed())
             }
+            Fact::GivingUp { .. } => balancing::check(fact),
             fact => self.raft.check(fact),
         };
         self.check(result);

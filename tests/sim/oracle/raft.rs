@@ -85,6 +85,7 @@ impl RaftChecker {
             | Fact::Evicted { .. }
             | Fact::Stored { .. }
             | Fact::HeartbeatReceived { .. }
+            | Fact::GivingUp { .. }
             | Fact::NodeExpiring { .. } => Ok(()),
             Fact::Voted { voter, group, term, candidate } => self.check_vote(voter, group, term, candidate),
             Fact::Leading { voter, group, term } => self.check_leader(voter, group, term),

@@ -6,8 +6,9 @@
 use super::{Handover, LeaderTasks};
 use quorate_consensus::Group;
 use quorate_consensus::spawn_supervised;
-use quorate_machine::{Op, System, SystemOp};
-use quorate_types::{GroupId, NodeId, simulation};
+use quorate_machine::{Move, Op, System, SystemOp};
+use quorate_types::simulation::{self, Fact};
+use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -44,6 +45,9 @@ impl LeaderTasks {
         let Some(next) = next.filter(|_| self.move_cooldown.try_start(MOVE_INTERVAL)) else { return };
         tracing::info!(group = %next.group, from = ?next.from, to = ?next.to, "moving a group");
         simulation::reached("a group moved");
+        if simulation::is_running() {
+            state.read(|system| report_given_up(system, &next));
+        }
         let op = Op::System(SystemOp::MoveGroup { group: next.group, from: next.from, to: next.to });
         if let Err(refusal) = self.gateway.propose_as_leader(GroupId::SYSTEM, op).await {
             tracing::debug!(group = %next.group, %refusal, "the move did not start: retrying");
@@ -76,6 +80,17 @@ impl LeaderTasks {
                 }
             }
         });
+    }
+}
+
+/// Reports to the simulator the replicas that a move takes off nodes that are not being removed.
+fn report_given_up(system: &System, Move { group, from, to }: &Move) {
+    let wanted = system.required_replicas(*group).unwrap_or_default().get().into();
+    let current = system.voters_of(*group).unwrap_or(from);
+    let is_staying = |node: &&NodeId| system.node(**node).is_some() && !system.is_leaving(**node);
+
+    for node in current.iter().filter(is_staying).filter(|node| !to.contains(node)) {
+        simulation::record(|| Fact::GivingUp { group: *group, node: *node, replicas: current.len(), wanted });
     }
 }
 

@@ -3,10 +3,12 @@
 //! A move copies a whole replica and changes the group's voters, so it replaces at most one replica, and only a few
 //! groups move at a time. Rebalancing terminates because every move is an improvement: it takes a replica off a node
 //! that is being removed, gives a group its replica count, adds a zone to a group, or evens out the load of two nodes.
+//!
+//! A group with too few replicas gives one up only to a removal. Any other move could leave its only copy on an untried disk.
 
 use super::replica_selection::Load;
 use super::{Placement, System};
-use quorate_types::{GroupId, NodeId};
+use quorate_types::{GroupId, NodeId, simulation};
 use std::collections::BTreeSet;
 
 /// The most groups that move at the same time. Small, because each move copies a whole replica.
@@ -50,8 +52,16 @@ impl System {
         first_move(&|placement| planner.remove_replicas(placement))
             .or_else(|| first_move(&|placement| planner.move_off_leaving_node(&placement.nodes)))
             .or_else(|| first_move(&|placement| planner.add_replicas(placement)))
-            .or_else(|| first_move(&|placement| planner.spread_over_zones(&placement.nodes)))
-            .or_else(|| first_move(&|placement| planner.even_out_load(&placement.nodes)))
+            .or_else(|| first_move(&|placement| planner.spread_over_zones(self.if_complete(placement)?)))
+            .or_else(|| first_move(&|placement| planner.even_out_load(self.if_complete(placement)?)))
+    }
+
+    /// The nodes of a group, unless they are fewer than its replica count.
+    fn if_complete<'a>(&self, Placement { group, nodes, .. }: &'a Placement) -> Option<&'a [NodeId]> {
+        let is_complete = nodes.len() >= self.wanted_replicas(*group).get().into();
+
+        (is_complete || simulation::bug_enabled("a group with too few replicas is balanced"))
+            .then_some(&nodes[..])
     }
 
     /// Whether a move to these nodes needs a new target, because one of them is being removed.

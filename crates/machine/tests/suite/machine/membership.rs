@@ -3,7 +3,7 @@
 #![allow(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use crate::common::{Driver, node_record};
-use quorate_machine::{Move, Op, Reply, System, SystemOp};
+use quorate_machine::{Move, Op, ReplicaCount, Reply, System, SystemOp};
 use quorate_types::{GroupId, NodeId, Reason, VhostName};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -100,6 +100,25 @@ fn replica_count_grows_from_one_to_three_and_skips_two() {
     rebalance(&mut driver, &[1, 2, 3]);
     assert_eq!(system(&driver).voters_of(GroupId::new(1)), Some(&ids(&[1, 2, 3])[..]));
     assert_eq!(system(&driver).system_voters(&ids(&[1]), &[]), ids(&[1, 2, 3]));
+}
+
+#[test]
+fn group_with_too_few_replicas_gives_none_up() {
+    let mut single = Driver::formed_cluster(1);
+    create_vhosts(&mut single, "orders", 3);
+    join(&mut single, 2, 2, "").unwrap();
+    assert_eq!(rebalance(&mut single, &[1, 2]), 0);
+
+    // The third node does not answer, so the groups cannot grow yet.
+    join(&mut single, 3, 3, "").unwrap();
+    assert_eq!(rebalance(&mut single, &[1, 2]), 0);
+
+    let mut five = Driver::formed_cluster(3);
+    for (node, zone) in [(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "c")] {
+        join(&mut five, node, node, zone).unwrap();
+    }
+    five.run_leader(SystemOp::SetReplicas { vhost: None, count: Some(ReplicaCount::Five) }).0.unwrap();
+    assert_eq!(rebalance(&mut five, &[1, 2, 3, 4]), 0);
 }
 
 #[test]
