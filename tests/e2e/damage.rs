@@ -125,10 +125,17 @@ async fn recovery_cuts_the_log_at_lost_headers_that_decided_a_route() -> Result<
     })?;
     cluster.nodes[0].start()?;
     cluster.wait_for_step(0, Action::Recover, &[]).await?;
-    let preview = run(&["cluster", "recover", "--nodes", &cluster.nodes[0].address()]).await?;
-    ensure!(preview.stdout.contains("all later entries can be lost too"), "{preview:?}");
+    let preview = cluster.nodes[0].plan_recovery(&[]).await?;
     let recovered = cluster.nodes[0].run_command(&["cluster", "recover", "--yes"]).await?;
     ensure!(recovered.contains("discarded log entries"), "{recovered}");
+
+    // These lines have the last entry, its time and the number of discarded entries.
+    let about_vhost = |plan: &str| {
+        Vec::from_iter(
+            plan.lines().filter(|line| line.starts_with("1 ") || line.contains("Group 1")).map(str::to_owned),
+        )
+    };
+    assert_eq!(about_vhost(&preview), about_vhost(&recovered));
 
     cluster.wait_ready().await?;
     let topic = cluster.client(0)?.describe_topic("orders").await?.topic.unwrap_or_default();

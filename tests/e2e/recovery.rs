@@ -127,6 +127,29 @@ async fn five_nodes_that_lose_two_disks_take_back_only_the_vhost_without_a_major
     cluster.finish().await
 }
 
+/// Without a majority, a restarted replica does not apply the entries after its checkpoint.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn plan_of_a_restarted_survivor_names_the_entry_that_the_recovery_keeps() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    cluster.wait_converged().await?;
+    cluster.nodes[0].terminate(PLAN_TIMEOUT).await?;
+    cluster.nodes[0].start()?;
+    cluster.wait_ready().await?;
+
+    let client = cluster.client_of(0)?;
+    publish(&client, "orders", numbered_payloads("p", 10), &Arc::default()).await?;
+    client.describe_queue("orders").await?;
+    cluster.nodes[0].kill().await?;
+    lose_disks(&mut cluster.nodes[1..]).await?;
+    cluster.nodes[0].start()?;
+
+    let preview = client.plan_recovery(&[2, 3], PLAN_TIMEOUT).await?;
+    let applied = client.recover(&preview, false, PLAN_TIMEOUT).await?;
+    assert_eq!(preview.groups, applied.groups);
+    cluster.finish().await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interrupted_recovery_stays_halted_until_it_is_repeated() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;

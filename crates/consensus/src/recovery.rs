@@ -9,6 +9,7 @@
 
 use crate::codec;
 use crate::error::StartError;
+use crate::group::Group;
 use crate::repair::stored_membership;
 use crate::replica::checkpointed_machine;
 use crate::type_config::{LeaderId, Membership, Payload, Vote};
@@ -68,45 +69,71 @@ impl GroupRecovery {
         cut_entries: u64,
     ) -> BoxFuture<'_, Result<Option<Self>, StorageError>> {
         Box::pin(async move {
-            let Some(mut plan) = Self::unverified(storage, id).await else { return Ok(None) };
+            let Some(plan) = Self::unverified(storage, id).await else { return Ok(None) };
             plan.group.verify_after(None).await?;
-            plan.cut_entries = cut_entries;
-            plan.cut_before(
-                last_consistent_index(&plan.group, plan.first_unapplied, plan.last_index).await? + 1,
-            );
 
-            let mut damaged_entries = storage.log().damaged();
-            damaged_entries.retain(|damaged| damaged.group == id && damaged.id.index <= plan.last_index);
-            for damaged in damaged_entries {
-                // The operations of an entry that the checkpoint covers are not needed.
-                let bytes = if damaged.id.index < plan.first_unapplied {
-                    Some(entry::lost_placeholder())
-                } else {
-                    storage
-                        .log()
-                        .read_damaged(&damaged)
-                        .await
-                        .and_then(|remains| entry::with_lost_block(&remains))
-                };
-                let Some(bytes) = bytes else {
-                    if damaged.id.index == 0 {
-                        return Ok(None);
-                    }
-                    plan.cut_before(damaged.id.index);
-                    break;
-                };
-                plan.lost_blocks.insert(damaged.id.index);
-                plan.replacements.push((damaged, bytes));
-            }
-
-            // A state that cannot be read is reported when it is needed.
-            if !plan.lost_blocks.is_empty()
-                && let Ok(Replay { first_unroutable: Some(index), .. }) = plan.replay().await
-            {
-                plan.cut_before(index);
-            }
-            Ok(Some(plan))
+            Self { cut_entries, ..plan }.without_unusable_entries().await
         })
+    }
+
+    /// Like [`Self::plan`], for a node that has not halted yet. It reads only the entries that a recovery could cut. `running` is
+    /// the group's replica, if that runs.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn forecast(
+        storage: &Storage,
+        id: GroupId,
+        running: Option<Group>,
+    ) -> BoxFuture<'_, Result<Option<Self>, StorageError>> {
+        Box::pin(async move {
+            // The halt would write this checkpoint too.
+            if let Some(group) = running {
+                group.replica().checkpoint().await?;
+            }
+
+            let Some(plan) = Self::unverified(storage, id).await else { return Ok(None) };
+            plan.group.verify_after(plan.first_unapplied.checked_sub(1)).await?;
+
+            plan.without_unusable_entries().await
+        })
+    }
+
+    async fn without_unusable_entries(mut self) -> Result<Option<Self>, StorageError> {
+        self.cut_before(last_consistent_index(&self.group, self.first_unapplied, self.last_index).await? + 1);
+
+        let mut damaged_entries = self.storage.log().damaged();
+        damaged_entries
+            .retain(|damaged| damaged.group == self.group.id() && damaged.id.index <= self.last_index);
+        for damaged in damaged_entries {
+            // The operations of an entry that the checkpoint covers are not needed.
+            let bytes = if damaged.id.index < self.first_unapplied {
+                Some(entry::lost_placeholder())
+            } else {
+                self.storage
+                    .log()
+                    .read_damaged(&damaged)
+                    .await
+                    .and_then(|remains| entry::with_lost_block(&remains))
+            };
+            let Some(bytes) = bytes else {
+                if damaged.id.index == 0 {
+                    return Ok(None);
+                }
+                self.cut_before(damaged.id.index);
+                break;
+            };
+            self.lost_blocks.insert(damaged.id.index);
+            self.replacements.push((damaged, bytes));
+        }
+
+        // A state that cannot be read is reported when it is needed.
+        if !self.lost_blocks.is_empty()
+            && let Ok(Replay { first_unroutable: Some(index), .. }) = self.replay().await
+        {
+            self.cut_before(index);
+        }
+        Ok(Some(self))
     }
 
     /// Takes the log as it is, without reading it. [`Self::newest_state`] then ends before the first unreadable entry. The group may

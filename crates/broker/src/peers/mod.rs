@@ -181,8 +181,13 @@ impl Peers for PeersService {
         Ok(Response::new(response))
     }
 
-    async fn inspect(&self, _: Request<peer::InspectRequest>) -> RpcResult<peer::InspectResponse> {
-        self.coordinator.surveyor.answer().await.map(Response::new).map_err(|r| status_of(&r))
+    async fn inspect(&self, request: Request<peer::InspectRequest>) -> RpcResult<peer::InspectResponse> {
+        self.coordinator
+            .surveyor
+            .answer(request.get_ref())
+            .await
+            .map(Response::new)
+            .map_err(|r| status_of(&r))
     }
 
     async fn order(&self, request: Request<peer::OrderRequest>) -> RpcResult<peer::OrderResponse> {

@@ -10,7 +10,7 @@ use crate::cluster::dialler::Dialler;
 use crate::cluster::halt::Halt;
 use crate::cluster::survey::{Survey, Surveyor, nodes_of};
 use futures::future::join_all;
-use quorate_types::{ClusterId, Entropy, NodeId, Reason, Refusal};
+use quorate_types::{ClusterId, Entropy, GroupId, NodeId, Reason, Refusal};
 use quorate_wire::v1;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ impl Coordinator {
         };
         self.check_gone(&lost & &survey.silent).await?;
         if !is_confirmed {
-            return Ok(plan.to_proto(false));
+            return self.preview(survey, &plan).await;
         }
 
         let empty = plan.groups.values().filter(|group| group.outcome == Outcome::Empty).count();
@@ -98,6 +98,27 @@ impl Coordinator {
 
         self.orders.send(report.voter, Order::Rebuild).await;
         Err(waiting("the other nodes to agree to the rebuild of", &[node].into()))
+    }
+
+    /// Plans again with the entries that the survivors would keep. The ordinary report of a running node has the end of its log,
+    /// which damage can make unusable, and the time of its state, which can be older.
+    async fn preview(&self, mut survey: Survey, rough: &Plan) -> Result<v1::RecoverResponse, Refusal> {
+        let at_risk = rough.groups.iter().filter(|(_, group)| group.outcome != Outcome::Kept);
+        let at_risk = Vec::from_iter(at_risk.map(|(id, _)| *id));
+        let verified = self.surveyor.forecast(&mut survey, &at_risk, self.orders.me()).await;
+
+        // Halted nodes are recovered even if their damage turns out to be harmless.
+        for report in survey.reports.values_mut().filter(|report| verified.contains(&report.voter.node)) {
+            report.halt = Some(Halt::Recovery);
+        }
+
+        let plan = Plan::new(&survey, &rough.lost, rough.to.cluster).map_err(Refusal::invalid)?;
+        let mut preview = plan.to_proto(false);
+        for group in &mut preview.groups {
+            group.is_verified =
+                verified.contains(&NodeId::new(group.source)) && at_risk.contains(&GroupId::new(group.id));
+        }
+        Ok(preview)
     }
 
     async fn settled_survey(&self) -> Result<Survey, Refusal> {

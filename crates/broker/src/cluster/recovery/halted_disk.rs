@@ -2,13 +2,13 @@
 
 use super::Plan;
 use super::plan::{GroupPlan, Outcome};
-use crate::cluster::survey::{ClusterView, NodeReport, ReplicaReport};
+use crate::cluster::survey::{ClusterView, KeptLog, NodeReport, ReplicaReport};
 use bytes::Bytes;
 use quorate_consensus::StartError;
 use quorate_consensus::recovery::{GroupRecovery, NewTerm};
-use quorate_machine::{Envelope, Op, Origin, SystemOp, VhostOp, VhostState, entry};
+use quorate_machine::{Envelope, Op, Origin, SystemOp, VhostOp, entry};
 use quorate_storage::{DiscardedEntries, Storage, StorageError};
-use quorate_types::{GroupId, LogId, Millis, Voter, simulation};
+use quorate_types::{GroupId, Millis, Voter, simulation};
 use std::collections::BTreeMap;
 
 /// The replicas of a node that runs no group.
@@ -97,29 +97,12 @@ impl HaltedDisk {
             return Ok(());
         };
 
-        let state = part.newest_state().await?;
-        if let Some(system) = state.system().filter(|system| !system.nodes().is_empty()) {
-            self.view = Some(ClusterView::of(system));
+        let KeptLog { replica, view } = KeptLog::read(&self.storage.group(id), &part).await?;
+        if view.is_some() {
+            self.view = view;
         }
 
-        // The replay needs the entries after the checkpoint, and the state needs its live blocks.
-        let log = self.storage.group(id);
-        let live_blocks = state.live_blocks();
-        let is_needed = |index: &&u64| **index >= part.first_unapplied || live_blocks.contains(index);
-        let replica = ReplicaReport {
-            last: state.applied().unwrap_or(LogId { term: 0, index: part.last_index }),
-            voters: part.voter_sets().await.map_err(failed)?,
-            catch_up_target: log.catch_up_target(),
-            written: state.now(),
-            damaged_entries: part.lost_blocks.iter().filter(is_needed).count() as u64,
-            cut_entries: part.cut_entries,
-            has_lost_writes: self.is_salvaged,
-            is_diverged,
-            is_restoring: state.vhost().is_some_and(VhostState::is_restoring),
-            ..ReplicaReport::default()
-        };
-
-        self.replicas.insert(id, replica);
+        self.replicas.insert(id, ReplicaReport { has_lost_writes: self.is_salvaged, is_diverged, ..replica });
         self.usable_parts.insert(id, part);
         Ok(())
     }

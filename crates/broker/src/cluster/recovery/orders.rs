@@ -53,6 +53,11 @@ impl Orders {
         (Self { me, disk, pool, inbox, plan_errors: Arc::new(LogLimit::per_second(1)) }, received)
     }
 
+    /// This node.
+    pub(super) fn me(&self) -> NodeId {
+        self.me.node
+    }
+
     /// Sends an order to one incarnation of a node, which may be this one. The order can get lost.
     pub(super) async fn send(&self, target: Voter, order: Order) {
         if target == self.me {

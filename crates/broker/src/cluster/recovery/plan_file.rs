@@ -83,11 +83,11 @@ impl Plan {
             survivors: self.survivors.iter().map(|voter| voter.node.get()).collect(),
             promoted: numbers(&self.promoted),
             rebuilt: numbers(&self.rebuilt),
-            groups: self.groups.iter().map(|(id, group)| self.group_to_proto(*id, group)).collect(),
+            groups: self.groups.iter().map(|(id, group)| self.group_to_proto(*id, group, is_done)).collect(),
         }
     }
 
-    fn group_to_proto(&self, id: GroupId, group: &GroupPlan) -> v1::RecoveredGroup {
+    fn group_to_proto(&self, id: GroupId, group: &GroupPlan, is_done: bool) -> v1::RecoveredGroup {
         use v1::RecoveryOutcome as Kind;
 
         let replica = group.replica.clone().unwrap_or_default();
@@ -110,6 +110,7 @@ impl Plan {
             is_diverged: replica.is_diverged,
             is_unlisted: group.is_unlisted,
             unusable: numbers(&(&group.unusable - &self.rebuilt)),
+            is_verified: is_done,
         }
     }
 }

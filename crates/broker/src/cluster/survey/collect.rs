@@ -1,12 +1,13 @@
 //! Asks all nodes for their reports, and answers the same question of other nodes.
 
-use super::{NodeReport, Survey};
+use super::{NodeReport, Survey, nodes_of};
 use crate::cluster::node_version::{own_version, version_of_peer};
 use crate::cluster::peer_pool::PeerPool;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
-use quorate_types::{NodeId, Reason, Refusal};
+use quorate_consensus::StartError;
+use quorate_types::{GroupId, NodeId, Reason, Refusal};
 use quorate_wire::peer::{InspectRequest, InspectResponse};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,11 +18,16 @@ use tokio::time::timeout;
 const VERSION: u32 = 2;
 /// A node that takes longer to answer counts as silent.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time limit of a forecast. A client waits twice as long for the plan of a recovery.
+const FORECAST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Describes the disk of this node.
 pub(crate) trait ReportSource: Send + Sync {
     /// The current report.
     fn report(&self) -> BoxFuture<'_, NodeReport>;
+
+    /// The report that the node would give for these groups after a halt.
+    fn forecast<'a>(&'a self, groups: &'a [GroupId]) -> BoxFuture<'a, Result<NodeReport, StartError>>;
 
     /// The version of the cluster, if this node runs the system group.
     fn cluster_version(&self) -> Option<u32> {
@@ -33,6 +39,10 @@ pub(crate) trait ReportSource: Send + Sync {
 impl ReportSource for NodeReport {
     fn report(&self) -> BoxFuture<'_, NodeReport> {
         Box::pin(async { self.clone() })
+    }
+
+    fn forecast<'a>(&'a self, _: &'a [GroupId]) -> BoxFuture<'a, Result<NodeReport, StartError>> {
+        Box::pin(async { Ok(self.clone()) })
     }
 }
 
@@ -70,9 +80,13 @@ impl Surveyor {
     /// This node's answer to the call `Inspect`.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if the report cannot be encoded.
-    pub(crate) async fn answer(&self) -> Result<InspectResponse, Refusal> {
-        let own = self.own_report().await;
+    /// `UNAVAILABLE` if the report cannot be made.
+    pub(crate) async fn answer(&self, request: &InspectRequest) -> Result<InspectResponse, Refusal> {
+        let source = Arc::clone(&self.source.lock());
+        let groups = Vec::from_iter(request.forecast_groups.iter().copied().map(GroupId::new));
+        let own = source.forecast(&groups).await;
+        let own = own.map_err(|error| Refusal::new(Reason::Unavailable, error.to_string()))?;
+
         let report = serde_json::to_vec(&own);
         let report = report.map_err(|error| Refusal::new(Reason::Unavailable, error.to_string()))?;
 
@@ -80,6 +94,7 @@ impl Surveyor {
             version: VERSION,
             report: report.into(),
             machine_version: own_version(own.voter.node),
+            is_forecast: !groups.is_empty(),
         })
     }
 
@@ -127,11 +142,46 @@ impl Surveyor {
         }
     }
 
+    /// Replaces the survivors' reports by the reports that they would give for these groups after a halt. Returns the nodes that have
+    /// done so. `me` is this node.
+    pub(crate) async fn forecast(
+        &self,
+        survey: &mut Survey,
+        groups: &[GroupId],
+        me: NodeId,
+    ) -> BTreeSet<NodeId> {
+        let request = InspectRequest { forecast_groups: groups.iter().map(|group| group.get()).collect() };
+        let survivors = Vec::from_iter(survey.survivors().map(|report| report.voter));
+        let forecasts = survivors.into_iter().map(async |voter| {
+            let report =
+                timeout(FORECAST_TIMEOUT, self.forecast_of(voter.node, me, request.clone())).await.ok()?;
+            report.filter(|report| report.voter == voter && !report.is_starting)
+        });
+        let reports = Vec::from_iter(join_all(forecasts).await.into_iter().flatten());
+
+        let nodes = nodes_of(reports.iter());
+        survey.reports.extend(reports.into_iter().map(|report| (report.voter.node, report)));
+        nodes
+    }
+
+    async fn forecast_of(&self, node: NodeId, me: NodeId, request: InspectRequest) -> Option<NodeReport> {
+        let answer = if node == me {
+            self.answer(&request).await.ok()?
+        } else {
+            self.pool.client(node).inspect(request).await.ok()?.into_inner()
+        };
+
+        match Inspection::of(node, &answer) {
+            Inspection::Report(report) if answer.is_forecast => Some(*report),
+            _ => None,
+        }
+    }
+
     async fn inspect(&self, node: NodeId) -> Inspection {
         let mut client = self.pool.client(node);
         let needed = self.source.lock().cluster_version().unwrap_or_default();
 
-        match timeout(INSPECT_TIMEOUT, client.inspect(InspectRequest {})).await {
+        match timeout(INSPECT_TIMEOUT, client.inspect(InspectRequest::default())).await {
             // The cluster refuses such a node, so no advice about its disk would work.
             Ok(Ok(answer)) if version_of_peer(answer.get_ref().machine_version) < needed => {
                 Inspection::OtherVersion
@@ -165,7 +215,7 @@ mod tests {
     fn inspect(version: u32, report: &[u8]) -> Inspection {
         Inspection::of(
             NodeId::new(1),
-            &InspectResponse { version, report: report.to_vec().into(), machine_version: 0 },
+            &InspectResponse { version, report: report.to_vec().into(), ..InspectResponse::default() },
         )
     }
 

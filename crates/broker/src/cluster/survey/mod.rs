@@ -6,10 +6,12 @@ mod election;
 pub(crate) mod fixture;
 #[cfg(test)]
 mod fuzz;
+mod kept_log;
 mod own_report;
 mod report;
 
 pub(crate) use collect::{ReportSource, Surveyor};
+pub(crate) use kept_log::KeptLog;
 pub(crate) use own_report::OwnReplicas;
 pub(crate) use report::{ClusterView, NodeReport, ReplicaReport};
 

@@ -1,10 +1,10 @@
 //! The report of a node that is not halted.
 
-use super::{ClusterView, NodeReport, ReplicaReport, ReportSource};
+use super::{ClusterView, KeptLog, NodeReport, ReplicaReport, ReportSource};
 use crate::cluster::identity::Identity;
 use futures::future::BoxFuture;
 use quorate_consensus::recovery::GroupRecovery;
-use quorate_consensus::{Group, Registry};
+use quorate_consensus::{Group, Registry, StartError};
 use quorate_machine::{Machine, System};
 use quorate_storage::Storage;
 use quorate_types::GroupId;
@@ -39,6 +39,26 @@ impl ReportSource for OwnReplicas {
             let bare = NodeReport::of(&self.identity);
             let view = self.view(replicas.get(&GroupId::SYSTEM)).await.filter(|view| !view.nodes.is_empty());
             NodeReport { is_starting, replicas, view: view.unwrap_or(bare.view), ..bare }
+        })
+    }
+
+    fn forecast<'a>(&'a self, groups: &'a [GroupId]) -> BoxFuture<'a, Result<NodeReport, StartError>> {
+        Box::pin(async move {
+            let mut report = self.report().await;
+
+            for &id in groups {
+                let Some(ReplicaReport { is_diverged, .. }) = report.replicas.remove(&id) else { continue };
+                let running = self.registry.as_ref().and_then(|registry| registry.group(id));
+                let part = GroupRecovery::forecast(&self.storage, id, running).await;
+                let Some(part) = part.map_err(|source| StartError::Storage { group: id, source })? else {
+                    continue;
+                };
+
+                let KeptLog { replica, view } = KeptLog::read(&self.storage.group(id), &part).await?;
+                report.replicas.insert(id, ReplicaReport { is_diverged, ..replica });
+                report.view = view.unwrap_or(report.view);
+            }
+            Ok(report)
         })
     }
 

@@ -67,7 +67,7 @@ pub(crate) struct ReplicaReport {
     pub(crate) has_lost_writes: bool,
     /// Whether its state differs from that of the other replicas.
     pub(crate) is_diverged: bool,
-    /// Whether its log ends in the middle of a restore. Only a halted node knows that.
+    /// Whether its log ends in the middle of a restore. Only a halted node and a forecast know that.
     pub(crate) is_restoring: bool,
 }
 

@@ -155,8 +155,8 @@ fn warnings(group: &RecoveredGroup, is_done: bool) -> Vec<String> {
             "damaged log entries: {damaged_entries}. Their messages are delivered without content, with the header quorate-content-lost"
         ));
     }
-    // Only a halted node reads its log far enough to know.
-    if *damaged_entries > 0 && !is_done {
+    // The node runs release 0.1.0, or has not read its log in time.
+    if *damaged_entries > 0 && !is_done && !group.is_verified {
         warnings
             .push("if one of them is among the newest entries, all later entries can be lost too".to_owned());
     }
