@@ -3,7 +3,8 @@
 use crate::harness::{Cluster, WAIT_TIMEOUT, consume, numbered_payloads, publish, run, wait_until};
 use anyhow::{Context, Result, ensure};
 use quorate_client::{
-    Client, ConsumerOptions, Message, ProducerOptions, PublishError, PublisherOptions, ReadOptions, Settings,
+    BackupReader, Client, ConsumerOptions, Message, ProducerOptions, PublishError, PublisherOptions,
+    ReadOptions, Settings,
 };
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
 const MESSAGES: u64 = 300;
@@ -227,6 +229,41 @@ async fn truncated_or_damaged_backup_is_refused_without_side_effects() -> Result
     assert_eq!(hashes(&restored)["copy"], hashes(&backup)["shop"]);
     assert_eq!(names().await?, ["/", "copy", "shop"]);
     assert_eq!(client.vhost("copy").topics().await?.len(), client.vhost("shop").topics().await?.len());
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn interrupted_restore_is_reported_until_a_restore_of_any_backup_has_ended() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let client = cluster.client(0)?;
+    let settled = prepare(&client).await?;
+    let directory = cluster.directory()?.display();
+    let [first, second] = ["first", "second"].map(|name| format!("{directory}/{name}"));
+    for file in [&first, &second] {
+        run_json(&cluster, &["backup", "shop", "--file", file]).await?;
+    }
+    let bytes = std::fs::read(&first)?;
+
+    for (target, file) in [("same", &first), ("other", &second)] {
+        let (mut pipe, input) = tokio::io::duplex(bytes.len());
+        pipe.write_all(&bytes[..bytes.len() / 2]).await?;
+        let mut half = BackupReader::begin(input).await?;
+        let names = BTreeMap::from([("shop".to_owned(), target.to_owned())]);
+
+        let reported = wait_until("the status to report the restore", async || {
+            ensure!(client.status().await?.problems.iter().any(|problem| problem.code == "VHOST_RESTORING"));
+            Ok(())
+        });
+        tokio::select! {
+            biased;
+            result = client.restore(&mut half, &names, drop) => anyhow::bail!("the restore has ended: {result:?}"),
+            result = reported => result?,
+        }
+
+        run_json(&cluster, &["restore", &format!("shop={target}"), "--file", file]).await?;
+        assert_eq!(client.status().await?.problems, []);
+        check_clients_resume(&client.vhost(target), &settled).await?;
+    }
     cluster.finish().await
 }
 

@@ -1,6 +1,8 @@
 //! Tests nodes whose disks are damaged or have gone back in time.
 
-use crate::harness::{Cluster, Node, numbered_payloads, publish, run, wait_until};
+use crate::harness::{
+    Cluster, Node, Run, group, numbered_payloads, publish, repeat_if_too_slow, run, wait_until,
+};
 use anyhow::{Context, Result, ensure};
 use quorate_client::v1::step::Action;
 use quorate_client::{Client, Headers, Start};
@@ -39,6 +41,16 @@ fn read_files(directory: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
         }
     }
     Ok(files)
+}
+
+/// Gives a stopped node the files that it had earlier.
+fn roll_back(node: &Node, old_files: BTreeMap<PathBuf, Vec<u8>>) -> Result<()> {
+    node.wipe()?;
+    for (path, bytes) in old_files {
+        std::fs::create_dir_all(path.parent().context("no directory")?)?;
+        std::fs::write(path, bytes)?;
+    }
+    Ok(())
 }
 
 /// Waits until `quorate cluster status` reports a problem.
@@ -214,11 +226,7 @@ async fn replica_that_differs_after_a_disk_was_rolled_back_stops_and_keeps_its_d
     let mut cluster =
         message_on_two_of_three_disks(|node| read_files(&node.directory).map(|files| old_files = files))
             .await?;
-    cluster.nodes[1].wipe()?;
-    for (path, bytes) in old_files {
-        std::fs::create_dir_all(path.parent().context("no directory")?)?;
-        std::fs::write(path, bytes)?;
-    }
+    roll_back(&cluster.nodes[1], old_files)?;
 
     cluster.nodes[1].start()?;
     cluster.nodes[2].start()?;
@@ -243,4 +251,64 @@ async fn replica_that_differs_after_a_disk_was_rolled_back_stops_and_keeps_its_d
         "the message was not kept"
     );
     cluster.finish().await
+}
+
+/// Makes a node the leader of the system group, and returns its term.
+async fn lead_system_group(client: &Client, node: u64) -> Result<u64> {
+    wait_until("the transfer of the leadership", async || {
+        client.transfer_leader(0, Some(node)).await?;
+
+        let status = client.status().await?;
+        ensure!(group(&status, 0)?.leader == node);
+        Ok(group(&status, 0)?.term)
+    })
+    .await
+}
+
+/// After a crash, the node has applied none of the entries that only it has, and the new leader reuses their IDs.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_stops_and_keeps_its_data_if_older_disks_elect_a_second_leader_in_its_term() -> Result<()> {
+    repeat_if_too_slow(async || {
+        let mut cluster = Cluster::start(3).await?;
+        let mut snapshots = Vec::new();
+        for node in &mut cluster.nodes[1..] {
+            node.kill().await?;
+            snapshots.push(read_files(&node.directory)?);
+        }
+
+        cluster.nodes[1..].iter_mut().try_for_each(Node::start)?;
+        let client = cluster.client_of(1)?;
+        lead_system_group(&client, 2).await?;
+        lead_system_group(&client, 3).await?;
+        let last_term = lead_system_group(&client, 1).await?;
+        for node in &mut cluster.nodes {
+            node.kill().await?;
+        }
+
+        for (node, files) in cluster.nodes[1..].iter_mut().zip(snapshots) {
+            roll_back(node, files)?;
+            node.start()?;
+        }
+        let mut term = 0;
+        for node in [2, 3].into_iter().cycle() {
+            if term >= last_term {
+                break;
+            }
+            term = lead_system_group(&client, node).await?;
+        }
+        if term > last_term {
+            return Ok(Run::TooSlow);
+        }
+
+        cluster.nodes[0].start()?;
+        cluster.nodes[0].wait_halted("differs from the others").await?;
+        wait_for_problem(&client, "STATE_DIFFERS").await?;
+        wait_for_problem(&cluster.client_of(0)?, "STATE_DIFFERS").await?;
+        cluster.wait_for_step(1, Action::Rebuild, &[1]).await?;
+
+        cluster.nodes[1].run_command(&["cluster", "rebuild", "1"]).await?;
+        cluster.wait_ready().await?;
+        cluster.finish().await.map(|()| Run::Checked)
+    })
+    .await
 }

@@ -80,8 +80,8 @@ mod users;
 mod virtual_hosts;
 
 pub use backup::{
-    BackupError, BackupItem, BackupReader, BackupSource, BackupWriter, FormatError, RestoreError,
-    RestoredVhost, VhostSummary,
+    BackupError, BackupItem, BackupReader, BackupSource, BackupWriter, FormatError, LoadedRestore,
+    RestoreError, RestoredVhost, VhostSummary,
 };
 pub use bytes::Bytes;
 pub use client::Client;

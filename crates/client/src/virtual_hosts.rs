@@ -60,7 +60,12 @@ impl Client {
     /// # Errors
     /// As for the deletion.
     pub async fn preview_vhost_deletion(&self) -> Result<v1::DeleteVhostResponse, CallError> {
-        let request = v1::DeleteVhostRequest { vhost: self.vhost_name(), with_contents: true, dry_run: true };
+        let request = v1::DeleteVhostRequest {
+            vhost: self.vhost_name(),
+            with_contents: true,
+            dry_run: true,
+            ..Default::default()
+        };
         self.request_vhost_deletion(request).await
     }
 
@@ -71,7 +76,7 @@ impl Client {
     /// default virtual host, or no answer.
     pub async fn delete_vhost_with_contents(&self) -> Result<(), CallError> {
         let request =
-            v1::DeleteVhostRequest { vhost: self.vhost_name(), with_contents: true, dry_run: false };
+            v1::DeleteVhostRequest { vhost: self.vhost_name(), with_contents: true, ..Default::default() };
         self.request_vhost_deletion(request).await.map(drop)
     }
 

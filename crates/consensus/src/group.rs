@@ -116,6 +116,17 @@ impl Group {
         is_leader || self.inner.leader_liveness.silence().is_some_and(|silence| silence < age)
     }
 
+    /// A second leader of this replica's term, if it has sent a request since the last call. The replica refuses it, because
+    /// their logs differ. Only disks that have gone back in time can elect one.
+    pub fn take_rival(&self) -> Option<Voter> {
+        self.inner.replica.rivals.take()
+    }
+
+    /// The disk space that this node lacks for its first copy of the group. 0 unless the copy waits for space.
+    pub fn missing_disk_bytes(&self) -> u64 {
+        self.inner.replica.missing_disk_bytes.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn leader_liveness(&self) -> &LeaderLiveness {
         &self.inner.leader_liveness
     }

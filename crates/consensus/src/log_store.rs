@@ -142,6 +142,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.replica.storage.save_vote(codec::encode_vote(vote)).await.map_err(io::Error::other)?;
+        self.replica.rivals.record_vote(vote);
         // openraft also saves a "committed" vote to record an elected leader. Do not report that as a vote: this node
         // may not have voted for that leader.
         if !vote.committed {

@@ -22,6 +22,7 @@ mod runner;
 mod seeds;
 mod sick_nodes;
 mod standby;
+mod unfinished_work;
 mod upgrades;
 mod vhosts;
 

@@ -100,6 +100,10 @@ impl HealthCheck {
         let lagging =
             groups.iter().filter(|group| leader_indexes.is_lagging(group.id(), *group.applied().borrow()));
         symptoms.stalled.extend(lagging.map(Group::id));
+
+        let stalled = groups.iter().filter(|group| symptoms.stalled.contains(&group.id()));
+        let without_vote = stalled.filter(|group| !group.members().voters.contains(&self.gateway.me()));
+        symptoms.copying = without_vote.map(Group::id).filter(|id| *id != GroupId::SYSTEM).collect();
     }
 
     /// `None` if the replica has nothing to apply, or other nodes are the cause of its wait.

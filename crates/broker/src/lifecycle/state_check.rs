@@ -34,6 +34,11 @@ pub(super) async fn run(gateway: Gateway, registry: Registry) {
     while gateway.stopping().run_until_cancelled(sleep_until(schedule.next(INTERVAL))).await.is_some() {
         compared_up_to.retain(|id, _| registry.group(*id).is_some());
         let mut groups = registry.groups();
+
+        let checks =
+            groups.iter().map(async |group| has_lost_to_rival(&gateway, group).await.then(|| group.id()));
+        join_all(checks).await.into_iter().flatten().for_each(|id| registry.report_divergence(id));
+
         groups.retain(|group| compared_up_to.get(&group.id()) != Some(&*group.applied().borrow()));
 
         let own: Vec<(Group, Vec<StateHash>)> =
@@ -62,6 +67,14 @@ pub(super) async fn run(gateway: Gateway, registry: Registry) {
             .map(async |group| is_ahead_of_leader(&gateway, group).await.then(|| group.id()));
         join_all(checks).await.into_iter().flatten().for_each(|id| registry.report_divergence(id));
     }
+}
+
+/// Whether a majority follows a [rival](Group::take_rival) of the replica's leader. After a crash, the replica may have applied none
+/// of the entries that only it has, so no hash would differ.
+async fn has_lost_to_rival(gateway: &Gateway, group: &Group) -> bool {
+    let Some(rival) = group.take_rival() else { return false };
+
+    gateway.remote_read_index(group.id(), rival).await.is_some()
 }
 
 /// Whether the replica has applied entries that its group has never committed. No other replica has a hash for them.

@@ -9,4 +9,4 @@ mod restore;
 pub use error::{BackupError, FormatError, RestoreError};
 pub use export::BackupSource;
 pub use format::{BackupItem, BackupReader, BackupWriter, VhostSummary};
-pub use restore::RestoredVhost;
+pub use restore::{LoadedRestore, RestoredVhost};

@@ -7,8 +7,10 @@ use crate::error::CallError;
 use bytes::Bytes;
 use quorate_wire::v1::{self, backup_part::Part};
 use serde::Serialize;
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::io::AsyncRead;
+use xxhash_rust::xxh3::xxh3_128;
 
 /// A virtual host that was restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -19,17 +21,29 @@ pub struct RestoredVhost {
     pub source: VhostSummary,
 }
 
+/// A restore whose virtual hosts are complete, but not yet open to clients.
+#[must_use = "the virtual hosts stay closed until they are opened"]
+pub struct LoadedRestore<'a> {
+    client: &'a Client,
+    token: Bytes,
+    vhosts: Vec<RestoredVhost>,
+    /// Number of virtual hosts at the start of `vhosts` that an interrupted run has already opened.
+    kept: usize,
+}
+
 /// A restore in progress.
 struct RestoreJob<'a> {
     client: &'a Client,
-    /// Random ID of this restore, sent with each of its requests.
+    /// Identifies the restore in each of its requests. Empty until the first virtual host begins.
     token: Bytes,
     /// Maps names in the backup to target names. Empty: restore all virtual hosts under their own names.
     names: &'a BTreeMap<String, String>,
     /// Virtual hosts whose restore has started, as (target name, name in the backup).
     started: Vec<(String, String)>,
-    /// The empty virtual hosts that the restore has replaced.
-    replaced: BTreeSet<String>,
+    /// See [`LoadedRestore::kept`].
+    kept: usize,
+    /// The virtual hosts that were open before the restore.
+    existing: BTreeSet<String>,
     /// The target name and next part number of the virtual host being read. `None` if that virtual host is skipped.
     current: Option<(String, u64)>,
 }
@@ -55,29 +69,70 @@ impl Client {
     ///
     /// # Errors
     /// [`RestoreError`]. If opening a virtual host fails, nothing is deleted: the virtual hosts that were already opened are
-    /// usable, and the others stay unavailable.
+    /// usable, and the others stay unavailable until the call is repeated.
     pub async fn restore<R: AsyncRead + Unpin>(
         &self,
         backup: &mut BackupReader<R>,
         names: &BTreeMap<String, String>,
         progress: impl FnMut(u64),
     ) -> Result<Vec<RestoredVhost>, RestoreError> {
-        let token = self.random_identity();
+        self.load_restore(backup, names, progress).await?.open().await
+    }
+
+    /// The part of [`Self::restore`] before the virtual hosts are opened. An interruption until then can be repeated.
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    pub async fn load_restore<R: AsyncRead + Unpin>(
+        &self,
+        backup: &mut BackupReader<R>,
+        names: &BTreeMap<String, String>,
+        progress: impl FnMut(u64),
+    ) -> Result<LoadedRestore<'_>, RestoreError> {
+        let open = self.vhosts().await?.into_iter().filter(|vhost| !vhost.restoring);
         let mut job = RestoreJob {
             client: self,
-            token,
+            token: Bytes::new(),
             names,
             started: Vec::new(),
-            replaced: BTreeSet::new(),
+            kept: 0,
+            existing: open.map(|vhost| vhost.name).collect(),
             current: None,
         };
-        match job.send_all_parts(backup, progress).await {
-            Ok(vhosts) => job.open(vhosts).await,
+
+        let sources = match job.send_all_parts(backup, progress).await {
+            Ok(sources) => sources,
             Err(error) => {
                 job.abort().await;
-                Err(error)
+                return Err(error);
             }
+        };
+
+        let vhosts = job.started.into_iter().filter_map(|(vhost, name)| {
+            let source = sources.iter().find(|source| source.vhost == name)?.clone();
+            Some(RestoredVhost { vhost, source })
+        });
+        Ok(LoadedRestore { client: self, token: job.token, vhosts: vhosts.collect(), kept: job.kept })
+    }
+}
+
+impl LoadedRestore<'_> {
+    /// The virtual hosts, in the order of the backup.
+    #[must_use]
+    pub fn vhosts(&self) -> &[RestoredVhost] {
+        &self.vhosts
+    }
+
+    /// Makes the virtual hosts available to clients, one by one.
+    ///
+    /// # Errors
+    /// As [`Client::restore`].
+    pub async fn open(self) -> Result<Vec<RestoredVhost>, RestoreError> {
+        for RestoredVhost { vhost, .. } in self.vhosts.iter().skip(self.kept) {
+            let request = v1::EndRestoreRequest { vhost: vhost.clone(), token: self.token.clone() };
+            self.client.call(request, async |node, r| node.backup().end_restore(r).await).await?;
         }
+        Ok(self.vhosts)
     }
 }
 
@@ -95,6 +150,9 @@ impl RestoreJob<'_> {
                 BackupItem::Vhost { vhost } => current = vhost,
                 BackupItem::Part(part) => {
                     if let Some(Part::Header(header)) = &part.part {
+                        if self.token.is_empty() {
+                            self.token = self.derive_token(backup, header);
+                        }
                         self.begin(std::mem::take(&mut current), header.machine_version).await?;
                     }
                     self.send_part(part).await?;
@@ -112,32 +170,38 @@ impl RestoreJob<'_> {
         }
     }
 
+    /// A repetition gets the same token, so the nodes recognise the work that is done.
+    fn derive_token<R: AsyncRead + Unpin>(
+        &self,
+        backup: &BackupReader<R>,
+        first: &v1::BackupHeader,
+    ) -> Bytes {
+        let identity = json!([backup.cluster(), backup.created_ms(), first.term, first.index, self.names]);
+
+        xxh3_128(identity.to_string().as_bytes()).to_le_bytes().to_vec().into()
+    }
+
     async fn begin(&mut self, vhost: String, machine_version: u32) -> Result<(), RestoreError> {
         self.current = None;
         let name = if self.names.is_empty() { Some(&vhost) } else { self.names.get(&vhost) };
         let Some(name) = name.cloned() else { return Ok(()) };
-
-        let request = v1::DescribeVhostRequest { vhost: name.clone() };
-        let exists =
-            match self.client.call(request, async |node, r| node.admin().describe_vhost(r).await).await {
-                Ok(_) => true,
-                Err(CallError::Refused(_)) => false,
-                Err(error) => return Err(error.into()),
-            };
 
         let request = v1::BeginRestoreRequest {
             vhost: name.clone(),
             token: self.token.clone(),
             dry_run: false,
             machine_version,
+            // An interrupted run has opened the virtual hosts in this order. A later one is from a restore that has ended.
+            keep_if_opened: self.kept == self.started.len(),
         };
-        self.client.call(request, async |node, r| node.backup().begin_restore(r).await).await?;
+        let begun = self.client.call(request, async |node, r| node.backup().begin_restore(r).await).await?;
 
-        if exists {
-            self.replaced.insert(name.clone());
-        }
         self.started.push((name.clone(), vhost));
-        self.current = Some((name, 0));
+        if begun.is_kept {
+            self.kept += 1;
+        } else {
+            self.current = Some((name, 0));
+        }
         Ok(())
     }
 
@@ -165,25 +229,18 @@ impl RestoreJob<'_> {
         }
     }
 
-    /// Ends the restore of each virtual host, which makes it available to clients.
-    async fn open(self, vhosts: Vec<VhostSummary>) -> Result<Vec<RestoredVhost>, RestoreError> {
-        let mut restored = Vec::new();
-        for (vhost, source_name) in self.started {
-            let request = v1::EndRestoreRequest { vhost: vhost.clone(), token: self.token.clone() };
-            self.client.call(request, async |node, r| node.backup().end_restore(r).await).await?;
-            let source = vhosts.iter().find(|source| source.vhost == source_name).cloned();
-            restored.extend(source.map(|source| RestoredVhost { vhost, source }));
-        }
-        Ok(restored)
-    }
-
-    /// Deletes the partially restored virtual hosts, best effort. A leftover virtual host shows as restoring and can be
-    /// deleted later.
+    /// Deletes the partially restored virtual hosts, best effort. The status reports any leftover.
     async fn abort(&self) {
-        for (name, _) in &self.started {
-            if let Err(error) = self.client.delete_vhost(name).await {
-                tracing::warn!(vhost = name, %error, "cannot delete the partially restored virtual host: delete it manually");
-            } else if self.replaced.contains(name)
+        for (name, _) in self.started.iter().skip(self.kept) {
+            let request = v1::DeleteVhostRequest {
+                vhost: name.clone(),
+                restore_token: self.token.clone(),
+                ..Default::default()
+            };
+
+            if let Err(error) = self.client.request_vhost_deletion(request).await {
+                tracing::warn!(vhost = name, %error, "cannot delete the partially restored virtual host");
+            } else if self.existing.contains(name)
                 && let Err(error) = self.client.create_vhost(name).await
             {
                 tracing::warn!(vhost = name, %error, "cannot create the replaced virtual host again: create it manually");

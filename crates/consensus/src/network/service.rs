@@ -49,11 +49,17 @@ impl RaftService {
 
     /// Refuses the request of a leader that has replaced an entry which this replica has applied. That can only happen if
     /// another node has lost committed entries without noticing. openraft would skip the leader's entry and acknowledge it.
+    ///
+    /// Also refuses a [rival](Group::take_rival). That may be the leader without a majority, so it proves no divergence yet.
     pub(super) fn check_not_diverged(
         &self,
         group: &Group,
         append: &codec::AppendRequest,
     ) -> Result<(), Status> {
+        if group.replica().rivals.detect(&append.vote) {
+            return Err(no_group(group.id().get()));
+        }
+
         let is_current = append.vote.leader_id.term >= group.leadership().borrow().term;
         let mut ids = append.prev_log_id.iter().chain(append.entries.iter().map(|entry| &entry.log_id));
         if is_current && ids.any(|id| group.replica().has_applied_other_than(log_id(id))) {

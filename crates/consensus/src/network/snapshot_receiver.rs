@@ -20,6 +20,7 @@ use quorate_wire::peer::snapshot_reply::Reply;
 use quorate_wire::peer::{HeldBlock, HeldBlocks, SnapshotEnd, SnapshotFrame, SnapshotHeader, SnapshotReply};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::mpsc;
@@ -46,6 +47,8 @@ pub(super) enum ReceiveError {
     Incomplete(&'static str),
     #[error("the snapshot is not newer than the state of this replica")]
     Outdated,
+    #[error("this replica has followed another leader in the same term")]
+    Rival,
     #[error(
         "the copy needs {} more than this disk has room for: consume or purge messages, delete any aside-N in the data directory, or enlarge the disk",
         format_rounded_size(*.missing_bytes)
@@ -73,6 +76,7 @@ impl From<ReceiveError> for Status {
             ReceiveError::Stalled
             | ReceiveError::Ended
             | ReceiveError::Outdated
+            | ReceiveError::Rival
             | ReceiveError::NoRoom { .. }
             | ReceiveError::Storage(_)
             | ReceiveError::State(_)
@@ -124,8 +128,11 @@ impl InstallTarget {
         }
 
         let room = replica.storage.free_bytes().await?.saturating_sub(replica.options.copy_free_bytes_min);
-        if bytes > room {
-            return Err(ReceiveError::NoRoom { missing_bytes: bytes - room });
+        let missing_bytes = bytes.saturating_sub(room);
+        replica.missing_disk_bytes.store(missing_bytes, Ordering::Relaxed);
+
+        if missing_bytes > 0 {
+            return Err(ReceiveError::NoRoom { missing_bytes });
         }
         Ok(())
     }
@@ -140,6 +147,11 @@ impl InstallTarget {
     ) -> Result<Vote, ReceiveError> {
         match self {
             Self::Running(group) => {
+                if group.replica().rivals.detect(&vote) {
+                    return Err(ReceiveError::Rival);
+                }
+                group.replica().missing_disk_bytes.store(0, Ordering::Relaxed);
+
                 commit_if_in_log(group.raft(), vote, &meta).await?;
                 let snapshot = openraft::Snapshot { meta, snapshot: Arc::new(Image::stored(rows)) };
                 let answer = group.raft().install_full_snapshot(vote, snapshot).await;

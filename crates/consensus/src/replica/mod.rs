@@ -14,6 +14,7 @@ mod checkpoint;
 mod entry_times;
 mod hash_history;
 mod image;
+mod rivals;
 #[cfg(test)]
 mod tests;
 
@@ -37,6 +38,7 @@ use quorate_machine::{Machine, VhostState};
 use quorate_storage::{GroupStorage, Row, StorageError};
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{GroupId, LogId, Millis, Voter};
+use rivals::Rivals;
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -77,6 +79,9 @@ pub(crate) struct Replica {
     pub(crate) catch_up_bytes: AtomicU64,
     /// Whether the node refuses publishes for lack of disk space.
     pub(crate) is_disk_low: AtomicBool,
+    /// The disk space that was lacking for the last snapshot that a leader has offered, or 0.
+    pub(crate) missing_disk_bytes: AtomicU64,
+    pub(crate) rivals: Rivals,
     /// The guards that retain the log for followers.
     log_guards: Mutex<Vec<Weak<LogRetentionGuard>>>,
     /// The highest index up to which openraft was asked to purge the log, or 0.
@@ -186,6 +191,14 @@ impl Replica {
         let findings = blocks::check(&storage, &state.machine).await.map_err(unreadable)?;
         state.pending_drops = findings.orphans;
         let (applied, caught_up) = (state.applied_index(), state.replay_until.is_none());
+
+        // A vote without an entry of its term protects nothing. It can date from a replica that has left this node.
+        let rivals = Rivals::default();
+        let vote = storage.vote().and_then(|vote| codec::decode_vote(vote.into()).ok());
+        if let Some(vote) = vote.filter(|vote| last.is_some_and(|last| last.term == vote.leader_id.term)) {
+            rivals.record_vote(&vote);
+        }
+
         let replica = Self {
             me,
             group,
@@ -195,6 +208,8 @@ impl Replica {
             tail_bytes: AtomicU64::new(options.tail_bytes),
             catch_up_bytes: AtomicU64::new(options.catch_up_bytes),
             is_disk_low: AtomicBool::new(false),
+            missing_disk_bytes: AtomicU64::new(0),
+            rivals,
             log_guards: Mutex::default(),
             purge_target: AtomicU64::new(0),
             routing_revision: AtomicU64::new(0),

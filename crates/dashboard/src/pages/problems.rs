@@ -157,6 +157,9 @@ fn button_for(visit: &Visit, code: &str) -> Button {
             })
         }
         "LINK_BACKLOG" => in_vhost_with("Open the links", "/links", |group| !group.paused_links.is_empty()),
+        "VHOST_RESTORING" | "VHOST_INCOMPLETE" | "VHOST_CLOSED" => {
+            Button::link("See the virtual hosts", visit.link("/virtual-hosts"))
+        }
         "LARGEST_BACKLOG" if let Some(url) = largest_backlog(visit) => Button::link("Open it", url),
         _ => Button::link("Check the nodes", visit.link("/nodes")),
     }

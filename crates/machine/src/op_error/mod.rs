@@ -105,7 +105,7 @@ pub enum OpError {
     )]
     DeletedDuringCreation { created: u64, deleted: u64 },
     #[error(
-        "the virtual host is being restored from a backup: try again when the restore is complete. If it was interrupted, run `quorate vhost delete` first"
+        "the virtual host is being restored from a backup: try again when the restore is complete. If it was interrupted, repeat it"
     )]
     VhostRestoring,
     #[error(

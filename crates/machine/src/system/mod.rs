@@ -146,6 +146,11 @@ impl System {
         self.restoring.contains_key(&id)
     }
 
+    /// The token of each restore that has not ended, by its virtual host.
+    pub fn restores(&self) -> &BTreeMap<VhostId, RestoreToken> {
+        &self.restoring
+    }
+
     /// All virtual hosts, ordered by name.
     pub fn vhosts(&self) -> Vec<VhostView> {
         self.names.values().filter_map(|id| self.vhosts.get(id)).cloned().collect()

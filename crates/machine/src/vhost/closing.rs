@@ -90,6 +90,11 @@ impl VhostState {
         Ok(())
     }
 
+    /// The highest revision at which the virtual host was closed or opened; 0 if neither has happened.
+    pub fn revision(&self) -> u64 {
+        self.closing.revision
+    }
+
     /// Whether the virtual host refuses new topics and queues because it is being deleted.
     pub fn is_closed(&self) -> bool {
         self.closing.is_closed

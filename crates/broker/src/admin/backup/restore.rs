@@ -2,16 +2,18 @@
 //!
 //! `BeginRestore` creates the virtual host in a state in which clients cannot use it. `RestorePart` writes one
 //! part. `EndRestore` checks that the backup is complete and opens the virtual host. All calls of one restore
-//! carry the same *token*.
+//! carry the same *token*. A repetition with that token continues the restore, and another token replaces it.
 
 use crate::admin::backup::parts::{hash_to_proto, invalid_restore, parse_part, parse_restore_token};
-use crate::admin::links;
 use crate::admin::topology::vhosts::open_vhost;
+use crate::admin::{links, read_system};
 use crate::auth::Caller;
 use crate::data::forwarder::{Numbering, Operation};
 use crate::data::gateway::{Gateway, unexpected_answer};
-use quorate_machine::{Answer, Op, Restore, RestoreStep, SystemOp, VhostOp, VhostRestore, VhostView};
-use quorate_types::{GroupId, Reason, Refusal};
+use quorate_machine::{
+    Answer, Op, Restore, RestoreStep, RestoreToken, SystemOp, VhostOp, VhostRestore, VhostView,
+};
+use quorate_types::{GroupId, Reason, Refusal, VhostName};
 use quorate_wire::peer::query_request::Target;
 use quorate_wire::v1::backup_part::Part;
 use quorate_wire::{self as wire, v1};
@@ -22,19 +24,48 @@ pub(crate) async fn begin_restore(
 ) -> Result<v1::BeginRestoreResponse, Refusal> {
     gateway.check_backup_version(request.machine_version).await?;
     if request.dry_run {
-        return close_existing_vhost(gateway, request).await.map(|_| v1::BeginRestoreResponse {});
+        return close_existing_vhost(gateway, request).await.map(|_| v1::BeginRestoreResponse::default());
     }
 
     let vhost = wire::vhost(&request.vhost)?;
     let token = parse_restore_token(&request.token)?;
+    if request.keep_if_opened && was_opened_by(gateway, &vhost, token).await? {
+        return Ok(v1::BeginRestoreResponse { is_kept: true });
+    }
+
+    let abandoned = abort_other_restore(gateway, &vhost, token).await?;
     let deadline = gateway.deadline();
 
     let replaces = close_existing_vhost(gateway, request).await?.map(|view| (view.id, view.revision));
-    let begin = VhostRestore::Begin { vhost, token, replaces, silent_nodes: gateway.silent_nodes() };
+    let begin =
+        VhostRestore::Begin { vhost: vhost.clone(), token, replaces, silent_nodes: gateway.silent_nodes() };
     let begun = vhost_step(gateway, begin).await?;
 
-    open_vhost(gateway, begun, deadline).await?;
-    Ok(v1::BeginRestoreResponse {})
+    // The abandoned restore had inherited this count from the virtual host that it replaced.
+    if let Some(count) = abandoned.and_then(|view| view.replicas) {
+        let op = SystemOp::SetReplicas { vhost: Some(vhost), count: Some(count) };
+        gateway.call(GroupId::SYSTEM, op, deadline).await?;
+    }
+
+    open_vhost(gateway, &begun, deadline).await?;
+    Ok(v1::BeginRestoreResponse::default())
+}
+
+/// Deletes a virtual host that is being restored with this token.
+///
+/// # Errors
+/// `VHOST_EXISTS` if it is open, or belongs to another restore.
+pub(crate) async fn abort_restore(gateway: &Gateway, vhost: &str, token: &[u8]) -> Result<(), Refusal> {
+    let token = parse_restore_token(token)?;
+    let (VhostView { id, .. }, _) = gateway.vhost_including_restoring(vhost).await?;
+
+    if read_system(gateway, |system| system.restores().get(&id) != Some(&token)).await? {
+        return Err(Refusal::new(
+            Reason::VhostExists,
+            format!("virtual host {vhost} does not belong to this restore"),
+        ));
+    }
+    vhost_step(gateway, VhostRestore::Abort { id }).await.map(drop)
 }
 
 pub(crate) async fn restore_part(
@@ -98,6 +129,36 @@ pub(crate) async fn end_restore(
     Ok(v1::EndRestoreResponse { content_hash })
 }
 
+/// Whether the restore with this token was interrupted after it had opened the virtual host, and before it had opened all others.
+async fn was_opened_by(gateway: &Gateway, vhost: &VhostName, token: RestoreToken) -> Result<bool, Refusal> {
+    let open = read_system(gateway, |system| {
+        let is_unfinished = system.restores().values().any(|other| *other == token);
+        system.vhost(vhost).filter(|view| is_unfinished && !system.is_restoring(view.id))
+    });
+    let Some(view) = open.await? else { return Ok(false) };
+
+    let restored =
+        gateway.query(view.group, Target::Restore(token.to_vec().into()), gateway.deadline()).await?;
+    Ok(restored.content_hash.is_some())
+}
+
+/// Deletes the virtual host if another restore has left it unfinished, and returns it. Only that restore has written to it.
+async fn abort_other_restore(
+    gateway: &Gateway,
+    vhost: &VhostName,
+    token: RestoreToken,
+) -> Result<Option<VhostView>, Refusal> {
+    let other = read_system(gateway, |system| {
+        system
+            .vhost(vhost)
+            .filter(|view| system.restores().get(&view.id).is_some_and(|other| *other != token))
+    });
+    let Some(view) = other.await? else { return Ok(None) };
+
+    vhost_step(gateway, VhostRestore::Abort { id: view.id }).await?;
+    Ok(Some(view))
+}
+
 /// If the virtual host already exists, closes it, which succeeds only if it is unused.
 /// Returns the closed virtual host, or `None` if it does not exist or is already being restored.
 async fn close_existing_vhost(
@@ -112,6 +173,9 @@ async fn close_existing_vhost(
     if is_restoring {
         return Ok(None);
     }
+
+    // The end of an abandoned restore has only just created the default virtual host again.
+    gateway.wait_serving(view.group, gateway.deadline()).await?;
 
     let close = VhostOp::CloseForRestore { revision: view.revision, dry_run: request.dry_run };
     gateway.call(view.group, close, gateway.deadline()).await.map_err(|refusal| {

@@ -12,6 +12,7 @@ pub(crate) mod stats;
 mod status;
 pub(crate) mod survey_status;
 mod transfer;
+mod unfinished_work;
 mod version_problems;
 
 use crate::admin::node_status::NodeStatus;

@@ -3,11 +3,13 @@
 use super::definitions_problems::definitions_problems;
 use super::mqtt_problems::mqtt_problems;
 use super::standby_problems::standby_problems;
+use super::unfinished_work::unfinished_problems;
 use super::version_problems::unfinished_upgrade;
 use crate::cluster::drain_wait::WAITING_TO_DRAIN;
 use crate::cluster::health::Fault;
 use crate::cluster::leader_clock::SLOWDOWN_DIVISOR;
 use crate::limits::pressure::reset_level_above;
+use quorate_machine::ReplicaCount;
 use quorate_types::units::{format_rounded_ms, format_rounded_size};
 use quorate_types::{LAG_MAX, Millis};
 use quorate_wire::v1::{Group, Node, Problem, Replica, Role, Severity, StatusResponse};
@@ -142,7 +144,7 @@ fn node_problems(node: &Node, step: &str) -> Vec<Problem> {
 }
 
 /// Reports damaged entries and diverged replicas.
-fn data_problems(node: &Node, step: &str) -> Vec<Problem> {
+pub(super) fn data_problems(node: &Node, step: &str) -> Vec<Problem> {
     let id = node.id;
     let mut problems = Vec::new();
 
@@ -230,6 +232,7 @@ fn group_problems(status: &StatusResponse, group: &Group, nodes: &BTreeMap<u64, 
         }
     }
     problems.extend(group.moving.then(|| moving(group, &name)));
+    problems.extend(unfinished_problems(group, &name));
     for replica in group.replicas.iter().filter(is_voting_target).filter(|r| r.lag > LAG_MAX) {
         let text = format!("{name} on node {} is {} entries behind", replica.node, replica.lag);
         let advice = "wait if the replica is catching up; otherwise check that node's disk and network";
@@ -283,8 +286,7 @@ fn paused_link(link: &quorate_wire::v1::Backlog, name: &str) -> Problem {
 
 fn moving(group: &Group, name: &str) -> Problem {
     let text = format!("{name} is moving to nodes {}", join_ids(&group.target_voters));
-    let advice =
-        "wait. If the copy does not end, the log of the new node says why, such as too little disk space";
+    let advice = "wait. If the copy does not end, the log of the new node says why";
 
     problem(Severity::Notice, "MOVING", text, advice)
 }
@@ -312,16 +314,22 @@ fn stalled(stall: &Stall, group: &str) -> Problem {
     problem(Severity::Warning, code, format!("{group}: {text}"), advice)
 }
 
-/// Reports the groups that have fewer voters than an operator has chosen, or than they had before a recovery.
+/// Reports the groups that have fewer voters than an operator has chosen, than they had before a recovery, or than a cluster that
+/// has grown gives them.
 fn too_few_replicas(status: &StatusResponse) -> Option<Problem> {
+    let eligible = status.nodes.iter().filter(|node| !node.standby && !node.leaving).count();
+    let usual = usize::from(ReplicaCount::default().get());
+    let required_of =
+        |group: &Group| (group.required_replicas as usize).max(if eligible >= usual { usual } else { 0 });
+
     let is_short = |group: &&Group| {
         // Otherwise the group has all its nodes, and `UNDER_REPLICATED` names each node that does not vote.
-        let is_unplaced = group.moving || group.target_voters.len() < group.required_replicas as usize;
-        is_unplaced && group.current_voters().len() < group.required_replicas as usize
+        let is_unplaced = group.moving || group.target_voters.len() < required_of(group);
+        is_unplaced && group.current_voters().len() < required_of(group)
     };
     let groups: Vec<&Group> = status.groups.iter().filter(is_short).collect();
     let fewest = groups.iter().map(|group| group.current_voters().len()).min()?;
-    let required = groups.iter().map(|group| group.required_replicas).max()?;
+    let required = groups.iter().copied().map(required_of).max()?;
 
     let disks = match fewest / 2 + 1 {
         1 => "one disk".to_owned(),
@@ -329,8 +337,7 @@ fn too_few_replicas(status: &StatusResponse) -> Option<Problem> {
     };
     let text =
         format!("{} group(s) have fewer replicas than they should: a confirm means {disks}", groups.len());
-    let eligible = status.nodes.iter().filter(|node| !node.standby && !node.leaving).count();
-    let advice = if eligible < required as usize {
+    let advice = if eligible < required {
         format!("add nodes with `quorate serve --join` until {required} can vote")
     } else {
         "keep all nodes running, and wait until the new replicas have caught up".to_owned()

@@ -170,6 +170,7 @@ fn limit_that_is_near_is_named() {
 #[test]
 fn promoted_node_warns_that_a_confirm_means_one_disk() {
     let mut status = healthy();
+    status.nodes.truncate(1);
     status.groups[0].replicas.truncate(1);
     status.groups[0].target_voters.truncate(1);
     assert!(problems(&status, NOW).is_empty());
@@ -177,4 +178,24 @@ fn promoted_node_warns_that_a_confirm_means_one_disk() {
     status.groups[0].required_replicas = 3;
     let found = problems(&status, NOW);
     assert!(matches!(&found[..], [only] if only.text.ends_with("a confirm means one disk")), "{found:?}");
+}
+
+#[test]
+fn cluster_that_has_grown_to_three_nodes_warns_until_its_groups_have_their_copies() {
+    let with_one_voter = |status: &mut StatusResponse| {
+        status.groups[0].replicas.truncate(1);
+        status.groups[0].voters = vec![1];
+    };
+
+    let before_the_move = codes(|status| {
+        with_one_voter(status);
+        status.groups[0].target_voters.truncate(1);
+    });
+    assert_eq!(before_the_move, ["TOO_FEW_REPLICAS"]);
+
+    let during_the_move = codes(|status| {
+        with_one_voter(status);
+        status.groups[0].moving = true;
+    });
+    assert_eq!(during_the_move, ["TOO_FEW_REPLICAS", "MOVING"]);
 }

@@ -8,7 +8,7 @@ use crate::cluster::node_version::own_version;
 use crate::vhost::links::LinkReport;
 use futures::future::join_all;
 use quorate_consensus::Role;
-use quorate_machine::{LimitUse, Machine, NodeRecord, System};
+use quorate_machine::{LimitUse, Machine, NodeRecord, System, VhostState};
 use quorate_types::{GroupId, NodeId, Reason};
 use quorate_wire::peer::peers_client::PeersClient;
 use quorate_wire::{peer, v1};
@@ -155,6 +155,9 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
             largest_backlog: group.read(largest_backlog),
             near_limits: group.read(near_limits),
             paused_links: paused_links(status.gateway.links().reports_of(replica.group)),
+            vhost_revision: group.read(|machine| machine.vhost().map(VhostState::revision)),
+            is_closed: group.read(|machine| machine.vhost().is_some_and(VhostState::is_closed)),
+            missing_disk_bytes: group.missing_disk_bytes(),
         }
     });
     let files = (status.open_files)();

@@ -3,6 +3,7 @@
 use super::definitions_problems::hide_definitions;
 use super::reports::{Reports, collect_reports_with_standbys};
 use super::survey_status::{explain_absence, status_of_survey};
+use super::unfinished_work::find_unfinished_work;
 use super::{ClusterService, problems};
 use crate::admin::hidden_names::as_seen_by;
 use crate::admin::millis;
@@ -14,6 +15,11 @@ use quorate_machine::{NodeRecord, System};
 use quorate_types::{GroupId, NodeId, Refusal};
 use quorate_wire::{peer, v1};
 use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long the status waits for the newest state of the system group. Short, because it must also work without a majority.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl ClusterService {
     /// The status, with the problems that need attention.
@@ -24,7 +30,7 @@ impl ClusterService {
     ) -> Result<v1::StatusResponse, Refusal> {
         let (reports, survey) =
             join(collect_reports_with_standbys(&self.local), self.surveyor.collect()).await;
-        let status = self.local.state.read(|system| self.build_status(system, &reports));
+        let status = self.current_status(&reports).await;
         let Some(mut status) = status.filter(|status| !status.nodes.is_empty()) else {
             return Ok(status_of_survey(&survey, self.local.me()));
         };
@@ -68,6 +74,19 @@ impl ClusterService {
         Ok(status)
     }
 
+    /// `None` if this node does not run the system group.
+    async fn current_status(&self, reports: &Reports) -> Option<v1::StatusResponse> {
+        let status = self.local.state.read(|system| self.build_status(system, reports))?;
+        if status.groups.iter().all(|group| group.unfinished() == v1::UnfinishedWork::Unspecified) {
+            return Some(status);
+        }
+
+        // A command may have just ended, which a follower learns only from the next heartbeat.
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+        drop(self.local.gateway.caught_up_replica(GroupId::SYSTEM, deadline).await);
+        self.local.state.read(|system| self.build_status(system, reports))
+    }
+
     fn build_status(&self, system: &System, reports: &Reports) -> v1::StatusResponse {
         let records = system.nodes();
         let vhosts = system.vhosts().into_iter();
@@ -93,6 +112,7 @@ impl ClusterService {
         for group in &mut groups {
             let required = system.required_replicas(GroupId::new(group.id));
             group.required_replicas = required.map_or(0, |count| count.get().into());
+            group.unfinished = find_unfinished_work(system, group, reports).unwrap_or_default().into();
         }
 
         let mut nodes: Vec<v1::Node> =
@@ -196,6 +216,7 @@ fn group_to_proto(
             lag: commit_index.saturating_sub(report.applied_index),
             state_hash: report.state_hash,
             snapshot_index: report.snapshot_index,
+            missing_disk_bytes: report.missing_disk_bytes,
         },
         None => v1::Replica { node: node.get(), ..v1::Replica::default() },
     };
@@ -211,6 +232,7 @@ fn group_to_proto(
         voters: newest.map(|r| r.voters.clone()).unwrap_or_default(),
         moving: false,
         required_replicas: 0,
+        unfinished: v1::UnfinishedWork::Unspecified.into(),
         time_ahead_ms: lower_median(replica_reports.iter().map(|r| r.time_ahead_ms)),
         full_sessions: newest.map(|r| r.full_sessions.clone()).unwrap_or_default(),
         forbidden_sessions: newest.map(|r| r.forbidden_sessions.clone()).unwrap_or_default(),

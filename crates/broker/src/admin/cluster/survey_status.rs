@@ -1,6 +1,6 @@
 //! The part of the cluster status that comes from a survey. It is the whole status of a node that does not serve.
 
-use super::problems::{absence, problem, step_advice};
+use super::problems::{absence, data_problems, problem, step_advice};
 use crate::cluster::advice::advise;
 use crate::cluster::survey::{NodeReport, Survey};
 use quorate_types::{GroupId, NodeId};
@@ -36,6 +36,8 @@ pub(crate) fn status_of_survey(survey: &Survey, me: NodeId) -> StatusResponse {
         format!("node {me} does not serve: {}", reason.unwrap_or("it has not loaded the system group yet"));
     let mut problems = vec![problem(Severity::Critical, "NOT_SERVING", text, advice)];
 
+    problems.extend(status.nodes.iter().flat_map(|node| data_problems(node, advice)));
+
     let others = status.nodes.iter().filter(|node| node.id != me.get());
     problems.extend(others.filter_map(|node| absence(node, advice)));
     status.problems = problems;
@@ -60,6 +62,9 @@ pub(super) fn explain_absence(node: &mut Node, survey: &Survey) {
 
     node.data_lost = report.is_empty() && is_member && !is_founder;
     node.not_ready_reason = why_not_serving(survey, report).unwrap_or("it is starting").to_owned();
+
+    let diverged = report.replicas.iter().filter(|(_, replica)| replica.is_diverged);
+    node.diverged_groups = diverged.map(|(group, _)| group.get()).collect();
 }
 
 fn describe_node(survey: &Survey, id: NodeId) -> Node {

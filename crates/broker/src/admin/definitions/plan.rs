@@ -18,6 +18,7 @@ use quorate_wire::v1;
 pub(super) struct Plan {
     /// Has the skipped objects.
     pub(super) report: Report,
+    origin: Origin,
     vhosts: Vec<VhostPlan>,
     access_phases: [Vec<Step>; 2],
     links: Vec<LinkPlan>,
@@ -53,7 +54,7 @@ impl Plan {
         let access_changes = Vec::from_iter(access_phases.iter().flatten().filter_map(Step::access_change));
         administrators::check_one_remains(gateway, caller, &access_changes).await?;
 
-        Ok(Self { report, vhosts, access_phases, links })
+        Ok(Self { report, origin, vhosts, access_phases, links })
     }
 
     pub(super) fn removed_messages(&self) -> u64 {
@@ -78,7 +79,7 @@ impl Plan {
 
     /// Reports the steps without applying them.
     pub(super) fn dry_run(self) -> Report {
-        let Self { mut report, vhosts, access_phases, links } = self;
+        let Self { mut report, vhosts, access_phases, links, .. } = self;
 
         vhosts.into_iter().for_each(|plan| plan.report(&mut report));
         access_phases.into_iter().for_each(|steps| report.add_steps(steps));
@@ -87,11 +88,12 @@ impl Plan {
     }
 
     pub(super) async fn apply(self, gateway: &Gateway) -> Result<Report, Refusal> {
-        let Self { mut report, vhosts, access_phases, links } = self;
+        let Self { mut report, origin, vhosts, access_phases, links } = self;
 
         // Users follow the virtual hosts, so that an application finds its queues as soon as it can log in.
+        let mut creations = Vec::new();
         for plan in vhosts {
-            Box::pin(plan.apply(gateway, &mut report)).await?;
+            creations.extend(Box::pin(plan.apply(gateway, origin, &mut report)).await?);
         }
         for steps in access_phases {
             steps::apply(gateway, GroupId::SYSTEM, steps, &mut report).await?;
@@ -101,6 +103,11 @@ impl Plan {
         // A link starts at once, and would declare a missing queue with the wrong arguments.
         for plan in links {
             Box::pin(plan.apply(gateway, &mut report)).await?;
+        }
+
+        // Until here, the status reports the virtual hosts as incomplete.
+        for creation in &creations {
+            drop(steps::final_outcome(steps::with_retries(|| Box::pin(creation.finish(gateway))).await)?);
         }
         Ok(report)
     }

@@ -1,5 +1,6 @@
 //! Compares the wanted contents of a virtual host with its current contents, and applies the differences.
 
+use super::access_plan::Origin;
 use super::file::Part;
 use super::host_plan;
 use super::identity::Object;
@@ -8,7 +9,7 @@ use super::steps::{self, Report, Step, final_outcome};
 use super::wanted::{Wanted, WantedObject, destination_of};
 use crate::admin::outdated_links;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
-use crate::admin::topology::vhosts::create_and_open_vhost;
+use crate::admin::topology::vhosts::{Creation, create_and_open_vhost};
 use crate::data::gateway::Gateway;
 use crate::vhost::host_settings::HostSettings;
 use quorate_machine::{ConfigureMode, Entity, Op, VhostOp};
@@ -134,21 +135,32 @@ impl VhostPlan {
         }
     }
 
-    pub(super) async fn apply(self, gateway: &Gateway, report: &mut Report) -> Result<(), Refusal> {
-        let group = match self.group {
-            Some(group) => group,
-            None => {
-                let created = final_outcome(
-                    steps::with_retries(|| Box::pin(create_and_open_vhost(gateway, &self.vhost))).await,
-                )?;
-                let Some(created) = report.unless_skipped(&self.object, created) else { return Ok(()) };
+    /// Returns the creation that the import must finish at its end. A node's own file needs none: the system group records its
+    /// progress, and another node may finish it.
+    pub(super) async fn apply(
+        self,
+        gateway: &Gateway,
+        origin: Origin,
+        report: &mut Report,
+    ) -> Result<Option<Creation>, Refusal> {
+        let vhost = &self.vhost;
+        let is_own_file = origin == Origin::Settings;
+        if let Some(group) = self.group.filter(|_| is_own_file) {
+            return self.contents.apply(gateway, vhost, group, report).await.map(|()| None);
+        }
 
-                report.add([self.object.created()]);
-                GroupId::new(created.vhost.unwrap_or_default().group)
-            }
+        let created = if is_own_file {
+            steps::with_retries(|| Box::pin(create_and_open_vhost(gateway, vhost))).await
+        } else {
+            steps::with_retries(|| Box::pin(Creation::begin(gateway, vhost))).await
         };
+        let Some(created) = report.unless_skipped(&self.object, final_outcome(created)?) else {
+            return Ok(None);
+        };
+        report.add(self.group.is_none().then(|| self.object.created()));
 
-        self.contents.apply(gateway, &self.vhost, group, report).await
+        self.contents.apply(gateway, vhost, created.group, report).await?;
+        Ok((!is_own_file).then_some(created))
     }
 }
 

@@ -39,26 +39,69 @@ pub(crate) async fn fetch_vhosts(
     Ok(v1::ListVhostsResponse { vhosts, has_more })
 }
 
-/// Creates a virtual host in group 0, then opens it.
-pub(crate) async fn create_and_open_vhost(
-    gateway: &Gateway,
-    vhost: &VhostName,
-) -> Result<v1::CreateVhostResponse, Refusal> {
-    let op = Op::System(SystemOp::CreateVhost { vhost: vhost.clone(), silent_nodes: gateway.silent_nodes() });
-    let deadline = gateway.deadline();
-    loop {
-        let answer = gateway.call(GroupId::SYSTEM, op.clone(), deadline).await?;
-        match open_vhost(gateway, answer, deadline).await {
-            Ok((id, group)) => {
-                let vhost = Some(vhost_to_proto(vhost.as_str(), id, group));
-                return Ok(v1::CreateVhostResponse { vhost, ..Default::default() });
+/// A request to create a virtual host, which has more to do before the virtual host is complete.
+///
+/// It leaves the virtual host one revision behind group 0 until [`Self::finish`]. The status reports that, and the next request
+/// that finishes ends it.
+pub(crate) struct Creation {
+    pub(crate) id: VhostId,
+    pub(crate) group: GroupId,
+    revision: u64,
+}
+
+impl Creation {
+    /// Creates the virtual host unless it exists, and makes it usable.
+    pub(crate) async fn begin(gateway: &Gateway, vhost: &VhostName) -> Result<Self, Refusal> {
+        Self::create(gateway, vhost, |revision| revision - 1).await
+    }
+
+    /// # Errors
+    /// A retryable refusal, also if a delete has closed the virtual host in the meantime.
+    pub(crate) async fn finish(&self, gateway: &Gateway) -> Result<(), Refusal> {
+        gateway
+            .call(self.group, VhostOp::Open { revision: self.revision }, gateway.deadline())
+            .await
+            .map(drop)
+    }
+
+    /// Creates a virtual host in group 0, then opens it. `open_at` receives the new revision.
+    async fn create(gateway: &Gateway, vhost: &VhostName, open_at: fn(u64) -> u64) -> Result<Self, Refusal> {
+        let op =
+            Op::System(SystemOp::CreateVhost { vhost: vhost.clone(), silent_nodes: gateway.silent_nodes() });
+        let deadline = gateway.deadline();
+
+        loop {
+            let created = Self::of(&gateway.call(GroupId::SYSTEM, op.clone(), deadline).await?)?;
+            match created.open(gateway, open_at(created.revision), deadline).await {
+                // A concurrent delete closed the virtual host after this creation. Creating it again raises its
+                // revision, which aborts the delete.
+                Err(refusal) if refusal.reason == Reason::VhostChanged && Instant::now() < deadline => {}
+                result => return result.map(|()| created),
             }
-            // A concurrent delete closed the virtual host after this creation. Creating it again raises its
-            // revision, which aborts the delete.
-            Err(refusal) if refusal.reason == Reason::VhostChanged && Instant::now() < deadline => {}
-            Err(refusal) => return Err(refusal),
         }
     }
+
+    fn of(answer: &Answer) -> Result<Self, Refusal> {
+        match *answer {
+            Answer::VhostCreated { id, group, revision } => Ok(Self { id, group, revision }),
+            _ => Err(unexpected_answer(answer)),
+        }
+    }
+
+    /// Waits until the group is serving, because the next call through any node must find it.
+    async fn open(&self, gateway: &Gateway, revision: u64, deadline: Instant) -> Result<(), Refusal> {
+        gateway.wait_serving(self.group, deadline).await?;
+        gateway.call(self.group, VhostOp::Open { revision }, deadline).await.map(drop)
+    }
+}
+
+/// Creates a virtual host that needs nothing else. The call continues if its future is dropped, so that it leaves no unfinished work.
+pub(crate) async fn create_and_open_vhost(gateway: &Gateway, vhost: &VhostName) -> Result<Creation, Refusal> {
+    let gateway = gateway.clone();
+    let vhost = vhost.clone();
+    let create = tokio::spawn(async move { Creation::create(&gateway, &vhost, |revision| revision).await });
+
+    create.await.map_err(|_| Refusal::new(Reason::Unavailable, "the node is stopping"))?
 }
 
 /// Closes a virtual host ([`VhostOp::Close`]), so that nothing can be created in it, then deletes it from group 0,
@@ -87,18 +130,13 @@ pub(crate) async fn close_and_delete_vhost(gateway: &Gateway, vhost: VhostName) 
     Ok(())
 }
 
-/// Opens the virtual host that group 0 names in `created`. It may be new, or closed by a delete. Waits until its group is
-/// serving, because the next call through any node must find it. Returns the virtual host's ID and its group.
+/// Opens the virtual host that group 0 names in `created`. It may be new, or closed by a delete.
 pub(crate) async fn open_vhost(
     gateway: &Gateway,
-    created: Answer,
+    created: &Answer,
     deadline: Instant,
-) -> Result<(VhostId, GroupId), Refusal> {
-    let Answer::VhostCreated { id, group, revision } = created else {
-        return Err(unexpected_answer(&created));
-    };
+) -> Result<(), Refusal> {
+    let created = Creation::of(created)?;
 
-    gateway.wait_serving(group, deadline).await?;
-    gateway.call(group, VhostOp::Open { revision }, deadline).await?;
-    Ok((id, group))
+    created.open(gateway, created.revision, deadline).await
 }

@@ -1,6 +1,7 @@
 //! The calls for virtual hosts and their policies. They translate protobuf messages for the calls that the management API uses.
 
 use super::{Admin, calls};
+use crate::admin::backup::restore::abort_restore;
 use crate::admin::definitions::fields::{Fields, decode_json};
 use crate::admin::definitions::objects::metadata_changes;
 use crate::admin::definitions::policies::parse_single_policy;
@@ -106,6 +107,11 @@ fn policy_to_proto(policy: &Policy) -> v1::Policy {
 }
 
 async fn delete(admin: &Admin, request: &v1::DeleteVhostRequest) -> Result<v1::DeleteVhostResponse, Refusal> {
+    if !request.restore_token.is_empty() && !request.dry_run {
+        abort_restore(admin.gateway(), &request.vhost, &request.restore_token).await?;
+        return Ok(v1::DeleteVhostResponse::default());
+    }
+
     let (view, is_restoring) = admin.gateway().vhost_including_restoring(&request.vhost).await?;
     if !request.with_contents || is_restoring {
         if !request.dry_run {

@@ -6,8 +6,9 @@ use crate::admin::definitions::call_all;
 use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::policies::{Preview, policy_operations};
 use crate::admin::definitions::users::add_permissions;
+use crate::admin::topology::convert::vhost_to_proto;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
-use crate::admin::topology::vhosts::{close_and_delete_vhost, create_and_open_vhost};
+use crate::admin::topology::vhosts::{Creation, close_and_delete_vhost, create_and_open_vhost};
 use crate::admin::{outdated_links, read_system};
 use crate::auth::Requirement::{AnyInVhost, ChangePolicies, OnAllNames};
 use crate::auth::VisibleNames;
@@ -137,28 +138,59 @@ impl Admin {
 
         // A client that disconnects must not leave a virtual host without its owner's permissions or its settings.
         let admin = self.clone();
-        let put = tokio::spawn(async move {
-            let created = admin.create_virtual_host(&vhost).await?;
-            if !changes.is_empty() {
-                admin.configure_virtual_host(&admin.virtual_host(vhost.as_str()).await?, changes).await?;
-            }
-            Ok(created)
-        });
+        let put = tokio::spawn(async move { admin.create_virtual_host(&vhost, changes).await });
 
         put.await.map_err(|_| Refusal::new(Reason::Unavailable, "the node is stopping"))?
     }
 
-    async fn create_virtual_host(&self, vhost: &VhostName) -> Result<v1::CreateVhostResponse, Refusal> {
-        let is_new = read_system(self.gateway(), |system| system.vhost(vhost).is_none()).await?;
-        let created = create_and_open_vhost(self.gateway(), vhost).await?;
+    async fn create_virtual_host(
+        &self,
+        vhost: &VhostName,
+        changes: Vec<VhostSetting>,
+    ) -> Result<v1::CreateVhostResponse, Refusal> {
+        let gateway = self.gateway();
+        let is_new = read_system(gateway, |system| system.vhost(vhost).is_none()).await?;
 
-        if let Some(user) = self.user().filter(|_| is_new && self.client.caller.owns_new_virtual_hosts()) {
+        // The permissions come first, because a repetition would not find the virtual host new.
+        let owner = self.user().filter(|_| is_new && self.client.caller.owns_new_virtual_hosts());
+        if let Some(user) = owner.clone() {
             let mut change = UserChange::default();
             let everything = json!({ "configure": ".*", "write": ".*", "read": ".*" });
             add_permissions(&mut change, vhost, Fields(&everything))?;
             self.access().change::<()>(AccessChange::ChangeUser { user, change }).await?;
         }
-        Ok(v1::CreateVhostResponse { is_new, ..created })
+
+        let created = self.create_with_settings(vhost, changes).await;
+        if let Some(user) = owner
+            && created.as_ref().is_err_and(|refusal| refusal.reason == Reason::LimitReached)
+            && read_system(gateway, |system| system.vhost(vhost).is_none()).await?
+        {
+            let change = UserChange { revoked: [vhost.clone()].into(), ..UserChange::default() };
+            self.access().change::<()>(AccessChange::ChangeUser { user, change }).await?;
+        }
+
+        let Creation { id, group, .. } = created?;
+        Ok(v1::CreateVhostResponse { vhost: Some(vhost_to_proto(vhost.as_str(), id, group)), is_new })
+    }
+
+    async fn create_with_settings(
+        &self,
+        vhost: &VhostName,
+        changes: Vec<VhostSetting>,
+    ) -> Result<Creation, Refusal> {
+        let gateway = self.gateway();
+        if changes.is_empty() {
+            return create_and_open_vhost(gateway, vhost).await;
+        }
+
+        let creation = Creation::begin(gateway, vhost).await?;
+        let stored = gateway.call(creation.group, VhostOp::ConfigureVhost(changes), gateway.deadline()).await;
+
+        // A repetition would not change a final refusal.
+        if !stored.as_ref().is_err_and(Refusal::is_retryable) {
+            creation.finish(gateway).await?;
+        }
+        stored.map(|_| creation)
     }
 
     /// Fails if [`Self::delete_virtual_host`] would refuse.

@@ -28,6 +28,8 @@ pub(crate) struct Symptoms {
     pub(crate) pause: Duration,
     /// The groups whose replicas do not keep up with their leaders.
     pub(crate) stalled: BTreeSet<GroupId>,
+    /// The virtual hosts' groups in which this node has no vote yet. A first copy applies nothing until it is complete.
+    pub(crate) copying: BTreeSet<GroupId>,
     /// A group that this node leads commits nothing, although its followers are healthy.
     pub(crate) cannot_replicate: bool,
     /// Some work has made no progress since the previous check.
@@ -96,7 +98,7 @@ impl Diagnosis {
                 self.disk.is_slow() || self.stalls.is_stuttering(median(peers, |report| report.stalled_us))
             }
             Fault::CannotReplicate => self.symptoms.cannot_replicate,
-            Fault::CannotApply => !self.symptoms.stalled.is_empty(),
+            Fault::CannotApply => !self.symptoms.stalled.is_subset(&self.symptoms.copying),
         }
     }
 

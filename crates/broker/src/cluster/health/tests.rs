@@ -156,3 +156,15 @@ async fn late_nodes_are_no_witnesses_and_late_timers_alone_are_no_fault() {
     assert_eq!(fault_with_unanswered_peers(&[0; 6], true), None);
     assert_eq!(fault_with_unanswered_peers(&[400; 6], true), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn first_copy_of_a_group_is_no_fault() {
+    let health = Health::new(ME);
+    let [new, old] = [1, 2].map(GroupId::new);
+
+    health.diagnose(Symptoms { stalled: [new].into(), copying: [new].into(), ..Default::default() });
+    assert_eq!(health.fault_of(ME), None);
+
+    health.diagnose(Symptoms { stalled: [new, old].into(), copying: [new].into(), ..Default::default() });
+    assert_eq!(health.fault_of(ME), Some(Fault::CannotApply));
+}

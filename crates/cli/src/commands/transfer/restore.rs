@@ -22,7 +22,7 @@ use tokio::io::AsyncRead;
 const EXAMPLES: &str = "\
 The target virtual host must not exist, or must be empty. It refuses requests with VHOST_RESTORING until
 the restore is complete. Each restored virtual host is compared with the backup. A failed restore leaves
-no data behind.
+no data behind. If the command is interrupted, run it again.
 
 Existing users get their permissions back for each virtual host that keeps its name, unless they have some there.
 If you name no virtual host, the users, roles and quotas of `backup --all` are restored too. Existing ones stay as they are.
@@ -98,18 +98,22 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
 
     let spinner = output.spinner("restoring");
     let progress = |parts: u64| spinner.set_message(format!("{parts} parts restored"));
-    let restored = client.restore(&mut backup, &names, progress).await;
+    let loaded = client.load_restore(&mut backup, &names, progress).await;
     spinner.finish_and_clear();
 
-    if let (Err(_), Ok(declared)) = (&restored, &declared)
+    if let (Err(_), Ok(declared)) = (&loaded, &declared)
         && let Err(failure) = refill_emptied_hosts(&client, declared).await
     {
         output.note(format!("import your definitions again: {failure}"));
     }
-    let restored = restored?;
+    let loaded = loaded?;
+
+    // The virtual hosts open last, so that the status reports any interruption, and the command can be repeated.
+    let objects = restore_access(&client, saved, loaded.vhosts()).await;
+    let restored = loaded.open().await?;
 
     let mut lines: String = restored.iter().map(|r| vhost_line(&r.vhost, &r.source)).collect();
-    let objects = restore_access(&client, saved, &restored).await.inspect_err(|_| {
+    let objects = objects.inspect_err(|_| {
         output.note("the virtual hosts are restored, but the permissions, users, roles and quotas are not");
     })?;
     let mut access = v1::ImportDefinitionsResponse { objects, ..Default::default() };
@@ -248,9 +252,15 @@ async fn check_before_restoring(
         }
     };
 
-    // The cluster checks the first target itself before it changes anything.
-    for VhostSummary { vhost, .. } in vhosts.iter().skip(1) {
-        client.check_restore_target(names.get(vhost).unwrap_or(vhost)).await?;
+    let targets =
+        Vec::from_iter(vhosts.iter().map(|VhostSummary { vhost, .. }| names.get(vhost).unwrap_or(vhost)));
+    let unfinished = client.vhosts().await?.into_iter().filter(|vhost| vhost.restoring);
+    let unfinished = BTreeSet::from_iter(unfinished.map(|vhost| vhost.name));
+
+    // The cluster checks the first target itself before it changes anything, and each target that an interrupted run may have opened.
+    let first = targets.iter().position(|target| unfinished.contains(*target)).unwrap_or_default();
+    for target in targets.into_iter().skip(first + 1) {
+        client.check_restore_target(target).await?;
     }
     Ok(())
 }

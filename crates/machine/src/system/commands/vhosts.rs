@@ -103,6 +103,15 @@ impl System {
 }
 
 impl VhostView {
+    /// Whether a request to create the virtual host has not opened it yet. `opened` is the
+    /// [revision of its group](crate::VhostState::revision).
+    pub fn awaits_open(&self, opened: u64) -> bool {
+        // No request has created the first default virtual host.
+        let is_implicit = self.name.as_str() == VhostName::DEFAULT && self.revision == FIRST_REVISION;
+
+        opened < self.revision && !is_implicit
+    }
+
     /// The answer to a request to create this virtual host.
     pub(super) fn created(&self) -> Answer {
         Answer::VhostCreated { id: self.id, group: self.group, revision: self.revision }
