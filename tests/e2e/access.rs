@@ -704,11 +704,11 @@ async fn returning_node_makes_no_change_for_a_deleted_user() -> Result<()> {
         node.pause().await?;
     }
     cluster.nodes[2].start()?;
-    wait_until("the old users", async || Ok(old.who_am_i().await?)).await?;
+    wait_until("the old users", async || Ok(old.status().await?)).await?;
 
     // The second call follows the first on the same connection.
     let (created, resumed) = tokio::join!(old.create_user("back", None, &[]), async {
-        old.who_am_i().await?;
+        old.status().await?;
         cluster.nodes[..2].iter().try_for_each(Node::resume)
     });
     resumed?;

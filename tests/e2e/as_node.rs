@@ -152,6 +152,36 @@ async fn lost_password_is_reset_with_the_key_of_a_node() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_key_of_a_node_backs_up_a_node_that_has_restarted_alone() -> Result<()> {
+    let mut release = Release::install().await?;
+    release.cluster.create_subscribed_topic("orders").await?;
+    publish(&release.cluster.client_of(0)?, "orders", numbered_payloads("p", 100), &Arc::default()).await?;
+    release.cluster.wait_converged().await?;
+
+    // A clean stop writes down how far the log is committed.
+    release.cluster.nodes[0].terminate(Duration::from_secs(30)).await?;
+    for node in &mut release.cluster.nodes[1..] {
+        node.kill().await?;
+    }
+    release.cluster.nodes[0].start()?;
+
+    let file = text(&release.cluster.directory()?.join("copy.backup"));
+    let backup = ["backup", "--all", "--from-replica", "--file", file.as_str(), "--timeout=3s"];
+    wait_until("the node to refuse the login", async || {
+        let as_admin = release.exec(&backup).await?;
+        ensure!(as_admin.code == Some(3) && as_admin.stderr.contains("outdated"), "{as_admin:?}");
+        ensure!(as_admin.stderr.contains("--as-node"), "{as_admin:?}");
+        Ok(())
+    })
+    .await?;
+
+    let as_node = release.exec(&[&backup[..5], &[release.as_node.as_str()]].concat()).await?;
+    ensure!(as_node.code == Some(0) && as_node.stdout.contains("100 messages in 1 queue"), "{as_node:?}");
+    ensure!(release.cluster.nodes[0].log().contains(r#"act="export_vhost""#), "the backup is not audited");
+    release.cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_key_of_a_node_recovers_a_cluster_also_after_an_interruption() -> Result<()> {
     let mut release = Release::install().await?;
     release.cluster.create_subscribed_topic("orders").await?;

@@ -22,6 +22,7 @@ mod vhost;
 mod web;
 
 pub use admin::backup::check::BackupCheck;
+pub use admin::cluster::visible_status::visible_status;
 pub use admin::hidden_names::HideNames;
 pub use admin::links::{LinkList, LinkView, NewLink, Secrets};
 pub use admin::topology::listing::catalog::{Catalog, Names, TopicEntry};

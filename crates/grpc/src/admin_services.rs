@@ -24,6 +24,7 @@ pub fn admin_routes(broker: &Broker) -> Routes {
     Routes::default()
         .add_service(AdminServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(AccessServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
+        .add_service(crate::services::backup(broker))
         .add_service(ClusterServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(DefinitionsServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(LinksServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))

@@ -23,8 +23,12 @@ pub(crate) fn add_to(routes: Routes, broker: &Broker) -> Routes {
     routes
         .add_service(PublisherServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(ConsumerService(broker.clone()))
-        .add_service(ReaderServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
-        .add_service(BackupServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
+        .add_service(ReaderServer::new(services).max_decoding_message_size(CLIENT_BYTES_MAX))
+}
+
+/// The service for backups, which the peer port also offers for `--as-node`.
+pub(crate) fn backup(broker: &Broker) -> BackupServer<impl Backup + use<>> {
+    BackupServer::new(Services { broker: broker.clone() }).max_decoding_message_size(CLIENT_BYTES_MAX)
 }
 
 #[derive(Clone)]

@@ -1,17 +1,20 @@
 //! A user with random permissions tries every operation through every protocol.
 //!
 //! `eve` may never use the routing keys and the queues that begin with `bob`. She must not see their messages, and these must
-//! arrive exactly as they were published.
+//! arrive exactly as they were published. Nor may she find a marker of the [`Neighbour`], which has another virtual host.
 
 mod amqp10;
 mod attacker;
 mod attempts;
+mod neighbour;
 mod victim;
+mod views;
 
 use crate::access::{no_extra_arguments, start_with_auth};
 use crate::harness::Cluster;
 use anyhow::{Context, Result, ensure};
 use attacker::Attacker;
+use neighbour::{NAME, Neighbour, PART};
 use quorate_client::v1;
 use serde_json::{Value as Json, json};
 use victim::{SECRET, TOPICS, Victim};
@@ -44,6 +47,7 @@ impl Dice {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn confined_user_can_neither_see_nor_change_the_messages_of_another() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
+    let _neighbour = Neighbour::new(&cluster).await?;
 
     for seed in 0..quorate_fuzz::cases(40).into() {
         run(&cluster, seed, &RESTRICTIONS).await.with_context(|| format!("seed {seed}"))?;
@@ -81,6 +85,7 @@ async fn run(cluster: &Cluster, seed: u64, restrictions: &[&str]) -> Result<()> 
             }
             let seen = attacker.attempt(*attempt, &mut dice).await?;
             ensure!(!seen.contains(SECRET), "eve has seen a message: {seen}");
+            ensure!(!seen.contains(NAME) && !seen.contains(PART), "eve has seen her neighbour: {seen}");
         }
         (1..order.len()).for_each(|index| order.swap(index, dice.below(index + 1)));
     }

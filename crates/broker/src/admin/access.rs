@@ -28,8 +28,7 @@ impl AccessService {
     pub(crate) async fn change<R: Default>(&self, change: AccessChange) -> Result<R, Refusal> {
         let gateway = &self.gateway;
         gateway.call(GroupId::SYSTEM, SystemOp::Access(change), gateway.deadline()).await?;
-        // Wait for the local replica, so that the next call through this node sees the change.
-        gateway.caught_up_replica(GroupId::SYSTEM, gateway.deadline()).await.map(|_| R::default())
+        gateway.wait_for_access_change().await.map(|()| R::default())
     }
 
     /// Like [`Self::change`], unless that removes the last administrator without the caller's consent.

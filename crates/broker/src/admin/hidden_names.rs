@@ -3,10 +3,8 @@
 //! A list omits these objects. Where a permitted object refers to one, the name becomes [`HIDDEN_NAME`] instead. Omitting a
 //! binding or a route would tell the caller that messages go nowhere.
 
-use crate::auth::Requirement::{AllRoutingKeys, OnName};
 use crate::auth::{Caller, VisibleNames};
 use quorate_topology::{Arguments, ValueKind, exchange_name, table};
-use quorate_types::Permission::{Consume, Observe};
 use quorate_types::{DEFAULT_EXCHANGE, HIDDEN_NAME, Refusal};
 use quorate_wire::v1;
 use serde_json::Value as Json;
@@ -24,12 +22,6 @@ pub trait HideNames {
 pub(crate) fn as_seen_by<T: HideNames>(mut response: T, caller: &Caller, vhost: &str) -> Result<T, Refusal> {
     response.hide_names(&VisibleNames::new(caller, caller.grants()?, vhost));
     Ok(response)
-}
-
-/// Whether the caller may learn the routing keys and the fates of a topic's messages.
-pub(crate) fn may_inspect_topic(caller: &Caller, vhost: &str, topic: &str) -> bool {
-    [Observe, Consume].into_iter().any(|permission| caller.may(OnName(permission, vhost, topic)))
-        && caller.may(AllRoutingKeys(Consume, vhost, topic))
 }
 
 /// Replaces a name that is not visible, and returns whether it did.

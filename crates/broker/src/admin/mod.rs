@@ -7,6 +7,7 @@ pub(crate) mod cluster;
 pub mod definitions;
 #[cfg(test)]
 mod fuzz;
+pub(crate) mod hidden_keys;
 pub(crate) mod hidden_names;
 pub(crate) mod link_messages;
 pub(crate) mod link_owners;

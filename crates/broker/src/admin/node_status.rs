@@ -148,11 +148,13 @@ impl NodeStatus {
             return Some(format!("only {running} of {expected} groups are running on this node"));
         }
 
+        let has_old_users = self.access.as_ref().is_some_and(AccessControl::is_outdated);
         let lacks_users = self.access.as_ref().is_some_and(|access| !access.is_ready());
         groups
             .iter()
             .find_map(|group| self.group_unready_reason(group))
             .or_else(|| self.provisioning.lock().clone())
+            .or_else(|| has_old_users.then(|| "the node has not loaded the current users yet".to_owned()))
             .or_else(|| lacks_users.then(|| "the first user has not been created yet".to_owned()))
     }
 

@@ -107,6 +107,8 @@ impl Broker {
         credentials: LoginCredentials<'_>,
         connection: &ConnectionInfo,
     ) -> Result<Caller, Refusal> {
+        self.access_control().map_or(Ok(()), AccessControl::check_ready)?;
+
         Login::new(self.access_control(), credentials, connection).await?.caller_at(connection.remote)
     }
 
@@ -140,7 +142,8 @@ impl Broker {
         Ok(Admin { services: Arc::clone(self.services()?), client })
     }
 
-    /// The status of the cluster. Like a recovery and a rebuild, it also works on a node that cannot serve.
+    /// The status of the cluster. Like a recovery and a rebuild, it also works on a node that cannot serve. It is the only call
+    /// for which outdated users are enough.
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, or `NOT_READY` if the node is about to serve.
@@ -149,7 +152,10 @@ impl Broker {
             let Some(Coordinator { surveyor, .. }) =
                 self.0.coordinator.get().map(Arc::as_ref).filter(|_| self.services().is_err())
             else {
-                return self.admin(client)?.status(&v1::StatusRequest {}).await;
+                let services = Arc::clone(self.services()?);
+                client.caller.with_cache().check_authenticated()?;
+
+                return Admin { services, client }.status(&v1::StatusRequest {}).await;
             };
             client.caller.with_cache().check_authenticated()?;
 
@@ -169,6 +175,7 @@ impl Broker {
     /// `NOT_READY` or `UNAUTHENTICATED`.
     pub fn admit(&self, client: &Client) -> Result<(), Refusal> {
         self.services()?;
+        client.caller.check_users_are_current()?;
         client.caller.with_cache().check_authenticated()
     }
 
@@ -177,10 +184,13 @@ impl Broker {
         Some(AmqpMeter::new(&self.0.services.get()?.gateway.metrics().amqp, protocol))
     }
 
-    /// Finds other nodes for single calls. `None` if this node can serve every call itself.
+    /// Finds other nodes for single calls. `None` if this node can serve every call itself, or if its users are outdated:
+    /// the other node would trust the login.
     pub fn proxy(&self) -> Option<Arc<Proxy>> {
         let proxy = &self.0.services.get()?.proxy;
-        proxy.is_needed().then(|| Arc::clone(proxy))
+        let is_outdated = || self.access_control().is_some_and(AccessControl::is_outdated);
+
+        (proxy.is_needed() && !is_outdated()).then(|| Arc::clone(proxy))
     }
 
     /// A token that is cancelled when the node stops serving clients, because it is drained or shuts down.

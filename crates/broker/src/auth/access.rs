@@ -2,6 +2,9 @@
 //!
 //! A login yields a [`Proof`], which records how the user authenticated. Each permission check compares the proof with
 //! the current view, so a changed role or a deleted user takes effect without a new login.
+//!
+//! A node that restarts without a majority has only an *outdated* view, which may contain a deleted user or an old password. A login
+//! then has no permission, and gets only the status of the cluster.
 
 use super::account::Account;
 use super::caller::{AuthenticatedUser, Caller, Proof, Requirement, unauthenticated};
@@ -32,6 +35,9 @@ const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Users share this many counters of changes. The creation of one user then makes few connections check their permissions again.
 const USER_REVISIONS: usize = 256;
+
+/// The only gRPC method that accepts a login while the view is outdated.
+const STATUS_PATH: &str = "/quorate.v1.Cluster/Status";
 
 /// Authenticates callers and checks their permissions. Refuses all of them until the node has its replica of group 0,
 /// which stores the users and roles. Cheap to clone.
@@ -97,9 +103,25 @@ impl AccessControl {
         }
     }
 
-    /// Whether this node has loaded the users, and so can check credentials.
+    /// Whether this node has loaded the current users, and so can check credentials and permissions.
     pub fn is_ready(&self) -> bool {
-        self.0.view.read().is_some()
+        self.0.view.read().as_ref().is_some_and(|view| !view.is_outdated)
+    }
+
+    /// Whether this node has only the users from before its restart.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.0.view.read().as_ref().is_some_and(|view| view.is_outdated)
+    }
+
+    /// # Errors
+    /// `NOT_READY` until this node [is ready](Self::is_ready).
+    pub(crate) fn check_ready(&self) -> Result<(), Refusal> {
+        if !self.view()?.is_outdated {
+            return Ok(());
+        }
+
+        let text = "this node has not caught up with a majority since its start, so its users may be outdated, and it shows only the status: retry, or use another node. `quorate backup --from-replica` works with --as-node";
+        Err(Refusal::new(Reason::NotReady, text))
     }
 
     /// Follows the changes of the token keys, so that the removal of a key ends the streams that it has signed in.
@@ -125,8 +147,34 @@ impl AccessControl {
     /// `extensions` should hold the [`ConnectionInfo`] and the [`LastLogin`] of the caller's connection.
     ///
     /// # Errors
-    /// `UNAUTHENTICATED`; `NOT_READY` until this node has the users; `OVERLOADED` if the password check waited too long.
+    /// `UNAUTHENTICATED`; `NOT_READY` until this node has the current users; `OVERLOADED` if the password check waited too long.
     pub async fn authenticate(
+        &self,
+        headers: &HeaderMap,
+        extensions: &Extensions,
+    ) -> Result<Caller, Refusal> {
+        self.check_ready()?;
+        self.identify(headers, extensions).await
+    }
+
+    /// Like [`Self::authenticate`], for a call of the gRPC method `path`. The status needs only the outdated users.
+    ///
+    /// # Errors
+    /// As [`Self::authenticate`].
+    pub async fn authenticate_call(
+        &self,
+        path: &str,
+        headers: &HeaderMap,
+        extensions: &Extensions,
+    ) -> Result<Caller, Refusal> {
+        if path != STATUS_PATH {
+            self.check_ready()?;
+        }
+        self.identify(headers, extensions).await
+    }
+
+    /// Like [`Self::authenticate`], also with outdated users.
+    pub(super) async fn identify(
         &self,
         headers: &HeaderMap,
         extensions: &Extensions,
@@ -352,6 +400,7 @@ impl AccessControl {
     }
 
     pub(super) fn check(&self, identity: &AuthenticatedUser, need: Requirement<'_>) -> Result<(), Refusal> {
+        self.check_ready()?;
         let account = self.account_of(identity)?;
         if account.permits(need) {
             return Ok(());

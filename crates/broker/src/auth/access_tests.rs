@@ -192,3 +192,20 @@ async fn storm_of_devices_with_random_passwords_waits_for_no_slow_hash() {
     assert!(log_in(&access, 1, format!("device-1:{}", password(2))).await.is_err());
     assert!(access.passwords().hash_random_password("too short for that").is_err());
 }
+
+#[tokio::test]
+async fn outdated_users_log_in_only_for_the_status_and_have_no_permission() {
+    let access = node();
+    let request = request(1, "admin:correct horse".into());
+    let call = async |path| access.authenticate_call(path, request.headers(), request.extensions()).await;
+    let administer = Requirement::Global(Permission::Administer);
+
+    access.update(&ViewChanges::default().outdated());
+    let caller = call("/quorate.v1.Cluster/Status").await.unwrap();
+    assert_eq!(caller.check(administer).unwrap_err().reason, Reason::NotReady);
+    assert_eq!(caller.grants().unwrap_err().reason, Reason::NotReady);
+    assert_eq!(call("/quorate.v1.Backup/ExportVhost").await.err().unwrap().reason, Reason::NotReady);
+
+    access.update(&ViewChanges::default());
+    assert_eq!(caller.check(administer), Ok(()));
+}

@@ -337,8 +337,10 @@ impl Caller {
     /// The grants of the caller's current roles, and its personal grants.
     ///
     /// # Errors
-    /// `UNAUTHENTICATED` if the credentials are no longer valid.
+    /// `UNAUTHENTICATED` if the credentials are no longer valid, or as [`Self::check_users_are_current`].
     pub fn grants(&self) -> Result<Vec<Grant>, Refusal> {
+        self.check_users_are_current()?;
+
         match self {
             Self::Unrestricted => Ok(vec![unlimited_grant()]),
             Self::Anonymous => Err(unauthenticated()),
@@ -350,12 +352,21 @@ impl Caller {
     ///
     /// # Errors
     /// `PERMISSION_DENIED` names the missing permission. `UNAUTHENTICATED` if the credentials are no longer valid.
+    /// Otherwise as [`Self::check_users_are_current`].
     pub fn check(&self, required: Requirement<'_>) -> Result<(), Refusal> {
         match self {
             Self::Unrestricted => Ok(()),
             Self::Anonymous => Err(unauthenticated()),
             Self::User(identity) => identity.access.check(identity, required),
         }
+    }
+
+    /// Checks that this node may give a user more than the status of the cluster.
+    ///
+    /// # Errors
+    /// `NOT_READY` if the caller is a user, and the node has not caught up with the system group since its start.
+    pub fn check_users_are_current(&self) -> Result<(), Refusal> {
+        self.as_user().map_or(Ok(()), |identity| identity.access.check_ready())
     }
 
     /// Wraps the caller for a long-lived stream, so that the results of permission checks are cached.

@@ -79,7 +79,11 @@ where
                 let mut ready_service = std::mem::replace(&mut self.inner, next_service);
                 let access = access.clone();
                 return Box::pin(async move {
-                    let authenticated = access.authenticate(request.headers(), request.extensions());
+                    let authenticated = access.authenticate_call(
+                        request.uri().path(),
+                        request.headers(),
+                        request.extensions(),
+                    );
                     let caller = match authenticated.await {
                         Ok(caller) => caller,
                         Err(refusal) => return Ok(status_of(&refusal).into_http()),

@@ -1,5 +1,6 @@
 //! A login with credentials that are not in an HTTP header. The dashboard keeps it in a session, so it can outlive its connection.
 
+use super::Requirement::UseManagementApi;
 use super::access::AccessControl;
 use super::caller::{Caller, unauthenticated};
 
@@ -44,6 +45,7 @@ pub struct Login(Caller);
 
 impl Login {
     /// Checks the credentials as if they came with a gRPC call on `connection`. `access` is `None` if authentication is off.
+    /// Outdated users are enough, because the dashboard must show an outage.
     ///
     /// # Errors
     /// As [`AccessControl::authenticate`].
@@ -67,7 +69,7 @@ impl Login {
             }
             LoginCredentials::Connection => {}
         }
-        access.authenticate(&headers, &extensions).await.map(Self)
+        access.identify(&headers, &extensions).await.map(Self)
     }
 
     /// The login in Base64. Anybody could forge this text, so it needs a signature.
@@ -84,6 +86,11 @@ impl Login {
         self.0.user()
     }
 
+    /// The user with its permissions.
+    pub fn caller(&self) -> &Caller {
+        &self.0
+    }
+
     /// Returns whether the login is still valid. A password login ends when the password changes or the user is
     /// deleted, a certificate login when the user is deleted, and a token login when the token expires or its key is removed.
     pub fn is_valid(&self) -> bool {
@@ -95,7 +102,10 @@ impl Login {
     /// Whether the user may use the dashboard. As in RabbitMQ, the permissions of an application do not suffice: the user
     /// needs a tag for the management API. A role, which RabbitMQ's users do not have, also permits it.
     pub fn may_use_dashboard(&self) -> bool {
-        self.0.may(super::Requirement::UseManagementApi) || !self.0.roles().is_empty()
+        let Some(identity) = self.0.as_user() else { return self.0.may(UseManagementApi) };
+        let account = identity.access.account_of(identity);
+
+        account.is_ok_and(|account| account.permits(UseManagementApi)) || !self.0.roles().is_empty()
     }
 
     /// The caller for requests from `remote`, which need not be the address that logged in.

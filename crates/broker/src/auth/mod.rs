@@ -52,3 +52,4 @@ pub(crate) use password::Passwords;
 pub(crate) use rabbitmq_hash::{Digest, RabbitMqHash};
 pub(crate) use regex_cost::RegexCost;
 pub use token::{TokenKeys, TokenKeysError};
+pub(crate) use view::ViewChanges;

@@ -10,6 +10,8 @@ use std::sync::Arc;
 pub(super) struct AccessView {
     pub(super) users: BTreeMap<UserName, Arc<UserRecord>>,
     pub(super) roles: BTreeMap<RoleName, Arc<RoleRecord>>,
+    /// Whether the view is from the disk of a node that has not caught up with group 0 since its start.
+    pub(super) is_outdated: bool,
 }
 
 /// The difference between a view and a newer state of group 0.
@@ -20,9 +22,16 @@ pub(crate) struct ViewChanges {
     pub(super) deleted: Vec<UserName>,
     /// All roles, if any has changed.
     pub(super) roles: Option<Vec<Arc<RoleRecord>>>,
+    /// The new value of [`AccessView::is_outdated`].
+    pub(super) is_outdated: bool,
 }
 
 impl ViewChanges {
+    /// The same changes from a replica that may lack newer ones.
+    pub(crate) fn outdated(self) -> Self {
+        Self { is_outdated: true, ..self }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.roles.is_none() && self.user_names().next().is_none()
     }
@@ -67,6 +76,8 @@ impl AccessView {
     }
 
     pub(super) fn apply(&mut self, changes: &ViewChanges) {
+        self.is_outdated = changes.is_outdated;
+
         for name in &changes.deleted {
             self.users.remove(name);
         }

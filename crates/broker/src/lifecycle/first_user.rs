@@ -6,8 +6,7 @@ use crate::admin::definitions::importable_users;
 use crate::admin::definitions::users::add_permissions;
 use crate::admin::read_system;
 use crate::admin::topology::vhosts::create_and_open_vhost;
-use crate::auth::{AccessControl, tags};
-use crate::cluster::state::ClusterState;
+use crate::auth::tags;
 use crate::config::auth::{AuthConfig, DefaultUser};
 use quorate_machine::{AccessChange, System, UserChange, UserRecord};
 use quorate_types::{Reason, Refusal, RoleName, UserName, VhostName};
@@ -53,23 +52,6 @@ pub(super) async fn create_first_user(
         Err(refusal) => return Err(refusal),
     }
     Ok(())
-}
-
-/// Copies the users and roles to `access` until the node stops.
-///
-/// With `needs_first_user`, nothing is copied before a user exists. Clients then get `NOT_READY` and retry, instead of a final
-/// refusal of the correct password.
-pub(super) async fn follow_users(state: ClusterState, access: AccessControl, needs_first_user: bool) {
-    state
-        .follow(
-            |system| access.changes_to(system),
-            |changes| {
-                if !needs_first_user || changes.stores_users() || access.is_ready() {
-                    access.update(&changes);
-                }
-            },
-        )
-        .await;
 }
 
 async fn listed_users(

@@ -15,6 +15,7 @@ mod replicas;
 mod startup;
 mod state_check;
 mod store_cleanup;
+mod user_copy;
 
 pub use failure::Failure;
 

@@ -4,7 +4,6 @@
 use super::cluster_watch::ClusterWatch;
 use super::data_directory::{self, Opened, persist_node_list};
 use super::failure::{Failure, FailureSignal};
-use super::first_user::follow_users;
 use super::halted::HaltedNode;
 use super::health_check::HealthCheck;
 use super::heartbeat::Heartbeats;
@@ -14,6 +13,7 @@ use super::provisioning::Provisioning;
 use super::registration::Registration;
 use super::replicas::Replicas;
 use super::store_cleanup::clean_up_stores;
+use super::user_copy::UserCopy;
 use super::{RunningBroker, StartError, state_check};
 use crate::admin::access::AccessService;
 use crate::admin::cluster::ClusterService;
@@ -53,14 +53,14 @@ use quorate_consensus::{Registry, StartError as GroupStartError, spawn_supervise
 use quorate_journal::Journal;
 use quorate_machine::{NodeRecord, NodeStart};
 use quorate_storage::Storage;
-use quorate_types::{ClusterId, GroupId};
+use quorate_types::ClusterId;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// How long logins wait for the current users after a restart. An operator may need to log in while there is no majority.
+/// How long logins wait for the current users after a restart. An operator may need the status while there is no majority.
 const USERS_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The implementation of [`Broker::start`].
@@ -426,7 +426,7 @@ impl Startup {
 
         let Some(access) = self.broker.access_control().cloned() else { return };
         let needs_first_user = self.config.auth.needs_first_user();
-        spawn_supervised("users and roles", async move {
+        let copy_users = async move {
             let deadline = Instant::now() + USERS_WAIT_MAX;
             // An application must find its queues when it can log in.
             if has_file {
@@ -435,10 +435,12 @@ impl Startup {
             if !is_restart || state.read(|system| system.definitions().awaits_first_import()) == Some(true) {
                 ready.cancelled().await;
             }
-            // The disk may still have a deleted user, or an old password.
-            gateway.caught_up_replica(GroupId::SYSTEM, deadline).await.ok();
-            follow_users(state, access, needs_first_user).await;
-        });
+            UserCopy { gateway, state, access, needs_first_user }.run(deadline).await;
+        };
+        spawn_supervised(
+            "users and roles",
+            self.stop.clone().run_until_cancelled_owned(copy_users).map(drop),
+        );
     }
 
     fn passwords(&self) -> Passwords {

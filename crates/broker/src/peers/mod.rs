@@ -15,6 +15,7 @@ use crate::admin::cluster::stats::stats_to_proto;
 use crate::admin::node_status::{NodeStatus, placed_groups};
 use crate::admin::reader::trace::continue_search;
 use crate::admin::topology::listing;
+use crate::auth::Caller;
 use crate::cluster::dialler::PeerList;
 use crate::cluster::formation::{format_peer_list, record_from_proto, record_to_proto};
 use crate::cluster::halt::Halt;
@@ -323,8 +324,11 @@ impl Peers for PeersService {
         let request = request.into_inner();
         let (local, _) = self.admit(request.link.as_ref())?;
         let malformed = |_| refuse(Reason::InvalidArgument, "the request is malformed");
+        let access = local.access.as_ref().filter(|_| !request.caller.is_empty());
+        let caller = access.map_or(Caller::Unrestricted, |access| access.caller_from_header(&request.caller));
+
         let request = prost::Message::decode(request.request).map_err(malformed)?;
-        let page = list_local(local, &request).await.map_err(|r| status_of(&r))?;
+        let page = list_local(local, &request, caller).await.map_err(|r| status_of(&r))?;
         Ok(Response::new(peer::ListConnectionsResponse { page: prost::Message::encode_to_vec(&page).into() }))
     }
 

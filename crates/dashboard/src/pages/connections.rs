@@ -9,6 +9,7 @@ use askama::Template;
 use quorate_client::syntax::{format_address, format_block};
 use quorate_client::v1::{self, ConnectionRanking};
 use quorate_types::mqtt::ClientId;
+use quorate_types::{DEFAULT_EXCHANGE, HIDDEN_NAME};
 use std::collections::BTreeSet;
 
 /// A row names at most this many of a connection's queues, and of its proxied consumers.
@@ -128,7 +129,7 @@ impl Connections<'_> {
     /// The address of a recent message, with a link to its queue or topic.
     fn publishes_to(&self, connection: &v1::ClientConnection) -> Option<(String, Url)> {
         let address = connection.last_publish.as_ref()?;
-        let url = if address.topic == quorate_types::DEFAULT_EXCHANGE {
+        let url = if address.topic == DEFAULT_EXCHANGE && address.routing_key != HIDDEN_NAME {
             self.visit.link_to("/queue", &address.routing_key)
         } else {
             self.visit.link_to("/topic", &address.topic)

@@ -87,7 +87,12 @@ impl Route {
     /// Loads the page, or a page that explains the failure. The failure page keeps updating, so it is replaced as
     /// soon as a load succeeds.
     pub(crate) async fn load(&self, visit: &Visit) -> Page {
-        let page = (self.load)(visit).await.unwrap_or_else(|failure| Page::failure(visit, &failure));
+        // The page of the nodes shows only the status.
+        let page = match visit.require_current_users() {
+            Err(failure) if self.tab != Tab::Nodes => Err(failure),
+            _ => (self.load)(visit).await,
+        };
+        let page = page.unwrap_or_else(|failure| Page::failure(visit, &failure));
         Page { tab: page.tab.or(Some(self.tab)), ..page }
     }
 }

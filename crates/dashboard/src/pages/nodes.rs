@@ -38,7 +38,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
     let body = Nodes {
         visit,
         status,
-        problems: problems::of_cluster(status, &visit.viewer, |_| None),
+        problems: problems::of_cluster(status, |_| None),
         heading: heading(status),
         groups,
         pager: Pager::new(
@@ -49,7 +49,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
         ),
     };
     let (answer, mut evidence) = answer(status);
-    if !visit.viewer.is_administrator() {
+    if !visit.viewer.is_administrator() && visit.require_current_users().is_ok() {
         evidence += " To change nodes, you need the permission administer.";
     }
     Page::new(Verdict::new("Can I lose a node now?", answer, evidence), &body)

@@ -3,7 +3,7 @@
 use super::remedies;
 use crate::diagnosis::{Explain, Outage, serving_nodes};
 use crate::view::{Advice, Button, Count, Level, Sentence, Url, join_with_and, shorten};
-use crate::visit::{ProblemCounts, Viewer, Visit};
+use crate::visit::{ProblemCounts, Visit};
 use quorate_client::stats::Backlog;
 use quorate_client::v1::{self, Severity};
 use quorate_types::mqtt::ClientId;
@@ -21,7 +21,6 @@ const SHOWN_ELSEWHERE: [&str; 2] = ["SHARE_USED_UP", "SESSIONS_FULL"];
 /// `button_for` receives the code of a problem.
 pub(super) fn of_cluster(
     status: &v1::StatusResponse,
-    viewer: &Viewer,
     button_for: impl Fn(&str) -> Option<Button>,
 ) -> Vec<Advice> {
     let has = |code: &str| status.problems.iter().any(|problem| problem.code == code);
@@ -47,7 +46,7 @@ pub(super) fn of_cluster(
         };
         let more = (others > 0).then(|| format!(" {} like this.", others.counted("more problem")));
         let advice = Sentence::from_message(&problem.advice).text(more.unwrap_or_default());
-        Advice::new(Sentence::from_message(text_for(viewer, problem, status)), advice)
+        Advice::new(Sentence::from_message(&problem.text), advice)
             .level(level)
             .button(button_for(&problem.code))
     };
@@ -64,19 +63,18 @@ pub(super) fn of_cluster(
             .button(button_for(""))
     });
 
-    let shares =
-        over_share(status, viewer).into_iter().map(|advice| advice.button(button_for("SHARE_USED_UP")));
+    let shares = over_share(status).into_iter().map(|advice| advice.button(button_for("SHARE_USED_UP")));
     let mut advice = Vec::from_iter(step.into_iter().chain(problems.into_iter().map(advise)).chain(shares));
 
     advice.sort_by_key(|advice| Reverse(advice.level));
     advice
 }
 
-/// The virtual hosts that have used up their share of a node's memory. A viewer learns only of its own.
-fn over_share(status: &v1::StatusResponse, viewer: &Viewer) -> Vec<Advice> {
+/// The virtual hosts that have used up their share of a node's memory.
+fn over_share(status: &v1::StatusResponse) -> Vec<Advice> {
     let mut nodes_by_vhost: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for node in serving_nodes(status) {
-        for vhost in node.vhosts_over_share.iter().filter(|name| viewer.sees_vhost(name)) {
+        for vhost in &node.vhosts_over_share {
             nodes_by_vhost.entry(vhost).or_default().push(node.id);
         }
     }
@@ -91,46 +89,6 @@ fn over_share(status: &v1::StatusResponse, viewer: &Viewer) -> Vec<Advice> {
         Advice::new(fact, remedy).level(Level::Bad)
     };
     nodes_by_vhost.into_iter().map(advise).collect()
-}
-
-/// The text of a problem. All viewers share the status, so it can name queues that this viewer may not see.
-fn text_for<'a>(viewer: &Viewer, problem: &'a v1::Problem, status: &v1::StatusResponse) -> &'a str {
-    let hides_a_name = status.groups.iter().any(|group| {
-        let stalled = group.stalls.iter().flat_map(|stall| [&stall.queue, &stall.destination]);
-        stalled
-            .chain(&group.dead_letters_full)
-            .any(|name| problem.text.contains(name) && !viewer.sees(&group.vhost, name))
-    });
-
-    let mut backlogs = status.groups.iter().flat_map(|group| {
-        let queues = group
-            .largest_backlog
-            .iter()
-            .chain(&group.paused_links)
-            .map(|backlog| &backlog.queue)
-            .chain(&group.absent_subscribers)
-            .chain(&group.forbidden_sessions);
-        queues.map(move |queue| viewer.sees(&group.vhost, queue))
-    });
-    let sees_backlogs = backlogs.all(|is_visible| is_visible);
-
-    match problem.code.as_str() {
-        "SUBSCRIBERS_ABSENT" if !sees_backlogs => {
-            "an MQTT session or shared subscription has no client, and is far behind"
-        }
-        "SUBSCRIPTIONS_FORBIDDEN" if !sees_backlogs => {
-            "messages wait in an MQTT session, because its user may no longer make the subscription"
-        }
-        "LINK_BACKLOG" if !sees_backlogs => "a paused link collects messages",
-        "LARGEST_BACKLOG" if !sees_backlogs => "an administrator can see which backlog is the largest",
-        "DEAD_LETTERS_FULL" if hides_a_name => {
-            "the dead letters of a queue are at their limit, so it drops the oldest or refuses publishes"
-        }
-        "DEAD_LETTERS_WAITING" | "MESSAGES_WITHHELD" if hides_a_name => {
-            "the dead letters of a queue cannot leave it"
-        }
-        _ => &problem.text,
-    }
 }
 
 /// The page on which a problem of the cluster can be ended.
@@ -180,7 +138,7 @@ fn largest_backlog(visit: &Visit) -> Option<Url> {
 
 /// All problems that the viewer may see, most urgent first, apart from the [losses](super::losses).
 pub(super) fn all(visit: &Visit) -> Vec<Advice> {
-    let mut problems = of_cluster(&visit.sample.status, &visit.viewer, |code| Some(button_for(visit, code)));
+    let mut problems = of_cluster(&visit.sample.status, |code| Some(button_for(visit, code)));
     let (named, others) = of_queues(visit);
     problems.extend(named);
     problems.extend(dead_letters(visit));
@@ -260,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn vhost_over_its_share_is_named_only_to_its_own_users() {
+    fn vhost_over_its_share_has_one_row_for_all_nodes() {
         let node = |id| v1::Node {
             id,
             reachable: true,
@@ -278,48 +236,8 @@ mod tests {
             ..Default::default()
         };
 
-        let facts = |vhost: &str| -> Vec<String> {
-            let grant = v1::Grant {
-                permissions: vec!["consume".into()],
-                vhost: vhost.into(),
-                name_filter: "#".into(),
-                name_regex: None,
-            };
-            let viewer = Viewer::new(v1::WhoAmIResponse { grants: vec![grant], ..Default::default() });
-            of_cluster(&status, &viewer, |_| None).iter().map(|advice| advice.fact.plain()).collect()
-        };
+        let facts = Vec::from_iter(of_cluster(&status, |_| None).iter().map(|advice| advice.fact.plain()));
 
-        assert_eq!(
-            facts("shop"),
-            ["The virtual host shop has used up its share of the memory of nodes 1 and 3."]
-        );
-        assert!(facts("web").is_empty());
-    }
-
-    #[test]
-    fn problem_names_only_queues_that_the_viewer_may_see() {
-        let group = v1::Group {
-            vhost: "shop".into(),
-            dead_letters_full: vec!["payroll".into()],
-            ..Default::default()
-        };
-        let status = v1::StatusResponse { groups: vec![group], ..Default::default() };
-        let problem = v1::Problem {
-            code: "DEAD_LETTERS_FULL".into(),
-            text: "payroll is full".into(),
-            ..Default::default()
-        };
-
-        for (name_filter, is_named) in [("payroll", true), ("orders", false)] {
-            let grant = v1::Grant {
-                permissions: vec!["consume".into()],
-                vhost: "shop".into(),
-                name_filter: name_filter.into(),
-                name_regex: None,
-            };
-            let viewer = Viewer::new(v1::WhoAmIResponse { grants: vec![grant], ..Default::default() });
-
-            assert_eq!(text_for(&viewer, &problem, &status).contains("payroll"), is_named);
-        }
+        assert_eq!(facts, ["The virtual host shop has used up its share of the memory of nodes 1 and 3."]);
     }
 }

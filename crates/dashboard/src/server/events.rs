@@ -96,7 +96,7 @@ async fn render(
 ) -> Result<Update, Rejection> {
     let (client, viewer) = user.identify(READ_TIMEOUT).await?;
     let (visit, can_sign_out) =
-        (Visit::new(&client, viewer, sample, (route.path, query)), user.session.is_some());
+        (Visit::new(&client, viewer, user.view_of(sample), (route.path, query)), user.session.is_some());
     let key = format!(
         "{:?}",
         (

@@ -15,6 +15,13 @@ async fn read_only_visit(user: &User) -> Result<Visit, Rejection> {
     user.visit(user.dashboard.monitor.recent().await, READ_TIMEOUT).await
 }
 
+/// The answer of a node that gives the user only the status. `None` on other nodes.
+fn outage_page(user: &User, visit: &Visit) -> Option<Response> {
+    let failure = visit.require_current_users().err()?;
+
+    Some(user.respond(visit, &Page { is_live: false, ..Page::failure(visit, &failure) }))
+}
+
 pub(super) async fn page(route: Route, user: User) -> Result<Response, Rejection> {
     let visit = read_only_visit(&user).await?;
     Ok(user.respond(&visit, &route.load(&visit).await))
@@ -22,6 +29,10 @@ pub(super) async fn page(route: Route, user: User) -> Result<Response, Rejection
 
 pub(super) async fn dialog(action: Action, user: User) -> Result<Response, Rejection> {
     let visit = read_only_visit(&user).await?;
+    if let Some(outage) = outage_page(&user, &visit) {
+        return Ok(outage);
+    }
+
     Ok(user.respond(&visit, &action.show(&visit).await))
 }
 
@@ -29,6 +40,10 @@ pub(super) async fn dialog(action: Action, user: User) -> Result<Response, Rejec
 pub(super) async fn act(action: Action, user: User, request: Request) -> Result<Response, Rejection> {
     let form = user.form(request).await?;
     let visit = user.visit(user.dashboard.monitor.recent().await, CHANGE_TIMEOUT).await?.with_form(&form);
+    if let Some(outage) = outage_page(&user, &visit) {
+        return Ok(outage);
+    }
+
     let done = match action.run(&visit).await {
         Ok(done) => done,
         Err(page) => return Ok(user.respond(&visit, &page)),
@@ -43,6 +58,10 @@ pub(super) async fn act(action: Action, user: User, request: Request) -> Result<
 /// Sends the payload of a message as a download. Its type is fixed, so that a browser never interprets it.
 pub(super) async fn payload(user: User) -> Result<Response, Rejection> {
     let visit = read_only_visit(&user).await?;
+    if let Some(outage) = outage_page(&user, &visit) {
+        return Ok(outage);
+    }
+
     let offset = visit.params.number("offset").unwrap_or(u64::MAX);
     let failure = match visit.client.message_at(visit.name(), offset).await {
         Ok(Some(stored)) => {

@@ -5,7 +5,7 @@ use super::cookies::Cookies;
 use super::{Dashboard, client};
 use crate::pages::Page;
 use crate::view::{Params, TOKEN_FIELD, Url};
-use crate::visit::{Viewer, Visit};
+use crate::visit::{Viewer, ViewerSample, Visit};
 use axum::extract::{FromRequestParts, Request};
 use axum::http::header::REFRESH;
 use axum::http::request::Parts;
@@ -81,6 +81,9 @@ impl User {
     /// [`Rejection::SignedOut`] if the session has ended or the login is no longer valid, for example after a change of
     /// password. [`Rejection::Other`] if the node is at its connection limit or does not answer.
     pub(super) async fn identify(&self, timeout: Duration) -> Result<(Client, Viewer), Rejection> {
+        // Read before the login is checked, because the node can catch up in between.
+        let outdated_users = self.login.caller().check_users_are_current().err();
+
         let next = self.uri.to_string();
         let has_ended = self.session.as_ref().is_some_and(|id| self.dashboard.sign_ins.check(id).is_none());
         if has_ended || !self.login.may_use_dashboard() {
@@ -90,6 +93,11 @@ impl User {
             self.connection.services(&self.login).map_err(|refusal| Rejection::of(refusal, &next))?,
             timeout,
         );
+        if outdated_users.is_some() {
+            let user = self.login.user().unwrap_or_default().to_owned();
+            return Ok((client, Viewer { user, outdated_users, ..Viewer::default() }));
+        }
+
         let identity =
             client.who_am_i().await.map_err(|error| Rejection::of(error.refusal().clone(), &next))?;
         Ok((client, Viewer::new(identity)))
@@ -102,7 +110,12 @@ impl User {
         timeout: Duration,
     ) -> Result<Visit, Rejection> {
         let (client, viewer) = self.identify(timeout).await?;
-        Ok(Visit::new(&client, viewer, sample, (self.uri.path(), query_of(&self.uri))))
+        Ok(Visit::new(&client, viewer, self.view_of(sample), (self.uri.path(), query_of(&self.uri))))
+    }
+
+    /// A sample as this user may see it.
+    pub(super) fn view_of(&self, sample: Arc<ClusterSample>) -> Arc<ViewerSample> {
+        Arc::new(ViewerSample::new(sample, self.login.caller()))
     }
 
     /// Reads the form of a request, and checks its CSRF token.

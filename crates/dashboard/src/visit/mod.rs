@@ -1,19 +1,21 @@
 //! The context in which a page is rendered or an action runs.
 
 mod failure;
+mod sample;
 mod scan;
 mod search;
 mod selection;
 mod viewer;
 
 pub(crate) use failure::Failure;
+pub(crate) use sample::ViewerSample;
 pub(crate) use scan::scan;
 pub(crate) use search::Search;
 pub(crate) use selection::Selection;
 pub(crate) use viewer::Viewer;
 
 use crate::view::{Button, Command, Now, Params, Url};
-use quorate_client::stats::{Backlog, ClusterSample, VhostSample};
+use quorate_client::stats::{Backlog, VhostSample};
 use quorate_client::{Client, Reason, Refusal, v1};
 use quorate_types::{Permission, VhostName};
 use std::sync::Arc;
@@ -24,7 +26,7 @@ pub(crate) struct Visit {
     /// Calls the node as the viewer, in the visit's virtual host.
     pub(crate) client: Client,
     pub(crate) viewer: Viewer,
-    pub(crate) sample: Arc<ClusterSample>,
+    pub(crate) sample: Arc<ViewerSample>,
     pub(crate) vhost: String,
     /// The URL of the request, with the virtual host.
     pub(crate) url: Url,
@@ -47,7 +49,7 @@ impl Visit {
     pub(crate) fn new(
         client: &Client,
         mut viewer: Viewer,
-        sample: Arc<ClusterSample>,
+        sample: Arc<ViewerSample>,
         (path, query): (&str, Params),
     ) -> Self {
         viewer.is_node_out_of_service = sample
@@ -120,6 +122,11 @@ impl Visit {
         self.sample.vhosts.get(&self.vhost).filter(|_| self.viewer.sees_vhost(&self.vhost))
     }
 
+    /// Fails if the node gives the viewer only the status of the cluster.
+    pub(crate) fn require_current_users(&self) -> Result<(), Failure> {
+        self.viewer.outdated_users.clone().map_or(Ok(()), |refusal| Err(Failure::Refused(refusal)))
+    }
+
     /// Fails at once if calls to the virtual host would wait for an election.
     pub(crate) fn require_leader(&self) -> Result<(), Failure> {
         let lacks_leader = self.vhost_sample().is_some_and(|found| !found.has_leader);
@@ -127,7 +134,7 @@ impl Visit {
     }
 
     /// The tracked queues of a virtual host that the viewer may see, furthest behind first.
-    /// See [`ClusterSample`].
+    /// See [`quorate_client::stats::ClusterSample`].
     pub(crate) fn tracked<'a>(&'a self, vhost: &'a str) -> impl Iterator<Item = &'a v1::QueueStats> {
         let all = self.sample.vhosts.get(vhost).into_iter().flat_map(|found| &found.queues);
         all.filter(move |stats| self.viewer.sees(vhost, &stats.name))

@@ -1,7 +1,7 @@
 //! The signed-in user and their permissions.
 
 use quorate_broker::NameMatcher;
-use quorate_client::v1;
+use quorate_client::{Refusal, v1};
 use quorate_types::Permission;
 
 /// The user who looks at a page.
@@ -16,6 +16,8 @@ pub(crate) struct Viewer {
     pub(crate) grants: Vec<(v1::Grant, NameMatcher)>,
     /// A drained node or a standby serves no clients, so the user may neither publish, consume nor configure there.
     pub(crate) is_node_out_of_service: bool,
+    /// Set, with the explanation, while the node has only the users from before its restart. The viewer then has no grants.
+    pub(crate) outdated_users: Option<Refusal>,
 }
 
 impl Viewer {
@@ -26,6 +28,7 @@ impl Viewer {
             roles: identity.roles,
             grants: identity.grants.into_iter().filter_map(parse).collect(),
             is_node_out_of_service: false,
+            outdated_users: None,
         }
     }
 

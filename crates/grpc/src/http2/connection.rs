@@ -222,7 +222,11 @@ impl ClientConnection {
         let Some(access) = &self.server.access else { return self.admission.establish(None) };
         let caller = match request.headers().get(CALLER_HEADER).filter(|_| self.server.is_for_proxies) {
             Some(header) => access.caller_from_header(header.as_bytes()),
-            None => access.authenticate(request.headers(), request.extensions()).await?,
+            None => {
+                access
+                    .authenticate_call(request.uri().path(), request.headers(), request.extensions())
+                    .await?
+            }
         };
         self.admission.establish(caller.user())
     }

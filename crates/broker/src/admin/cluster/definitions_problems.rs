@@ -1,8 +1,6 @@
 //! Derives the problems of the nodes' definitions files.
 
 use super::problems::problem;
-use crate::auth::{Caller, Requirement};
-use quorate_types::Permission;
 use quorate_wire::v1::{Node, Problem, Severity};
 use std::collections::BTreeMap;
 
@@ -21,20 +19,6 @@ pub(super) fn definitions_problems(nodes: &[Node]) -> Vec<Problem> {
         problems.push(problem(Severity::Notice, "DEFINITIONS_DIFFER", text, advice));
     }
     problems
-}
-
-/// The texts name users, and objects of all virtual hosts.
-pub(super) fn hide_definitions(nodes: &mut [Node], caller: &Caller) {
-    if caller.may(Requirement::Global(Permission::Administer)) {
-        return;
-    }
-
-    for node in nodes {
-        if !node.definitions_error.is_empty() {
-            node.definitions_error = "only an administrator can see why".to_owned();
-        }
-        node.definitions_differences.clear();
-    }
 }
 
 /// Each text that is not empty, with the IDs of the nodes that report it.

@@ -14,6 +14,7 @@ pub(crate) mod survey_status;
 mod transfer;
 mod unfinished_work;
 mod version_problems;
+pub(crate) mod visible_status;
 
 use crate::admin::node_status::NodeStatus;
 use crate::admin::remote_result;

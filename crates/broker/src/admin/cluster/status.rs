@@ -1,18 +1,15 @@
 //! Builds the cluster status from the state of the system group (group 0) and the reports of all nodes.
 
-use super::definitions_problems::hide_definitions;
 use super::reports::{Reports, collect_reports_with_standbys};
 use super::survey_status::{explain_absence, status_of_survey};
 use super::unfinished_work::find_unfinished_work;
 use super::{ClusterService, problems};
-use crate::admin::hidden_names::as_seen_by;
 use crate::admin::millis;
-use crate::auth::Caller;
 use crate::cluster::advice::advise;
 use crate::cluster::health::Fault;
 use futures::future::join;
 use quorate_machine::{NodeRecord, System};
-use quorate_types::{GroupId, NodeId, Refusal};
+use quorate_types::{GroupId, NodeId};
 use quorate_wire::{peer, v1};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,17 +19,13 @@ use tokio::time::Instant;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl ClusterService {
-    /// The status, with the problems that need attention.
-    pub(crate) async fn status(
-        &self,
-        _: &v1::StatusRequest,
-        caller: Caller,
-    ) -> Result<v1::StatusResponse, Refusal> {
+    /// The status with all names, and with the problems that need attention.
+    pub(super) async fn full_status(&self) -> v1::StatusResponse {
         let (reports, survey) =
             join(collect_reports_with_standbys(&self.local), self.surveyor.collect()).await;
         let status = self.current_status(&reports).await;
         let Some(mut status) = status.filter(|status| !status.nodes.is_empty()) else {
-            return Ok(status_of_survey(&survey, self.local.me()));
+            return status_of_survey(&survey, self.local.me());
         };
 
         status.next_step = advise(&survey).map(|step| step.to_proto());
@@ -41,37 +34,10 @@ impl ClusterService {
         }
         status.cluster_id = self.local.gateway.cluster().to_string();
         status.node = self.local.me().get();
-        hide_definitions(&mut status.nodes, &caller);
-
-        for group in status.groups.iter_mut().filter(|group| !group.dead_letters_full.is_empty()) {
-            let names = std::mem::take(&mut group.dead_letters_full);
-            group.dead_letters_full = as_seen_by(names, &caller, &group.vhost)?;
-        }
-
-        for group in &mut status.groups {
-            for name in group
-                .stalls
-                .iter_mut()
-                .flat_map(|stall| [&mut stall.queue, &mut stall.destination])
-                .chain(&mut group.full_sessions)
-                .chain(&mut group.absent_subscribers)
-                .chain(&mut group.forbidden_sessions)
-                .chain(
-                    group
-                        .largest_backlog
-                        .iter_mut()
-                        .chain(&mut group.paused_links)
-                        .map(|backlog| &mut backlog.queue),
-                )
-                .filter(|name| !name.is_empty())
-            {
-                *name = as_seen_by(vec![std::mem::take(name)], &caller, &group.vhost)?.concat();
-            }
-        }
 
         status.failures_tolerated = u32::try_from(status.fewest_spare_voters()).unwrap_or(u32::MAX);
         status.problems = problems::problems(&status, self.local.wall_clock());
-        Ok(status)
+        status
     }
 
     /// `None` if this node does not run the system group.

@@ -98,7 +98,7 @@ impl Plan {
         for steps in access_phases {
             steps::apply(gateway, GroupId::SYSTEM, steps, &mut report).await?;
         }
-        gateway.caught_up_replica(GroupId::SYSTEM, gateway.deadline()).await?;
+        gateway.wait_for_access_change().await?;
 
         // A link starts at once, and would declare a missing queue with the wrong arguments.
         for plan in links {

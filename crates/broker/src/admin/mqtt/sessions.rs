@@ -1,14 +1,15 @@
 //! Lists, describes and deletes MQTT sessions.
 
 use super::{current_replica, read};
+use crate::admin::hidden_keys::may_read_topic;
 use crate::admin::millis;
 use crate::admin::topology::paging::page_size;
 use crate::auth::Caller;
 use crate::auth::Requirement::AnyOnName;
 use crate::data::gateway::Gateway;
 use quorate_machine::{DeleteConditions, MqttSessionView, VhostOp};
-use quorate_types::mqtt::ClientId;
-use quorate_types::{NodeId, Reason, Refusal};
+use quorate_types::mqtt::{ClientId, TOPIC};
+use quorate_types::{HIDDEN_NAME, NodeId, Reason, Refusal};
 use quorate_wire::v1;
 use std::cmp::Reverse;
 
@@ -28,12 +29,15 @@ pub(crate) async fn list(
         tokio::task::consume_budget().await;
     }
 
-    Ok(select(&visible, request))
+    let mut page = select(&visible, request);
+    hide_wills(&mut page.sessions, &caller, &request.vhost);
+    Ok(page)
 }
 
 pub(crate) async fn describe(
     gateway: &Gateway,
     request: &v1::DescribeMqttSessionRequest,
+    caller: Caller,
 ) -> Result<v1::DescribeMqttSessionResponse, Refusal> {
     let client_id = ClientId::parse(&request.client_id).map_err(Refusal::invalid)?;
     let replica = current_replica(gateway, &request.vhost).await?;
@@ -51,7 +55,9 @@ pub(crate) async fn describe(
         .collect();
     subscriptions.sort_by(|a, b| a.filter.cmp(&b.filter));
 
-    Ok(v1::DescribeMqttSessionResponse { session: Some(to_proto(&session)), subscriptions })
+    let mut session = Some(to_proto(&session));
+    hide_wills(session.as_mut_slice(), &caller, &request.vhost);
+    Ok(v1::DescribeMqttSessionResponse { session, subscriptions })
 }
 
 pub(crate) async fn delete(
@@ -68,6 +74,17 @@ pub(crate) async fn delete(
         Ok(_) => Ok(v1::DeleteMqttSessionResponse {}),
         Err(refusal) if refusal.reason == Reason::QueueNotFound => Err(not_found(&client_id)),
         Err(refusal) => Err(refusal),
+    }
+}
+
+/// A will is a message, and its topic name is the routing key.
+fn hide_wills(sessions: &mut [v1::MqttSession], caller: &Caller, vhost: &str) {
+    if may_read_topic(caller, vhost, TOPIC) {
+        return;
+    }
+
+    for name in sessions.iter_mut().filter_map(|session| session.will_topic.as_mut()) {
+        HIDDEN_NAME.clone_into(name);
     }
 }
 

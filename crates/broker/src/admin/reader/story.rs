@@ -1,8 +1,9 @@
 //! Joins the past of a traced message with its present state, and shows both as far as the caller's permissions allow.
 
 use super::inspect::status_to_proto;
-use crate::admin::hidden_names::{HideNames, may_inspect_topic};
-use crate::auth::Requirement::{self, OnName};
+use crate::admin::hidden_keys::may_read_topic;
+use crate::admin::hidden_names::HideNames;
+use crate::auth::Requirement::{AllRoutingKeys, OnName};
 use crate::auth::{Caller, VisibleNames};
 use quorate_consensus::Group;
 use quorate_journal::{Step, Story};
@@ -146,7 +147,7 @@ impl<'a> StoryView<'a> {
         if !is_permitted {
             event.client.clear();
         }
-        if !Requirement::to_read(vhost, &event.topic).all(|need| self.caller.may(need)) {
+        if !may_read_topic(self.caller, vhost, &event.topic) {
             event.routing_key = None;
             event.publisher.clear();
         }
@@ -158,6 +159,12 @@ impl<'a> StoryView<'a> {
         event.topic.hide_names(&self.visible);
         is_permitted
     }
+}
+
+/// Whether the caller may learn the fates of a topic's messages.
+fn may_inspect_topic(caller: &Caller, vhost: &str, topic: &str) -> bool {
+    [Observe, Consume].into_iter().any(|permission| caller.may(OnName(permission, vhost, topic)))
+        && caller.may(AllRoutingKeys(Consume, vhost, topic))
 }
 
 /// The queue of a stream's reader is internal, and its end loses nothing. Only its acks and leases count, as events of the stream.

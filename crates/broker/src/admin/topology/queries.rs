@@ -2,7 +2,8 @@
 //! lists of topics and queues are in [`super::listing`].
 
 use super::listing::{Source, query};
-use crate::admin::hidden_names::{as_seen_by, may_inspect_topic};
+use crate::admin::hidden_keys::may_read_address;
+use crate::admin::hidden_names::as_seen_by;
 use crate::admin::stopped_links::mark_queues;
 use crate::auth::Caller;
 use crate::data::gateway::Gateway;
@@ -23,9 +24,14 @@ pub(crate) async fn fetch_topic(
     let mut details = response.topic_details.pop().ok_or_else(|| OpError::TopicNotFound(name.to_string()))?;
 
     details.unrouted_keys.sort_by_key(|key| Reverse(key.at_ms));
-    if !may_inspect_topic(&caller, &request.vhost, &request.topic) {
-        details.unrouted_keys.clear();
-    }
+    details.unrouted_keys.retain(|key| {
+        let address = v1::PublishAddress {
+            vhost: request.vhost.clone(),
+            topic: request.topic.clone(),
+            routing_key: key.routing_key.clone(),
+        };
+        may_read_address(&caller, &address)
+    });
 
     as_seen_by(details, &caller, &request.vhost)
 }

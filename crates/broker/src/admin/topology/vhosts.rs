@@ -6,6 +6,8 @@
 use crate::admin::read_system;
 use crate::admin::topology::convert::vhost_to_proto;
 use crate::admin::topology::paging::page;
+use crate::auth::Caller;
+use crate::auth::Requirement::AnyInVhost;
 use crate::data::gateway::{Gateway, unexpected_answer};
 use quorate_machine::{Answer, Op, OpError, System, SystemOp, VhostOp, VhostRestore, VhostView};
 use quorate_types::{GroupId, Reason, Refusal, VhostId, VhostName};
@@ -28,13 +30,16 @@ fn view_to_proto(view: &VhostView) -> v1::Vhost {
 pub(crate) async fn fetch_vhosts(
     gateway: &Gateway,
     request: &v1::ListVhostsRequest,
+    caller: Caller,
 ) -> Result<v1::ListVhostsResponse, Refusal> {
     let to_proto = |system: &System, n: &VhostView| v1::Vhost {
         restoring: system.is_restoring(n.id),
         ..view_to_proto(n)
     };
     let list_all = |s: &System| s.vhosts().iter().map(|n| to_proto(s, n)).collect::<Vec<_>>();
-    let messages = read_system(gateway, list_all).await?;
+    let mut messages = read_system(gateway, list_all).await?;
+    messages.retain(|vhost| caller.may(AnyInVhost(&vhost.name)));
+
     let (vhosts, has_more) = page(messages.into_iter(), |n| &n.name, &request.after, request.limit);
     Ok(v1::ListVhostsResponse { vhosts, has_more })
 }

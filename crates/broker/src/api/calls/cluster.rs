@@ -63,7 +63,7 @@ calls! {
     list_connections(v1::ListConnectionsRequest) -> v1::ListConnectionsResponse {
         needs: [to_list_connections(request)],
         audit: None,
-        handler: admin.cluster().list_connections(request),
+        handler: admin.cluster().list_connections(request, &admin.client.caller),
     }
 
     close_connection(v1::CloseConnectionRequest) -> v1::CloseConnectionResponse {

@@ -1,6 +1,7 @@
 //! The calls of `quorate.v1.Links`. Unlike the management API, they also serve a user who may only move messages.
 
 use super::{Admin, VirtualHost, calls, moves};
+use crate::admin::hidden_keys::hide_in_links;
 use crate::admin::link_messages::{report_to_proto, row_to_proto, without_destination, without_ends};
 use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
 use crate::auth::Requirement::{AnyInVhost, ChangePolicies, Global, OnAllNames};
@@ -191,6 +192,8 @@ async fn fetch(admin: &Admin, host: &VirtualHost, secrets: Secrets) -> Result<Li
         hide_in_refusal(&mut refusal, &admin.client.caller, host.name.as_str());
         status.reason = refusal.message;
     }
+
+    hide_in_links(&mut list, &admin.client.caller, host.name.as_str());
     Ok(list)
 }
 

@@ -1,6 +1,7 @@
 //! The calls for links. As for policies, their callers write the audit log.
 
 use super::{Admin, VirtualHost};
+use crate::admin::hidden_keys::hide_in_links;
 use crate::admin::links::{self, LinkList, NewLink, Secrets};
 use crate::admin::topology::listing::catalog::Names;
 use crate::auth::Requirement::{ChangePolicies, OnAllNames};
@@ -58,7 +59,9 @@ impl Admin {
             Secrets::Hidden => (!self.client.caller.sees_all_names(vhost)).then_some(ChangePolicies(vhost)),
         })?;
 
-        links::fetch(self.gateway(), host.group, secrets).await
+        let mut list = links::fetch(self.gateway(), host.group, secrets).await?;
+        hide_in_links(&mut list, &self.client.caller, vhost);
+        Ok(list)
     }
 
     /// Checks the upstreams of a policy. An upstream acts as its owner, and the policy chooses the names that it reads.

@@ -98,7 +98,7 @@ impl Admin {
         let mut connections = Vec::new();
 
         loop {
-            let mut page = Box::pin(self.cluster().list_connections(&query)).await?;
+            let mut page = Box::pin(self.cluster().list_connections(&query, &self.client.caller)).await?;
             let next = page.connections.last().filter(|_| page.has_more).map(|last| last.id.clone());
             page.connections.retain(|one| !one.virtual_host.is_empty() && (sees_all || self.owns(one)));
             connections.append(&mut page.connections);

@@ -20,7 +20,7 @@ calls! {
     describe_mqtt_session(v1::DescribeMqttSessionRequest) -> v1::DescribeMqttSessionResponse {
         needs: [AnyOnName(&request.vhost, &queue_of(&request.client_id))],
         audit: None,
-        handler: sessions::describe(admin.gateway(), request),
+        handler: sessions::describe(admin.gateway(), request, admin.caller()),
     }
 
     delete_mqtt_session(v1::DeleteMqttSessionRequest) -> v1::DeleteMqttSessionResponse {

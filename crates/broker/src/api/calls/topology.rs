@@ -12,11 +12,11 @@ use quorate_wire::v1;
 calls! {
     |admin, request|
 
-    // Every authenticated caller may see the names, IDs and groups of all virtual hosts.
+    // The list leaves out the virtual hosts in which the caller has no permission.
     list_vhosts(v1::ListVhostsRequest) -> v1::ListVhostsResponse {
         needs: [],
         audit: None,
-        handler: vhosts::fetch_vhosts(admin.gateway(), request),
+        handler: vhosts::fetch_vhosts(admin.gateway(), request, admin.caller()),
     }
 
     describe_vhost(v1::DescribeVhostRequest) -> v1::DescribeVhostResponse {

@@ -358,7 +358,7 @@ impl Admin {
                 _ => {}
             }
         }
-        self.gateway().caught_up_replica(GroupId::SYSTEM, self.gateway().deadline()).await.map(drop)
+        self.gateway().wait_for_access_change().await
     }
 
     fn to_host(&self, view: VhostView) -> Result<VirtualHost, Refusal> {

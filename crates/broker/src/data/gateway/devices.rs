@@ -1,7 +1,7 @@
 //! Checks the permissions of MQTT clients that are not connected to this node.
 
 use super::Gateway;
-use crate::auth::Caller;
+use crate::auth::{AccessControl, Caller};
 use quorate_machine::MqttUser;
 use quorate_types::mqtt::ClientId;
 use quorate_types::{GroupId, Reason, Refusal, VhostName};
@@ -41,6 +41,19 @@ impl Gateway {
             sleep(COPY_DELAY).await;
         }
         Err(Refusal::new(Reason::NotReady, "this node has not loaded the newest users yet: try again"))
+    }
+
+    /// Waits until the next request through this node is checked against the change of users or roles that the node has just made.
+    ///
+    /// # Errors
+    /// As [`Self::catch_up_with_users`].
+    pub(crate) async fn wait_for_access_change(&self) -> Result<(), Refusal> {
+        if self.links().access.as_ref().is_some_and(AccessControl::is_ready) {
+            return self.catch_up_with_users().await;
+        }
+
+        // The first users are created before any login can use them.
+        self.caught_up_replica(GroupId::SYSTEM, self.deadline()).await.map(drop)
     }
 
     /// The virtual host of a group, unless this node's replica of the system group lags.

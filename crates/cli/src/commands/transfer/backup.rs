@@ -2,6 +2,7 @@
 
 use super::restore::verify;
 use super::saved_access::SavedAccess;
+use crate::connect::as_node::AsNodeArgs;
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Output, counted, terminal};
@@ -48,8 +49,11 @@ pub(crate) struct BackupArgs {
     ///
     /// Use this when a cluster has lost most of its nodes. The newest messages and acks may be missing, especially if
     /// the node has restarted. `quorate cluster recover` restores everything that is on the disk of a node.
+    /// A node that has restarted without a majority accepts no login for this, so add --as-node there.
     #[arg(long)]
     from_replica: bool,
+    #[command(flatten)]
+    as_node: AsNodeArgs,
     /// Output file, or `-` for standard output.
     ///
     /// The file appears only after the whole backup is on disk. A pipe or a device is written directly.
@@ -124,7 +128,7 @@ async fn write_backup<W: AsyncWrite + Unpin>(
     out: W,
     output: Output,
 ) -> Result<(Vec<VhostSummary>, W), Failure> {
-    let client = args.client.connect().await?;
+    let client = args.as_node.lazy_client(&args.client)?;
     let cluster = client.serving_status().await?.cluster_id;
     let now = SystemClock.now().get();
     let mut backup = BackupWriter::begin(out, &cluster, now).await.map_err(BackupError::from)?;

@@ -2,7 +2,9 @@
 
 use super::id::ConnectionId;
 use super::page::Page;
+use crate::admin::hidden_keys::may_read_address;
 use crate::admin::millis;
+use crate::auth::Caller;
 use crate::net::{ConnectionDetails, ConnectionTable, ConsumerDetails};
 use quorate_types::{ConsumerId, GroupId, Millis, NodeId, QueueName, Reason, Refusal, VhostName};
 use quorate_wire::v1::ConnectionRanking;
@@ -31,6 +33,8 @@ pub(super) struct Query {
     with_channels: bool,
     /// Empty if the list is not filtered by text.
     contains: String,
+    /// The text is searched only in the routing keys that this caller may read. It could otherwise guess them letter by letter.
+    pub(super) caller: Caller,
     pub(super) ranking: ConnectionRanking,
 }
 
@@ -50,6 +54,7 @@ impl Query {
 
         Ok(Self {
             contains,
+            caller: Caller::Unrestricted,
             ranking: request.ranking(),
             queue,
             reaches_queue: None,
@@ -104,9 +109,13 @@ impl Query {
             host.map_or("", |host| &host.virtual_host),
         ];
         let queues = consumers.iter().map(|consumer| consumer.queue.as_str());
-        let destinations =
-            published.iter().flat_map(|address| [address.topic.as_str(), &address.routing_key]);
-        texts.into_iter().chain(queues).chain(destinations).any(|text| text.contains(&self.contains))
+        let topics = published.iter().map(|address| address.topic.as_str());
+        let has_key = |address: &v1::PublishAddress| {
+            address.routing_key.contains(&self.contains) && may_read_address(&self.caller, address)
+        };
+
+        texts.into_iter().chain(queues).chain(topics).any(|text| text.contains(&self.contains))
+            || published.iter().any(has_key)
     }
 }
 

@@ -10,7 +10,9 @@ pub(crate) use local::LocalConnections;
 
 use super::ClusterService;
 use super::reports::call_peer;
+use crate::admin::hidden_keys::hide_in_connection;
 use crate::admin::node_status::NodeStatus;
+use crate::auth::Caller;
 use futures::future::join_all;
 use id::ConnectionId;
 use local::Query;
@@ -24,12 +26,17 @@ impl ClusterService {
     pub(crate) async fn list_connections(
         &self,
         request: &v1::ListConnectionsRequest,
+        caller: &Caller,
     ) -> Result<v1::ListConnectionsResponse, Refusal> {
         let query = Query::new(request)?;
         let mut records = self.local.state.read(|system| system.serving_nodes()).unwrap_or_default();
         records.retain(|record| query.id.is_none_or(|id| id.node == record.node));
         records.sort_by_key(|record| record.node);
-        let pages = join_all(records.iter().map(|record| self.connections_of(record, request))).await;
+        let mut pages =
+            join_all(records.iter().map(|record| self.connections_of(record, request, caller))).await;
+        for connection in pages.iter_mut().flatten().flat_map(|page| &mut page.connections) {
+            hide_in_connection(connection, caller);
+        }
         let pages = records.iter().map(|record| record.node).zip(pages);
 
         let mut merged = Page::new(request.limit);
@@ -46,13 +53,15 @@ impl ClusterService {
         &self,
         record: &NodeRecord,
         request: &v1::ListConnectionsRequest,
+        caller: &Caller,
     ) -> Option<v1::ListConnectionsResponse> {
         if record.node == self.local.me() {
-            return list_local(&self.local, request).await.ok();
+            return list_local(&self.local, request, caller.clone()).await.ok();
         }
         let request = request.encode_to_vec().into();
+        let caller = caller.to_header().map(|header| header.as_bytes().to_vec()).unwrap_or_default().into();
         let pending = call_peer(&self.local, record, |mut peer, link| async move {
-            peer.list_connections(peer::ListConnectionsRequest { link, request }).await
+            peer.list_connections(peer::ListConnectionsRequest { link, request, caller }).await
         });
         v1::ListConnectionsResponse::decode(pending.await.ok()?.page).ok()
     }
@@ -70,12 +79,14 @@ impl ClusterService {
     /// The ID that a relayed connection has on the node that serves it.
     async fn relayed_as(&self, id: &str) -> Option<String> {
         let by_id = v1::ListConnectionsRequest { id: id.to_owned(), ..Default::default() };
-        let mut found = self.list_connections(&by_id).await.ok()?.connections.into_iter();
+        let mut found =
+            self.list_connections(&by_id, &Caller::Unrestricted).await.ok()?.connections.into_iter();
         let first =
             found.find(|one| one.id == id && !one.virtual_host.is_empty() && one.channels_total == 0)?;
 
         let by_address = v1::ListConnectionsRequest { contains: first.address.clone(), ..Default::default() };
-        let mut found = self.list_connections(&by_address).await.ok()?.connections.into_iter();
+        let mut found =
+            self.list_connections(&by_address, &Caller::Unrestricted).await.ok()?.connections.into_iter();
         found.find(|one| one.relayed_for == first.address).map(|one| one.id)
     }
 
@@ -114,8 +125,10 @@ impl ClusterService {
 pub(crate) async fn list_local(
     status: &NodeStatus,
     request: &v1::ListConnectionsRequest,
+    caller: Caller,
 ) -> Result<v1::ListConnectionsResponse, Refusal> {
     let mut query = Query::new(request)?;
+    query.caller = caller;
     if request.with_publishers {
         query.reaches_queue = Some(Box::new(routes_to_queue(status, request)));
     }
