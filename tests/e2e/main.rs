@@ -45,6 +45,7 @@ mod mqtt_connections;
 mod network;
 mod newer_formats;
 mod operations;
+mod operator_policies;
 mod outdated_users;
 mod permissions;
 mod pods;

@@ -1,5 +1,7 @@
 //! The surroundings of a running link.
 
+use crate::definition::Definition;
+use crate::definition::shovel::{Source, SourceKind};
 use crate::memory::NodeMemory;
 use crate::plan::Plan;
 use quorate_amqp_server::AmqpServer;
@@ -60,7 +62,7 @@ impl LinkContext {
             broker: node.broker.clone(),
             amqp: Arc::clone(&node.amqp),
             memory: Arc::clone(&node.memory),
-            client: term.client_of(plan.owner.as_ref()),
+            client: client_of(plan, term),
             key: plan.key.clone(),
             id: plan.id,
             version: plan.version.clone(),
@@ -84,6 +86,23 @@ impl LinkContext {
 /// The name of the queue that a link binds to its source exchange.
 pub(crate) fn own_queue_name(id: &LinkId) -> String {
     format!("quorate.link.{}", public_id(id))
+}
+
+fn client_of(plan: &Plan, term: &LinkTerm) -> Client {
+    let owner = plan.owner.as_ref();
+
+    match plan.definition.as_ref().ok().and_then(Definition::collecting_source) {
+        Some(source) => term.collecting_client_of(owner, queue_name(source, &plan.id)),
+        None => term.client_of(owner),
+    }
+}
+
+/// The name of the queue from which the link with this ID consumes.
+pub(crate) fn queue_name(source: &Source, id: &LinkId) -> String {
+    match &source.kind {
+        SourceKind::Queue(name) => name.clone(),
+        SourceKind::Exchange { .. } => own_queue_name(id),
+    }
 }
 
 fn ends_of(plan: &Plan, vhost: &VhostName) -> LinkEnds {

@@ -328,6 +328,7 @@ impl AccessControl {
             proof: RwLock::new(proof),
             renewals: watch::Sender::new(0),
             renewal_key: OnceLock::new(),
+            link_queue: OnceLock::new(),
             access: self.clone(),
         }))
     }

@@ -9,7 +9,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use quorate_machine::{PasswordHash, UserRecord};
+use quorate_machine::{Declare, PasswordHash, UserRecord};
+use quorate_topology::Declaration;
 use quorate_types::{Clock, Entropy, Millis, Permission, Reason, Refusal};
 use quorate_wire::ConnectionInfo;
 use std::convert::Infallible;
@@ -208,4 +209,22 @@ async fn outdated_users_log_in_only_for_the_status_and_have_no_permission() {
 
     access.update(&ViewChanges::default());
     assert_eq!(caller.check(administer), Ok(()));
+}
+
+#[test]
+fn link_is_trusted_with_its_own_queue_also_on_another_node() {
+    let access = node();
+    let tenant = UserRecord::new("tenant".parse().unwrap(), None, Vec::new());
+    access.update(&ViewChanges { stored: vec![Arc::new(tenant.clone())], ..ViewChanges::default() });
+
+    let link = access.stored_user(&tenant.name);
+    link.set_link_queue("quorate.link.own".to_owned());
+    let relayed = access.caller_from_header(link.to_header().unwrap().as_bytes());
+
+    let is_untrusted = |name: &str| {
+        let mut declare = Declare::queue(name.parse().unwrap(), Declaration::NONE);
+        relayed.mark_if_untrusted("/", &mut declare);
+        declare.declaration.is_untrusted()
+    };
+    assert_eq!(["quorate.link.own", "quorate.link.other", "jobs"].map(is_untrusted), [false, true, false]);
 }

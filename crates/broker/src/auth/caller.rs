@@ -210,6 +210,8 @@ pub struct AuthenticatedUser {
     pub(super) renewals: watch::Sender<u64>,
     /// Set if the call can be renewed.
     pub(super) renewal_key: OnceLock<CallKey>,
+    /// Set if a link acts as this user, and collects its messages in the queue with this name.
+    pub(super) link_queue: OnceLock<String>,
     pub(super) access: AccessControl,
 }
 

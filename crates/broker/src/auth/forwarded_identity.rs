@@ -45,18 +45,21 @@ struct ForwardedIdentity {
     proof: Proof,
     remote: Option<SocketAddr>,
     client_id: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    link_queue: Option<String>,
 }
 
 impl Caller {
     /// The header's value for this caller. `None` unless the caller is a user.
     pub fn to_header(&self) -> Option<HeaderValue> {
         let Self::User(caller) = self else { return None };
-        let AuthenticatedUser { user, proof, remote, client_id, .. } = &**caller;
+        let AuthenticatedUser { user, proof, remote, client_id, link_queue, .. } = &**caller;
         let identity = ForwardedIdentity {
             user: user.clone(),
             proof: proof.read().clone(),
             remote: *remote,
             client_id: client_id.clone(),
+            link_queue: link_queue.get().cloned(),
         };
         let mut header = HeaderValue::try_from(STANDARD.encode(serde_json::to_vec(&identity).ok()?)).ok()?;
         header.set_sensitive(true);
@@ -72,9 +75,14 @@ impl AccessControl {
         }
         let decoded = STANDARD.decode(header).ok();
         let identity = decoded.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let Some(ForwardedIdentity { user, proof, remote, client_id }) = identity else {
+        let Some(ForwardedIdentity { user, proof, remote, client_id, link_queue }) = identity else {
             return Caller::Anonymous;
         };
-        self.caller_with_client_id(user, proof, remote, client_id)
+
+        let caller = self.caller_with_client_id(user, proof, remote, client_id);
+        if let Some(queue) = link_queue {
+            caller.set_link_queue(queue);
+        }
+        caller
     }
 }

@@ -20,6 +20,7 @@ mod forwarded_identity;
 mod fuzz;
 mod hidden_refusals;
 mod layer;
+mod link_queues;
 mod name_matcher;
 mod operations;
 mod password;

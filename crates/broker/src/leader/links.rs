@@ -136,6 +136,14 @@ impl LinkTerm {
         Client::internal(user.map_or(Caller::Unrestricted, |(access, owner)| access.stored_user(owner)))
     }
 
+    /// Like [`Self::client_of`], for a link that collects its messages in `own_queue`. Only this client and an administrator can create
+    /// that queue with its exemption from operator policies.
+    pub fn collecting_client_of(&self, owner: Option<&UserName>, own_queue: String) -> Client {
+        let client = self.client_of(owner);
+        client.caller.set_link_queue(own_queue);
+        client
+    }
+
     /// Opens a connection to a server on the allow-list, within 10 s.
     ///
     /// # Errors

@@ -66,6 +66,7 @@ impl VhostClient {
 
     async fn apply(&self, mut op: VhostOp) -> Result<Answer, Refusal> {
         if let VhostOp::Declare(declare) = &mut op {
+            self.client.caller.mark_if_untrusted(self.name.as_str(), declare);
             self.settings().complete(declare);
         }
 

@@ -6,8 +6,8 @@ use quorate_machine::{
     ConfigureMode, Declare, Entity, VhostConfig, VhostOp, VhostProperties, VhostSetting, VhostState,
 };
 use quorate_topology::{
-    AppliedPolicies, Declaration, Family, ObjectType, Policy, PolicyKind, QueueType, Settings,
-    is_collecting_queue, is_link_queue, stream_name, table,
+    AppliedPolicies, Declaration, Family, Policy, PolicyKind, QueueType, Settings, is_collecting_queue,
+    is_link_queue, stream_name, table,
 };
 use quorate_types::{DEFAULT_EXCHANGE, Refusal};
 
@@ -118,7 +118,7 @@ impl HostSettings {
                 return AppliedPolicies::default();
             }
             Entity::Queue(name) if is_collecting_queue(name.as_str()) => {
-                return self.policies_of_collecting_queue(name.as_str(), object_type);
+                return self.policies_of_collecting_queue(name.as_str(), declaration);
             }
             Entity::Queue(name) => name.as_str(),
         };
@@ -135,9 +135,10 @@ impl HostSettings {
         policies
     }
 
-    /// Only a policy whose pattern begins with the first word of the name may remove the messages of a link. Any client can choose such a
-    /// name, so the length limits of other operator policies still apply, but they refuse new messages instead.
-    fn policies_of_collecting_queue(&self, name: &str, object: ObjectType) -> AppliedPolicies {
+    /// Only a policy whose pattern begins with the first word of the name may remove the messages of a link. The length limits of
+    /// other operator policies refuse new messages instead. An untrusted queue gets its operator policy in full.
+    fn policies_of_collecting_queue(&self, name: &str, declaration: &Declaration) -> AppliedPolicies {
+        let object = declaration.object_type(Family::Queue);
         let is_meant = |policy: &Policy| {
             name.split(['.', ':'])
                 .next()
@@ -145,12 +146,13 @@ impl HostSettings {
         };
         let operator_policy = self.operator_policies.find(name, object);
 
-        let limits = operator_policy.filter(|policy| !is_meant(policy)).map(|policy| {
-            let definition = policy
-                .definition
-                .filtered(|key| [table::MAX_LENGTH.key, table::MAX_LENGTH_BYTES.key].contains(&key));
-            Policy { definition: definition.overflow("reject-publish"), ..policy.clone() }
-        });
+        let limits =
+            operator_policy.filter(|policy| !is_meant(policy) && !declaration.is_untrusted()).map(|policy| {
+                let definition = policy
+                    .definition
+                    .filtered(|key| [table::MAX_LENGTH.key, table::MAX_LENGTH_BYTES.key].contains(&key));
+                Policy { definition: definition.overflow("reject-publish"), ..policy.clone() }
+            });
         AppliedPolicies::new(
             object,
             self.policies.find_where(name, object, is_meant),

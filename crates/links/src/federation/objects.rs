@@ -43,7 +43,11 @@ impl Shape {
             kind: declaration.type_name(family).to_owned(),
             is_durable: declaration.is_durable(),
             is_auto_delete: declaration.is_auto_delete(),
-            arguments: if is_standard { Arguments::new() } else { declaration.first.to_arguments(family) },
+            arguments: if is_standard {
+                Arguments::new()
+            } else {
+                declaration.first.without_annotations().to_arguments(family)
+            },
         }
     }
 }

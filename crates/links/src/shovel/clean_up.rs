@@ -3,8 +3,7 @@
 use super::checkpoint::CheckpointQueue;
 use super::peer::Peer;
 use super::problem::Problem;
-use super::source::queue_name;
-use crate::context::LinkContext;
+use crate::context::{LinkContext, queue_name};
 use crate::definition::shovel::{DeleteAfter, Shovel, SourceKind};
 use crate::definition::uri::AmqpUri;
 use quorate_amqp::codec::Method;
@@ -24,7 +23,7 @@ pub(crate) async fn clean_up(shovel: &Shovel, successor: Option<&Shovel>, contex
     let Shovel { source, destination, .. } = shovel;
 
     if let SourceKind::Exchange { name, key } = &source.kind {
-        let queue = queue_name(source, context);
+        let queue = queue_name(source, &context.id);
         let unbind = QueueUnbind {
             queue: queue.as_bytes(),
             exchange: name.as_bytes(),

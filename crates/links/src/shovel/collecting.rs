@@ -2,8 +2,8 @@
 
 use super::peer::Peer;
 use super::problem::Problem;
-use super::source::{declare, queue_name};
-use crate::context::LinkContext;
+use super::source::declare;
+use crate::context::{LinkContext, queue_name};
 use crate::definition::shovel::Source;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -37,7 +37,7 @@ async fn watch_until_failure(
     is_paused: bool,
     context: &LinkContext,
 ) -> Result<Infallible, Problem> {
-    let queue = queue_name(source, context);
+    let queue = queue_name(source, &context.id);
     let is_local = source.uris.iter().all(|uri| uri.is_in(context.term.vhost()));
     let mut peer = Peer::connect(&source.uris, context).await?;
     let mut repair_at = Instant::now();

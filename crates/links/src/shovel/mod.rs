@@ -31,7 +31,7 @@ mod transactions;
 
 pub(crate) use clean_up::{clean_up, delete_queue};
 
-use crate::context::{Ending, LinkContext};
+use crate::context::{Ending, LinkContext, queue_name};
 use crate::definition::shovel::{DeleteAfter, Shovel};
 use batch_limit::BatchLimit;
 use checkpoint::{Progress, Stamp};
@@ -79,7 +79,7 @@ pub(crate) async fn run(shovel: &Shovel, context: &LinkContext) -> Ending {
 /// Keeps local queues from expiring with messages: a source while the shovel is blocked, and a destination that must store them.
 async fn keep_queues(shovel: &Shovel, context: &LinkContext) -> Infallible {
     let Shovel { source, destination, .. } = shovel;
-    let source_queue = source::queue_name(source, context);
+    let source_queue = queue_name(source, &context.id);
     let ends = [
         (&source.uris, (!source.on_demand).then_some(&*source_queue)),
         (&destination.uris, destination.queue().filter(|_| destination.must_store)),

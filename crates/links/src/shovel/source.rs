@@ -8,7 +8,7 @@ use super::checkpoint;
 use super::demand::Demand;
 use super::peer::{Peer, READ_BUFFER_BYTES_MAX, REPLY_TIMEOUT, is_reply_to};
 use super::problem::Problem;
-use crate::context::{LinkContext, own_queue_name};
+use crate::context::{LinkContext, queue_name};
 use crate::definition::shovel::{DeleteAfter, Shovel, Source, SourceKind};
 use crate::memory::{Charge, LinkMemory};
 use futures::FutureExt;
@@ -107,17 +107,9 @@ impl Held {
     }
 }
 
-/// The name of the queue from which a shovel consumes.
-pub(super) fn queue_name(source: &Source, context: &LinkContext) -> String {
-    match &source.kind {
-        SourceKind::Queue(name) => name.clone(),
-        SourceKind::Exchange { .. } => own_queue_name(&context.id),
-    }
-}
-
 /// Declares and binds the queue from which a shovel consumes.
 pub(super) async fn declare(peer: &mut Peer, source: &Source, context: &LinkContext) -> Result<(), Problem> {
-    let queue = queue_name(source, context);
+    let queue = queue_name(source, &context.id);
 
     match &source.kind {
         SourceKind::Queue(_) if source.is_predeclared => Ok(()),
@@ -207,7 +199,7 @@ impl OpenSource {
             held: VecDeque::new(),
             obstacle: None,
             has_consumed: false,
-            queue: queue_name(&shovel.source, context),
+            queue: queue_name(&shovel.source, &context.id),
             consumer: None,
             consumer_count: 0,
             unanswered: 0,

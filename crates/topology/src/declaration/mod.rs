@@ -22,10 +22,15 @@ use std::time::Duration;
 /// A reply queue is deleted if its consumer has failed to attach within this time, which allows for several elections.
 const REPLY_ATTACH_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The annotation in [`Declaration::first`] that marks an [untrusted](Declaration::is_untrusted) queue. No request can add an annotation
+/// there or remove one, and every release stores it unchanged.
+const UNTRUSTED: &str = "untrusted";
+
 /// The settings and the policies of a topic, a queue or a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Declaration {
-    /// The settings that its creator has named, without annotations. An application still declares these after an operator's change.
+    /// The settings that its creator has named, without the creator's annotations. An application still declares these after an
+    /// operator's change.
     pub first: Settings,
     /// The current settings and annotations. They include a type that the creator has left open.
     pub current: Settings,
@@ -89,6 +94,17 @@ impl Declaration {
 
         let decided = Self { current: fixed.changed_by(&self.current), ..self.clone() };
         if decided.check_combination(family).is_ok() { decided } else { self }
+    }
+
+    /// Makes the declaration of a new queue [untrusted](Self::is_untrusted).
+    pub fn mark_untrusted(&mut self) {
+        self.first = std::mem::take(&mut self.first).annotation(UNTRUSTED, Some("true"));
+    }
+
+    /// Whether the queue has the name of a [collecting queue](crate::is_collecting_queue), but was created by neither the link of that
+    /// name nor an administrator. `false` if release 0.1.0 has created it.
+    pub fn is_untrusted(&self) -> bool {
+        self.first.annotations().any(|(name, _)| name == UNTRUSTED)
     }
 
     /// The type that decides the defaults.

@@ -48,14 +48,14 @@ pub(crate) async fn change<Q: VhostChange>(
     }
 
     let group = gateway.group_of(request.vhost()).await?;
-    let result = change_in(gateway, group, request, context).await;
+    let result = change_in(gateway, group, request, context, &caller).await;
     if !result.as_ref().is_err_and(|refusal| refusal.reason == Reason::VhostNotFound) {
         return result;
     }
 
     // The virtual host was deleted. It may have been recreated since, with another group than the one that this node knew.
     let current = gateway.vhost(request.vhost()).await?.group;
-    if current == group { result } else { change_in(gateway, current, request, context).await }
+    if current == group { result } else { change_in(gateway, current, request, context, &caller).await }
 }
 
 /// A seek into the past reads the bound topics, also from the time before their bindings.
@@ -120,8 +120,12 @@ async fn change_in<Q: VhostChange>(
     group: GroupId,
     request: &Q,
     context: &ChangeContext,
+    caller: &Caller,
 ) -> Result<Q::Response, Refusal> {
-    let op = request.operation(context)?;
+    let mut op = request.operation(context)?;
+    if let Op::Vhost(VhostOp::Declare(declare)) = &mut op {
+        caller.mark_if_untrusted(request.vhost(), declare);
+    }
     if let Op::Vhost(op) = &op {
         prepare(gateway, group, op).await?;
     }
