@@ -27,8 +27,8 @@ fn user_with(grants: Vec<Grant>, expressions: &[(&str, &str)]) -> Caller {
     let access = node();
     access.update(&ViewChanges {
         stored: vec![record("clerk")],
-        deleted: Vec::new(),
         roles: Some(vec![role]),
+        ..ViewChanges::default()
     });
     access.caller("clerk".to_owned(), Proof::Certificate, None)
 }
