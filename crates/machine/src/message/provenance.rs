@@ -154,9 +154,18 @@ impl Provenance {
     /// Whether routing the message to `queue` would continue an automatic dead-letter cycle: the message died
     /// there before, and neither that death nor a later one [allows a return](Death::allows_return).
     pub(crate) fn is_cycle(&self, queue: &QueueName) -> bool {
-        let index = self.deaths.iter().position(|death| death.queue == *queue);
-        let recent = index.and_then(|index| self.deaths.get(..=index));
-        recent.is_some_and(|recent| !recent.iter().any(Death::allows_return))
+        self.deaths_in_cycle(queue).is_some()
+    }
+
+    /// The newest death at a delivery limit in the [cycle](Self::is_cycle) through `queue`.
+    pub(crate) fn limit_in_cycle(&self, queue: &QueueName) -> Option<&Death> {
+        self.deaths_in_cycle(queue)?.iter().find(|death| death.reason == DeathReason::MaxAttempts)
+    }
+
+    fn deaths_in_cycle(&self, queue: &QueueName) -> Option<&[Death]> {
+        let index = self.deaths.iter().position(|death| death.queue == *queue)?;
+
+        self.deaths.get(..=index).filter(|recent| !recent.iter().any(Death::allows_return))
     }
 }
 

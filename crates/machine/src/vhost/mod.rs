@@ -93,6 +93,7 @@ pub(crate) use queue::run::{DelayedRun, Lease, QueuedRun, ReadyRun};
 pub(crate) use queue::tables::{Consumers, Queues, Tables, Topics};
 pub(crate) use routing::admission::{Admission, Projection};
 pub(crate) use routing::binding_cost::BindingCost;
+pub(crate) use routing::cycles::CycleEnd;
 pub(crate) use routing::estimate::STEPS_PER_CONTENT;
 pub(crate) use routing::messages::{Content, Messages, NewIds};
 pub(crate) use routing::range_set::{MessageRange, NumberedRuns, are_ordered_within, union};

@@ -10,8 +10,8 @@ use crate::op::DeadLetterRun;
 use crate::op::applied::{Answer, Reply};
 use crate::op::publishes::{RunView, Runs};
 use crate::vhost::{
-    Admission, Block, Content, DeadRun, Destination, Guarantee, Messages, MoveState, NewIds, Queue, Room,
-    RoutingPlan, Source, VhostState,
+    Admission, Block, Content, CycleEnd, DeadRun, Destination, Guarantee, Messages, MoveState, NewIds, Queue,
+    Room, RoutingPlan, Source, VhostState,
 };
 use quorate_topology::QueueType;
 use quorate_types::{QueueId, TopicId, simulation};
@@ -30,6 +30,8 @@ struct Plan {
     block: Block,
     routing: RoutingPlan,
     steps: u64,
+    /// Whether a route forms a cycle at whose end a queue keeps the messages as dead letters.
+    is_kept: bool,
 }
 
 impl VhostState {
@@ -164,7 +166,12 @@ impl VhostState {
     }
 
     fn is_stored_by(&self, plan: &Plan, read: &DeadLetterRun) -> bool {
-        self.router().reaches_retention(&plan.routing) || self.storing_queues(plan, read).next().is_some()
+        self.is_retained_by(plan) || self.storing_queues(plan, read).next().is_some()
+    }
+
+    /// Whether the messages are stored even if no queue delivers them.
+    fn is_retained_by(&self, plan: &Plan) -> bool {
+        plan.is_kept || self.router().reaches_retention(&plan.routing)
     }
 
     /// The queues that would store the messages. A delay does not count. An MQTT subscription counts only if it would take
@@ -193,8 +200,7 @@ impl VhostState {
             .storing_queues(plan, read)
             .min_by_key(|queue| (queue.mqtt_session().is_some(), queue.is_full(), !queue.has_consumers()))?;
 
-        (best.mqtt_session().is_some() && !self.router().reaches_retention(&plan.routing))
-            .then_some(best.id())
+        (best.mqtt_session().is_some() && !self.is_retained_by(plan)).then_some(best.id())
     }
 
     /// Whether the plan delays the messages, and the present bindings would store them afterwards.
@@ -237,7 +243,9 @@ impl VhostState {
         let steps = u64::MAX - steps_left;
         ctx.count_steps(steps);
 
-        Some(Plan { block, routing, steps })
+        let is_kept =
+            routing.queues().any(|id| self.cycle_end(&block, id, ctx).and_then(CycleEnd::keeper).is_some());
+        Some(Plan { block, routing, steps, is_kept })
     }
 
     /// How many of `count` messages may enter a queue. Unless that is full, one message may exceed its limit in bytes.

@@ -7,6 +7,7 @@ use crate::message::provenance::DeathReason;
 use crate::op::request::Request;
 use crate::op::settlement::Verdict;
 use crate::vhost::routing::admission::TTL_MIN;
+use crate::vhost::routing::cycles::limit_in_cycle;
 use crate::vhost::{Admission, Block, DeadRun, Guarantee, MoveState, Queue, ReadyRun, Topic};
 use quorate_topology::QueueType;
 use quorate_types::Millis;
@@ -90,7 +91,9 @@ pub(super) fn allows(cause: Cause, holder: Holder<'_>, ctx: &Context) -> bool {
         }
         Cause::Cycle => match holder {
             In(queue, topic, Arriving(run, Admission::Move(_))) => {
-                topic.block_at(run.offset).is_some_and(|(_, block)| block.is_cycle(queue.name()))
+                topic.block_at(run.offset).is_some_and(|(_, block)| {
+                    block.is_cycle(queue.name()) && limit_in_cycle(&block, queue, ctx).is_none()
+                })
             }
             _ => false,
         },

@@ -11,7 +11,8 @@ use crate::message::cause::Cause;
 use crate::message::event::EventKind;
 use crate::message::provenance::{Address, DeathCause, DeathReason};
 use crate::vhost::{
-    DeadRun, Destination, Guarantee, Loss, MoveState, Queue, Queues, ReadyRun, Removed, Stall, Tables, Topics,
+    Admission, DeadRun, Destination, Guarantee, Loss, MoveState, Queue, Queues, ReadyRun, Removed, Stall,
+    Tables, Topics,
 };
 use quorate_topology::{DeadLetterLimits, QueueType, WhenFull};
 use quorate_types::{Millis, TopicId};
@@ -110,6 +111,21 @@ impl Queue {
         }
 
         self.remove(removed, removed.cause_of(death.reason), tables, ctx);
+    }
+
+    /// Takes messages that have reached a delivery limit in a dead-letter cycle, and keeps them as dead letters.
+    pub(crate) fn keep_from_cycle(
+        &mut self,
+        run: ReadyRun,
+        admission: Admission,
+        tables: &mut Tables<'_>,
+        ctx: &mut Context,
+    ) {
+        // The queue has not refused them, so they use up positions like all its messages.
+        self.next_position += run.count;
+
+        let death = DeathReason::MaxAttempts.into();
+        self.retain_dead_letters(Removed::Arriving(run, admission), death, MoveState::Kept, tables, ctx);
     }
 
     /// Makes messages the newest dead letters, regardless of the limits.

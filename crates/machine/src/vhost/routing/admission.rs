@@ -6,6 +6,7 @@
 
 use super::RoutingPlan;
 use super::arrivals::{Arrival, Arrivals};
+use super::cycles::CycleEnd;
 use super::range_set::{MessageRange, discarded_ranges, union};
 use super::room::Room;
 use crate::context::Context;
@@ -77,7 +78,13 @@ impl VhostState {
     ) -> Vec<Discarded> {
         let mut refused = Vec::new();
 
-        for &StoredRoute { route, topic, offset, bytes, is_cycle } in routes {
+        for stored in routes {
+            if let Some(end) = stored.cycle_end {
+                self.end_cycle(stored, end, &mut arrivals, admission, ctx);
+                continue;
+            }
+
+            let StoredRoute { route, topic, offset, bytes, .. } = *stored;
             let queue_id = route.queue;
             let Some(queue) = self.queues.get_mut(&queue_id).expected() else { continue };
             if !admission.is_move() {
@@ -99,7 +106,7 @@ impl VhostState {
                 let run = ReadyRun { topic, offset, count: messages.count, attempts: 0, label };
                 let queue =
                     (is_session || arrival.may_be_skipped()).then(|| self.queues.get(&queue_id)).flatten();
-                let cause = is_cycle.then_some(Cause::Cycle).or_else(|| queue?.skips(arrival, ctx.now));
+                let cause = queue.and_then(|queue| queue.skips(arrival, ctx.now));
 
                 let skipped =
                     if cause.is_some() { run.count } else { start.saturating_sub(offset).min(run.count) };
@@ -135,6 +142,29 @@ impl VhostState {
         }
 
         discarded_ranges(&union(refused))
+    }
+
+    /// Drops or keeps the messages of a route that forms a cycle.
+    fn end_cycle(
+        &mut self,
+        stored: &StoredRoute,
+        end: CycleEnd,
+        arrivals: &mut Arrivals<'_>,
+        admission: Admission,
+        ctx: &mut Context,
+    ) {
+        let StoredRoute { route, topic, offset, .. } = *stored;
+        let id = end.keeper().unwrap_or(route.queue);
+        let Some(queue) = self.queues.get(&id).expected() else { return };
+
+        for &Arrival { messages, label, .. } in arrivals.of(route.messages, queue, &self.mqtt) {
+            let offset = offset + (messages.start - route.messages.start);
+            let run = ReadyRun { topic, offset, count: messages.count, attempts: 0, label };
+
+            if let Some((queue, mut tables)) = self.queue_with_tables(id).expected() {
+                end.apply(queue, run, admission, &mut tables, ctx);
+            }
+        }
     }
 
     fn record_taken(

@@ -5,6 +5,7 @@
 //! messages. A downstream topic gets a [`Block`] that refers to the original payloads, which are not copied.
 
 use super::arrivals::Arrivals;
+use super::cycles::{CycleEnd, limit_in_cycle};
 use super::range_set::{MessageRange, difference, discarded_ranges, starting_within, union};
 use crate::context::Context;
 use crate::expected::Expected;
@@ -110,7 +111,7 @@ impl VhostState {
         ctx: &mut Context,
     ) -> (Appended, Vec<StoredRoute>) {
         let queues = routes.iter().take_while(|_| block.is_dead_letter()).map(|route| route.queue);
-        let cycles = Vec::from_iter(queues.filter(|id| self.is_cycle(&block, *id)));
+        let cycles = queues.filter_map(|id| Some((id, self.cycle_end(&block, id, ctx)?))).collect();
 
         let Some(topic) = self.topics.get_mut(&id).expected() else { return Default::default() };
         topic.append_block(runs, block, routes, forwarded, &cycles, ctx)
@@ -199,6 +200,16 @@ impl VhostState {
     /// Whether routing these dead letters to the queue would form a dead-letter cycle.
     pub(crate) fn is_cycle(&self, dead_letters: &Block, id: QueueId) -> bool {
         self.queues.get(&id).is_some_and(|queue| dead_letters.is_cycle(queue.name()))
+    }
+
+    /// `None` if the route to the queue forms no cycle.
+    pub(crate) fn cycle_end(&self, dead_letters: &Block, id: QueueId, ctx: &Context) -> Option<CycleEnd> {
+        let queue = self.queues.get(&id).filter(|queue| dead_letters.is_cycle(queue.name()))?;
+        let Some(death) = limit_in_cycle(dead_letters, queue, ctx) else { return Some(CycleEnd::Dropped) };
+
+        // If the queue of the limit was deleted, the one that ends the cycle takes its place.
+        let keeper = self.find_queue(death.queue.as_str()).unwrap_or(queue);
+        Some(CycleEnd::Kept { queue: keeper.id(), attempts: death.attempts })
     }
 }
 

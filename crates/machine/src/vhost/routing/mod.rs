@@ -15,6 +15,7 @@ mod arrivals;
 pub(super) mod binding_cost;
 pub(super) mod binding_index;
 mod copies;
+pub(super) mod cycles;
 mod discards;
 pub(super) mod estimate;
 mod forwarding;

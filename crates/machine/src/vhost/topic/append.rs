@@ -6,9 +6,10 @@ use crate::op::applied::Appended;
 use crate::op::publishes::Runs;
 use crate::rows::RowKey;
 use crate::vhost::routing::range_set::{difference, discarded_ranges, keyed_ranges};
-use crate::vhost::{MessageRange, NumberedRuns, Route, union};
+use crate::vhost::{CycleEnd, MessageRange, NumberedRuns, Route, union};
 use quorate_types::{QueueId, TopicId, routing_keys, simulation};
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 /// A route whose messages a topic has stored, but which their queue has not received yet.
 pub(crate) struct StoredRoute {
@@ -18,8 +19,8 @@ pub(crate) struct StoredRoute {
     pub(crate) offset: u64,
     /// The stored size of the messages.
     pub(crate) bytes: u64,
-    /// Whether the route would send dead letters round in a cycle.
-    pub(crate) is_cycle: bool,
+    /// Set if the route would send dead letters round in a cycle.
+    pub(crate) cycle_end: Option<CycleEnd>,
 }
 
 impl Topic {
@@ -34,11 +35,11 @@ impl Topic {
         block: Block,
         routes: &[Route],
         forwarded: &[MessageRange],
-        cycles: &[QueueId],
+        cycles: &BTreeMap<QueueId, CycleEnd>,
         ctx: &mut Context,
     ) -> (Appended, Vec<StoredRoute>) {
         let matched = routes;
-        let routes = self.without_backfills(matched);
+        let routes = self.without_backfills(matched, cycles);
 
         let first_offset = self.next_offset;
         let count = block.count;
@@ -52,7 +53,7 @@ impl Topic {
                 topic: self.id,
                 offset: first_offset + route.messages.start,
                 bytes: block.bytes_of(route.messages.start, route.messages.count),
-                is_cycle: cycles.contains(&route.queue),
+                cycle_end: cycles.get(&route.queue).copied(),
             })
             .collect();
 
@@ -83,7 +84,7 @@ impl Topic {
         let awaits_backfill = routes.len() < matched.len()
             && matched
                 .iter()
-                .any(|route| self.has_backfill_for(route.queue) && !cycles.contains(&route.queue));
+                .any(|route| self.has_backfill_for(route.queue) && !cycles.contains_key(&route.queue));
         if self.has_retention() || awaits_backfill {
             ctx.receipt.record_taken(count.into());
         }
@@ -138,12 +139,21 @@ impl Topic {
     }
 
     /// Leaves out the routes to queues that have a backfill. They receive the messages when their cursor reaches
-    /// them.
-    fn without_backfills<'a>(&self, routes: &'a [Route]) -> Cow<'a, [Route]> {
+    /// them. A backfill skips every cycle, so a route whose messages must be kept stays.
+    fn without_backfills<'a>(
+        &self,
+        routes: &'a [Route],
+        cycles: &BTreeMap<QueueId, CycleEnd>,
+    ) -> Cow<'a, [Route]> {
         if self.backfills.is_empty() {
             return Cow::Borrowed(routes);
         }
-        routes.iter().filter(|route| !self.backfills.contains_key(&route.queue)).copied().collect()
+
+        let remaining = routes.iter().filter(|route| {
+            !self.backfills.contains_key(&route.queue)
+                || matches!(cycles.get(&route.queue), Some(CycleEnd::Kept { .. }))
+        });
+        remaining.copied().collect()
     }
 
     /// The messages of a new block that the topic does not store: neither its retention, a key nor a route needs them.

@@ -1,8 +1,9 @@
 //! The end of a case: the consumers take everything, and the virtual host must come to rest.
 
 use super::actions::{BY_NAME, DEVICES};
+use super::cycle::Cycle;
 use super::host::Host;
-use super::oracle::{cycle_of, leads_nowhere, needs_route};
+use super::oracle::{leads_nowhere, needs_route};
 use super::snapshot::{QueueContent, QueuedCopy};
 use crate::common::{self, queue_name};
 use quorate_machine::{
@@ -83,7 +84,7 @@ impl Host {
         let has_no_route = candidates
             .iter()
             .flat_map(routes_with)
-            .any(|routes| leads_nowhere(&self.snapshot, &routes, &cycle_of(queue, copy)));
+            .any(|routes| leads_nowhere(&self.snapshot, &routes, &Cycle::of(queue, copy)));
         let mut destinations =
             configs.iter().flat_map(routes_with).flat_map(|routes| routes.queues.into_keys());
 

@@ -4,6 +4,7 @@
 //! left or has not arrived, from its own requests and from the settings. It does not ask the state machine for the cause.
 
 mod actions;
+mod cycle;
 mod drain;
 mod host;
 mod message;

@@ -1,5 +1,6 @@
 //! Justifies the differences between the snapshots before and after one log entry.
 
+use super::cycle::Cycle;
 use super::message::Message;
 use super::publishes::Published;
 use super::routes::{Routes, Sending};
@@ -59,7 +60,7 @@ pub(super) struct Arrival<'a> {
     /// Whether a full MQTT session may miss it.
     pub(super) may_miss_sessions: bool,
     /// The queues that it must not enter, because it has died there and no consumer has rejected it since.
-    pub(super) cycle: &'a [&'a str],
+    pub(super) cycle: &'a Cycle<'a>,
 }
 
 impl Ledger {
@@ -115,7 +116,7 @@ impl Ledger {
         };
 
         let later = snapshot.routes(Sending { is_after_delay: true, ..sending });
-        let cycle = cycle_with(queue, copy, true);
+        let cycle = Cycle::after_delay(queue, copy);
         let dead_ends =
             BTreeSet::from_iter(later.iter().map(|routes| leads_nowhere(snapshot, routes, &cycle)));
         let routes = snapshot.routes(sending);
@@ -344,7 +345,7 @@ impl Change<'_> {
         let is_due = configs[0].queue_type == QueueType::Delay;
         let must_stay_somewhere =
             if is_due { needs_route(copy) } else { configs[0].dead_letter_at_least_once };
-        let cycle = cycle_of(queue, copy);
+        let cycle = Cycle::of(queue, copy);
         let arrival = Arrival {
             number: copy.stored.number,
             may_be_refused: !is_due && !must_stay_somewhere,
@@ -406,14 +407,32 @@ impl Change<'_> {
         let is_full =
             self.requests.moved.is_none() || (config.backlog.rejects_publishes() && self.may_overflow(queue));
 
+        if let Some(limited) = cycle.limit_since(queue) {
+            return self.has_kept(self.after.queue_named(limited).unwrap_or(queue), number);
+        }
+
         self.new_copies(queue, number) > 0
             || self.replays(queue)
             || (may_be_refused && is_full)
             || (may_miss_sessions && self.is_full_session(queue))
-            || cycle.contains(&queue.view.stats.name.as_str())
+            || cycle.contains(queue)
             || (may_be_duplicate && config.message_id_window.is_some())
             || (is_absent(queue) && (has_qos_0 || is_careless(queue)))
             || self.may_be_dropped(queue, &copy, Some(expiry))
+    }
+
+    /// Whether the queue has a new dead letter for the message, which has reached a delivery limit and awaits no move.
+    fn has_kept(&self, queue: &QueueContent, number: usize) -> bool {
+        let earlier = self.before.queue(queue.view.id);
+        let mut new = queue.copies.iter().filter(|copy| earlier.is_none_or(|earlier| is_new(earlier, copy)));
+
+        new.any(|copy| {
+            copy.stored.number == number
+                && matches!(
+                    copy.state,
+                    PeekedState::Dead { reason: DeathReason::MaxAttempts, until: Some(_), .. }
+                )
+        })
     }
 
     fn is_full_session(&self, queue: &QueueContent) -> bool {
@@ -495,39 +514,15 @@ pub(super) fn needs_route(copy: &QueuedCopy) -> bool {
     copy.stored.deaths.first().is_some_and(|death| death.needs_route)
 }
 
-/// The queues in which a dead letter has died since its last rejection or delayed retry.
-pub(super) fn cycle_of<'a>(queue: &'a QueueContent, copy: &'a QueuedCopy) -> Vec<&'a str> {
-    cycle_with(queue, copy, queue.view.config.queue_type == QueueType::Delay)
-}
-
-fn cycle_with<'a>(queue: &'a QueueContent, copy: &'a QueuedCopy, is_delayed: bool) -> Vec<&'a str> {
-    let earlier = &copy.stored.deaths;
-    let mut deaths =
-        Vec::from_iter(earlier.iter().map(|death| (death.queue.as_str(), death.reason, death.was_delayed)));
-    if let PeekedState::Dead { reason, .. } = copy.state
-        && queue.view.config.queue_type != QueueType::Delay
-    {
-        deaths.retain(|other| (other.0, other.1) != (queue.view.stats.name.as_str(), reason));
-        deaths.insert(0, (queue.view.stats.name.as_str(), reason, false));
-    }
-
-    let automatic = deaths.into_iter().enumerate().map_while(|(index, (name, reason, was_delayed))| {
-        let has_delay = was_delayed || (index == 0 && is_delayed);
-        let is_retry = reason == DeathReason::Rejected || has_delay;
-        (!is_retry).then_some(name)
-    });
-    automatic.collect()
-}
-
 /// Whether no queue and no topic would store a dead letter.
-pub(super) fn leads_nowhere(snapshot: &Snapshot, routes: &Routes, cycle: &[&str]) -> bool {
+pub(super) fn leads_nowhere(snapshot: &Snapshot, routes: &Routes, cycle: &Cycle<'_>) -> bool {
     let mut topics = routes.topics.iter().filter_map(|id| snapshot.topic(*id));
     let mut queues = routes.queues.keys().filter_map(|id| snapshot.queue(*id));
 
     topics.all(|topic| !topic.view.config.has_retention())
         && queues.all(|queue| {
             let is_dead_end = routes.is_dead_end && queue.view.config.queue_type == QueueType::Delay;
-            is_dead_end || is_careless(queue) || cycle.contains(&queue.view.stats.name.as_str())
+            cycle.limit_since(queue).is_none() && (is_dead_end || is_careless(queue) || cycle.contains(queue))
         })
 }
 

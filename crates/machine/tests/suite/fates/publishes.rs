@@ -1,5 +1,6 @@
 //! Checks where a published message has arrived, and which windows may have skipped it.
 
+use super::cycle::Cycle;
 use super::oracle::{Arrival, Change};
 use super::routes::Sending;
 use quorate_topology::Routing;
@@ -42,7 +43,7 @@ impl Change<'_> {
             may_be_refused: is_refused,
             may_be_duplicate: queues_compare_id && (0..number).any(|other| has_same_id(&other)),
             may_miss_sessions: true,
-            cycle: &[],
+            cycle: &Cycle::default(),
         };
 
         let mut taken = routes.iter().filter(|routes| self.has_arrived(&arrival, routes)).peekable();

@@ -93,12 +93,39 @@ impl Model {
         };
         let is_taken = self.would_store(target, &stored.routing_key, false, &stored.excluded);
 
-        let offset = self.append(target, &[stored]).unwrap().first_offset;
+        let offset = self.append(target, std::slice::from_ref(&stored)).unwrap().first_offset;
+        let kept = self.keepers(target, &stored, &provenance);
+        for &(keeper, attempts) in &kept {
+            let messages = &mut self.queues.get_mut(keeper).unwrap().messages;
+            let position = messages.len();
+
+            messages.push(stored.to_message((target_id, offset), None, self.now));
+            self.retain_dead_letter(keeper, position, attempts, DeathReason::MaxAttempts, false);
+        }
+
         self.provenance.insert((target_id, offset), provenance);
         let size = message.size.filter(|_| queue.config.backlog.bytes_max.is_some()).unwrap_or(MESSAGE_BYTES);
         self.before_death.insert((target_id, offset), (queue.ordering_options(message), size));
 
-        if is_taken { MessageState::DeadLettered } else { MessageState::Dropped }
+        if is_taken || !kept.is_empty() { MessageState::DeadLettered } else { MessageState::Dropped }
+    }
+
+    /// For each route that forms a cycle with a delivery limit, the queue that keeps the message, and the attempts.
+    fn keepers(
+        &self,
+        target: &str,
+        message: &StoredMessage,
+        provenance: &ExpectedProvenance,
+    ) -> Vec<(&'static str, u32)> {
+        let mut cycles = Vec::from_iter(message.excluded.iter().filter_map(|name| self.queues.get(name)));
+        cycles.retain(|queue| self.selects(queue, target, &message.routing_key));
+        cycles.sort_by_key(|queue| queue.id);
+
+        let keepers = cycles.into_iter().filter_map(|queue| {
+            let (limited, attempts) = provenance.limit_since(queue.name)?;
+            Some((self.queues.get(limited).unwrap_or(queue).name, attempts))
+        });
+        keepers.collect()
     }
 
     fn provenance_after_death(

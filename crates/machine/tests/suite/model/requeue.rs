@@ -27,6 +27,14 @@ impl ExpectedProvenance {
         let automatic = self.deaths.iter().take_while(|(_, reason, ..)| *reason != DeathReason::Rejected);
         automatic.map(|(by, ..)| *by).collect()
     }
+
+    /// The queue and the attempts of the newest death at a delivery limit, since the message last entered `queue`.
+    pub(crate) fn limit_since(&self, queue: &str) -> Option<(&'static str, u32)> {
+        let last = self.deaths.iter().position(|(by, ..)| *by == queue)?;
+        let limit = self.deaths[..=last].iter().find(|(_, reason, ..)| *reason == DeathReason::MaxAttempts);
+
+        limit.map(|(by, _, attempts, _)| (*by, *attempts))
+    }
 }
 
 /// The delay after a failed attempt, in milliseconds.
