@@ -193,6 +193,9 @@ impl OpenConnection {
             }
             Call::Bind(binding) => async move { done(host.bind(&binding).await) }.boxed(),
             Call::Unbind(binding) => async move { done(host.unbind(&binding).await) }.boxed(),
+            Call::UnbindById(binding, id) => {
+                async move { done(host.unbind_by_id(&binding, id).await) }.boxed()
+            }
         };
 
         wait_for(events, reply.map(move |result| OpenEvent::Replied { channel, result }));

@@ -1,11 +1,11 @@
 //! The requests of a [`crate::Protocol`], and the node's replies.
 
 use crate::exception::Exception;
-use crate::topology::{QueueDeclaration, StreamStart};
+use crate::topology::{BindingId, QueueDeclaration, StreamStart};
 use bytes::Bytes;
 use quorate_machine::{ConsumerMode, ConsumerToken, Death, VhostOp};
 use quorate_topology::{Arguments, Binding, Declaration, PublishRules};
-use quorate_types::{ConsumerId, QueueName, TopicName};
+use quorate_types::{ConsumerId, QueueName, Selector, TopicName};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,6 +133,8 @@ pub enum Call {
     Bind(Binding),
     /// Remove a binding if it exists.
     Unbind(Binding),
+    /// Remove the binding that has this ID, and the ends and the key of this one, if it exists.
+    UnbindById(Binding, BindingId),
     /// List the bindings that differ from this one at most in their arguments. Reply: [`Reply::Bindings`].
     ListBindings(Binding),
     /// Attach a consumer, and pass its messages to [`crate::Protocol::deliver`] after the reply. Reply:
@@ -210,8 +212,8 @@ pub enum Reply {
     Queue(QueueStatus),
     /// The result of [`Call::DescribeQueue`].
     Description(Box<QueueDescription>),
-    /// The arguments of each binding that [`Call::ListBindings`] has found.
-    Bindings(Vec<Arguments>),
+    /// The condition of each binding that [`Call::ListBindings`] has found.
+    Bindings(Vec<Selector>),
     /// Number of messages that were purged or deleted.
     Removed(u64),
     /// The consumer is attached.

@@ -3,10 +3,11 @@
 use super::queues::QueueOrStream;
 use super::streams::find_stream;
 use super::{VirtualHost, refused};
+use quorate_amqp::topology::BindingId;
 use quorate_amqp::{Exception, ReplyCode};
 use quorate_machine::{Start, VhostOp};
-use quorate_topology::{Arguments, Binding, Destination, ExchangeKind, Route};
-use quorate_types::{Filter, Reason, Refusal};
+use quorate_topology::{Binding, Destination, ExchangeKind, Route};
+use quorate_types::{Filter, Reason, Refusal, Selector};
 
 impl VirtualHost {
     pub(crate) async fn bind(&self, binding: &Binding) -> Result<(), Exception> {
@@ -19,26 +20,27 @@ impl VirtualHost {
 
     /// As in RabbitMQ, it is no error if the binding or one of its ends is missing.
     pub(crate) async fn unbind(&self, binding: &Binding) -> Result<(), Exception> {
-        let route = match self.check_binding("unbind", binding).await {
-            Err(exception) if exception.code == ReplyCode::NotFound => return Ok(()),
-            checked => checked?,
-        };
-        let source = binding.source.clone();
+        let Some(route) = self.route_to_unbind(binding).await? else { return Ok(()) };
 
-        let op = match route {
-            Route::ToQueue(queue, selector) => VhostOp::Unbind { topic: source, queue, selector },
-            Route::ToTopic(to, selector) => VhostOp::UnbindTopic { from: source, to, selector },
-        };
-
-        let Err(refusal) = self.call(op).await? else { return Ok(()) };
-        match refusal.reason {
-            Reason::BindingNotFound | Reason::TopicNotFound | Reason::QueueNotFound => Ok(()),
-            _ => Err(refused(&refusal)),
-        }
+        self.remove_route(binding, route).await
     }
 
-    /// Returns the arguments of the bindings that have the ends and the key of `binding`.
-    pub(crate) async fn list_bindings(&self, binding: &Binding) -> Result<Vec<Arguments>, Exception> {
+    /// Removes the stored binding that has this ID, and the ends and the key of `binding`.
+    pub(crate) async fn unbind_by_id(&self, binding: &Binding, id: BindingId) -> Result<(), Exception> {
+        let Some(mut route) = self.route_to_unbind(binding).await? else { return Ok(()) };
+
+        for stored in self.stored_selectors(binding).await? {
+            if BindingId::of(&stored) == id {
+                let (Route::ToQueue(_, selector) | Route::ToTopic(_, selector)) = &mut route;
+                *selector = stored;
+                self.remove_route(binding, route.clone()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the conditions of the bindings that have the ends and the key of `binding`.
+    pub(crate) async fn list_bindings(&self, binding: &Binding) -> Result<Vec<Selector>, Exception> {
         self.check_may_inspect("describe_topic", self.exchange(&binding.source))?;
         match &binding.destination {
             Destination::Queue(queue) => self.check_may_inspect("describe_queue", self.queue(queue))?,
@@ -47,6 +49,10 @@ impl VirtualHost {
             }
         }
 
+        self.stored_selectors(binding).await
+    }
+
+    async fn stored_selectors(&self, binding: &Binding) -> Result<Vec<Selector>, Exception> {
         let listed = self.read_current(|vhost| {
             let stream = match &binding.destination {
                 Destination::Queue(queue) => find_stream(vhost, queue).map(Destination::Exchange),
@@ -58,10 +64,32 @@ impl VirtualHost {
             Ok(selectors
                 .into_iter()
                 .filter(|selector| selector.filter.as_str() == binding.key())
-                .map(Binding::arguments_of)
+                .cloned()
                 .collect())
         });
         listed.await
+    }
+
+    /// `None` if an end of the binding is missing.
+    async fn route_to_unbind(&self, binding: &Binding) -> Result<Option<Route>, Exception> {
+        match self.check_binding("unbind", binding).await {
+            Err(exception) if exception.code == ReplyCode::NotFound => Ok(None),
+            checked => checked.map(Some),
+        }
+    }
+
+    async fn remove_route(&self, binding: &Binding, route: Route) -> Result<(), Exception> {
+        let source = binding.source.clone();
+        let op = match route {
+            Route::ToQueue(queue, selector) => VhostOp::Unbind { topic: source, queue, selector },
+            Route::ToTopic(to, selector) => VhostOp::UnbindTopic { from: source, to, selector },
+        };
+
+        let Err(refusal) = self.call(op).await? else { return Ok(()) };
+        match refusal.reason {
+            Reason::BindingNotFound | Reason::TopicNotFound | Reason::QueueNotFound => Ok(()),
+            _ => Err(refused(&refusal)),
+        }
     }
 
     /// Checks the permissions and both ends of a binding, and returns its route.

@@ -1,19 +1,18 @@
 //! The three forms in which requests name bindings: a body, a query, and a *location*.
 //!
-//! A location is `src=EXCHANGE;dstq=QUEUE;key=KEY;args=ARGUMENTS`, with `dste` for an exchange as the destination. Clients write it
-//! themselves if there are no arguments, and otherwise take it from a list. The arguments are JSON in Base64.
+//! A location is `src=EXCHANGE;dstq=QUEUE;key=KEY;args=ID`, with `dste` for an exchange as the destination. Clients write it
+//! themselves if there are no arguments, and otherwise take it from a list.
 
 use super::request::{check_keys, exchange_name, field, invalid, queue_name, segment};
-use super::response::{arguments_map, narrowest_integer};
+use super::response::binding_arguments;
 use crate::address::escape;
 use crate::codec::{Builder, Value};
 use crate::message::OwnedTable;
-use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use quorate_amqp::Exception;
-use quorate_amqp::codec::{Table, TableBuilder};
-use quorate_topology::{Arguments, Binding, Destination};
-use quorate_types::TopicName;
+use quorate_amqp::codec::Table;
+use quorate_amqp::topology::BindingId;
+use quorate_topology::{Binding, Destination};
+use quorate_types::{Selector, TopicName};
 
 /// The parts of a binding other than its arguments.
 #[derive(Clone, Debug)]
@@ -35,7 +34,8 @@ pub(super) fn from_body(body: Value<'_>) -> Result<Binding, Exception> {
     Ok(key.with_arguments(OwnedTable::from_map(body.get("arguments")).table()))
 }
 
-pub(super) fn from_location(location: &str) -> Result<Binding, Exception> {
+/// Returns the binding without its arguments, and the ID that stands for them.
+pub(super) fn from_location(location: &str) -> Result<(Binding, BindingId), Exception> {
     let part = |name| {
         let found = location.split(';').find_map(|part| part.strip_prefix(name)?.strip_prefix('='));
         found.map(segment).transpose()
@@ -47,15 +47,9 @@ pub(super) fn from_location(location: &str) -> Result<Binding, Exception> {
         part("key")?.as_deref(),
     )?;
 
-    let arguments = match part("args")?.filter(|encoded| !encoded.is_empty()) {
-        None => Some(Arguments::new()),
-        Some(encoded) => {
-            BASE64_URL_SAFE_NO_PAD.decode(encoded).ok().and_then(|json| serde_json::from_slice(&json).ok())
-        }
-    };
-    let arguments = arguments
+    let id = BindingId::parse(&part("args")?.unwrap_or_default())
         .ok_or_else(|| invalid("'args' must be empty, or as in the location of a listed binding"))?;
-    Ok(key.with_arguments(TableBuilder::from_json(&arguments).table()))
+    Ok((key.without_arguments(), id))
 }
 
 impl BindingKey {
@@ -96,8 +90,8 @@ impl BindingKey {
         Binding::new(self.source, self.destination, self.key, arguments)
     }
 
-    /// Lists the bindings with this key that have these arguments.
-    pub(super) fn list(&self, all_arguments: &[Arguments]) -> Builder {
+    /// Lists the bindings with this key that have these conditions.
+    pub(super) fn list(&self, selectors: &[Selector]) -> Builder {
         let (field, parameter, destination) = match &self.destination {
             Destination::Queue(queue) => ("destination_queue", "dstq", queue.as_str()),
             Destination::Exchange(exchange) => ("destination_exchange", "dste", exchange.as_str()),
@@ -106,18 +100,17 @@ impl BindingKey {
             [self.source.as_str(), destination, &self.key].map(str::as_bytes).map(escape);
 
         let mut list = Builder::default();
-        for arguments in all_arguments {
-            let json = serde_json::to_vec(arguments).ok().filter(|_| !arguments.is_empty());
-            let encoded = BASE64_URL_SAFE_NO_PAD.encode(json.unwrap_or_default());
+        for selector in selectors {
+            let id = BindingId::of(selector);
             let location =
-                format!("/bindings/src={source};{parameter}={escaped_destination};key={key};args={encoded}");
+                format!("/bindings/src={source};{parameter}={escaped_destination};key={key};args={id}");
 
             let mut binding = Builder::default();
             binding
                 .insert(Value::string("source"), self.source.as_str())
                 .insert(Value::string(field), destination)
                 .insert(Value::string("binding_key"), self.key.as_str())
-                .insert(Value::string("arguments"), arguments_map(arguments, narrowest_integer).map())
+                .insert(Value::string("arguments"), binding_arguments(selector).map())
                 .insert(Value::string("location"), location.as_str());
             list.push(binding.map());
         }

@@ -125,8 +125,8 @@ impl PendingRequest {
             (Stage::DescribeQueue(queue, status), Reply::Description(description)) => {
                 respond(&id, status, response::queue(&queue, &context.virtual_host, &description).map())
             }
-            (Stage::ListBindings(key), Reply::Bindings(arguments)) => {
-                respond(&id, OK, key.list(&arguments).list())
+            (Stage::ListBindings(key), Reply::Bindings(selectors)) => {
+                respond(&id, OK, key.list(&selectors).list())
             }
             (_, Reply::Removed(count)) => {
                 respond(&id, OK, Builder::default().insert(Value::string("message_count"), count).map())

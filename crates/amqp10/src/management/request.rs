@@ -80,7 +80,8 @@ pub(super) fn translate(
         }
         ("POST", ["", "bindings"]) => (Call::Bind(bindings::from_body(body)?), Stage::Change),
         ("DELETE", ["", "bindings", location]) => {
-            (Call::Unbind(bindings::from_location(location)?), Stage::Change)
+            let (binding, id) = bindings::from_location(location)?;
+            (Call::UnbindById(binding, id), Stage::Change)
         }
         ("GET", ["", "bindings"]) => {
             let key = BindingKey::from_query(query)?;

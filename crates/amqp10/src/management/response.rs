@@ -2,8 +2,9 @@
 
 use crate::codec::{ArrayBuilder, Builder, Value};
 use quorate_amqp::QueueDescription;
-use quorate_topology::Arguments;
-use quorate_types::QueueName;
+use quorate_topology::{Arguments, Binding};
+use quorate_types::message::HeaderValue;
+use quorate_types::{HeaderMatch, QueueName, Selector};
 use serde_json::Value as Json;
 
 /// Chooses the type of an integer. The stored arguments do not say which type the client has used.
@@ -29,12 +30,31 @@ pub(super) fn queue(name: &QueueName, virtual_host: &str, description: &QueueDes
     map
 }
 
+/// A value that is not UTF-8 is taken from the condition on headers, because JSON has lost its bytes.
+pub(super) fn binding_arguments(selector: &Selector) -> Builder {
+    let mut map = Builder::default();
+
+    for (name, json) in Binding::arguments_of(selector) {
+        let header =
+            selector.headers.iter().flat_map(HeaderMatch::headers).find(|header| header.name == name);
+
+        map.push(name.as_str());
+        match header.map(|header| &header.value) {
+            Some(HeaderValue::String(bytes)) if str::from_utf8(bytes).is_err() => {
+                map.push(Value::Binary(bytes));
+            }
+            _ => push_json(&json, narrowest_integer, &mut map),
+        }
+    }
+    map
+}
+
 /// The type of a plain number in Java. RabbitMQ's client compares the types of arguments to find the binding that it deletes.
-pub(super) fn narrowest_integer(number: i64) -> Value<'static> {
+fn narrowest_integer(number: i64) -> Value<'static> {
     number.try_into().map_or(Value::Long(number), Value::Int)
 }
 
-pub(super) fn arguments_map(arguments: &Arguments, integer: IntegerType) -> Builder {
+fn arguments_map(arguments: &Arguments, integer: IntegerType) -> Builder {
     let mut map = Builder::default();
 
     for (name, value) in arguments {

@@ -2,15 +2,13 @@
 
 use super::link::{Consumer, Credit, Destination, Link, Origin, Receiver, Responses, Sender};
 use super::terminus::{self, Node};
-use super::{Continuation, HANDLE_MAX, Session};
+use super::{Continuation, HANDLE_MAX, Session, answer};
 use crate::address::{self, Address};
-use crate::codec::{
-    ArrayBuilder, Attach, Builder, Detach, Field, Outcome, Performative, Source, Value, settle_mode,
-};
+use crate::codec::{Attach, Builder, Detach, Performative, Value, settle_mode};
 use crate::fault::{Fault, HANDLE_IN_USE};
 use bytes::BytesMut;
 use quorate_amqp::protocol::{BODY_BYTES_MAX, Context};
-use quorate_amqp::{AttachedConsumer, Call, Reply, ReplyCode, Request};
+use quorate_amqp::{AttachedConsumer, Call, ConsumeRequest, QueueDescription, Reply, ReplyCode, Request};
 use quorate_types::{ConsumerId, QueueName};
 
 impl Session {
@@ -43,20 +41,18 @@ impl Session {
         let call = match terminus::node_of(attach, &*context.settings.entropy)? {
             Node::Management if attach.is_receiver => {
                 let origin = Origin::Management { name: attach.name.into(), responses: Responses::default() };
-                self.accept_sender(attach, attach.source, origin, context);
+                self.accept_sender(attach, answer::management_source(&mut BytesMut::new()), origin, context);
                 return Ok(());
             }
             Node::Management => {
-                self.accept_receiver(attach, Destination::Management(attach.name.into()), context);
-                return Ok(());
+                return self.accept_receiver(attach, Destination::Management(attach.name.into()), context);
             }
-            Node::Anonymous => {
-                self.accept_receiver(attach, Destination::Anonymous, context);
-                return Ok(());
-            }
+            Node::Anonymous => return self.accept_receiver(attach, Destination::Anonymous, context),
             Node::Target(Address::Queue(queue)) => Call::PreparePublishToQueue(queue),
             Node::Target(Address::Exchange(exchange, _)) => Call::PreparePublish(Some(exchange)),
             Node::Source(queue) => Call::Consume(terminus::consume_request(attach, queue)?),
+            // The check precedes the consumer, whose end would delete an auto-delete queue.
+            Node::Copies(queue) => Call::DescribeQueue(queue),
             Node::Replies(queue) => {
                 dynamic_queue = Some(queue.name.clone());
                 Call::ConsumeReplies { queue, credit: 0 }
@@ -87,31 +83,50 @@ impl Session {
             (Ok(Reply::Attached(consumer)), queue) => {
                 self.accept_consumer(&attach, consumer, queue, context)?
             }
+            (Ok(Reply::Description(description)), _) => match request_for_copies(&attach, &description) {
+                Ok(request) => {
+                    self.start_call(
+                        Call::Consume(request),
+                        Continuation::Attach { body, dynamic_queue: None },
+                        context,
+                    );
+                }
+                Err(fault) => self.refuse_link(&attach, &fault, context),
+            },
             (Ok(_), Some(queue)) => {
                 let call = Call::Consume(terminus::consume_request(&attach, queue.clone())?);
                 self.start_call(call, Continuation::Attach { body, dynamic_queue: Some(queue) }, context);
             }
             (Ok(_), None) => {
                 let address = Address::parse(terminus::target_of(&attach)?.address.unwrap_or_default())?;
-                self.accept_receiver(&attach, Destination::Fixed(address), context);
+                self.accept_receiver(&attach, Destination::Fixed(address), context)?;
             }
         }
 
         Ok(())
     }
 
-    fn accept_receiver(&mut self, attach: &Attach<'_>, destination: Destination, context: &mut Context) {
-        let properties =
-            if matches!(destination, Destination::Management(_)) { attach.properties } else { Value::Null };
-        self.send(
-            Attach { max_message_size: Some(BODY_BYTES_MAX), properties, ..answer_to(attach) },
-            context,
-        );
+    fn accept_receiver(
+        &mut self,
+        attach: &Attach<'_>,
+        destination: Destination,
+        context: &mut Context,
+    ) -> Result<(), Fault> {
+        let mut buffer = BytesMut::new();
+        let properties = matches!(destination, Destination::Management(_)).then(answer::paired);
+        let answer = Attach {
+            target: answer::target(&terminus::target_of(attach)?, &mut buffer),
+            max_message_size: Some(BODY_BYTES_MAX),
+            properties: properties.as_ref().map_or(Value::Null, Builder::map),
+            ..answer_to(attach)
+        };
+        self.send(answer, context);
 
         let credit = Credit { delivery_count: attach.initial_delivery_count.unwrap_or(0), left: 0 };
         let receiver = Receiver { destination, credit, unanswered: 0, incomplete: None };
         self.add_link(attach.handle, Link::Receiver(Box::new(receiver)), context);
         self.renew_credit(attach.handle, context);
+        Ok(())
     }
 
     fn accept_consumer(
@@ -122,33 +137,25 @@ impl Session {
         context: &mut Context,
     ) -> Result<(), Fault> {
         let asked = terminus::source_of(attach)?;
-        let dynamic_address =
-            dynamic_queue.as_ref().map(|queue| address::of_queue(queue.as_str().as_bytes()));
-        let queue =
-            dynamic_queue.map_or_else(|| address::parse_source(asked.address.unwrap_or_default()), Ok)?;
+        let is_stream = attached.stream_reader.is_some();
 
-        // The answer lists only the filters that are applied.
-        let mut filter = Builder::default();
-        if let Some((key, value)) =
-            terminus::offset_filter(&asked).filter(|_| attached.stream_reader.is_some())
-        {
-            filter.insert(key, value);
+        // A queue may have replaced the stream since the check.
+        if terminus::wants_copies(&asked) && !is_stream {
+            context.request(Request::Detach(attached.id));
+            self.refuse_link(attach, &terminus::cannot_copy(), context);
+            return Ok(());
         }
 
-        let outcomes = ArrayBuilder::symbols(Outcome::NAMES);
-        let source = Source {
-            address: dynamic_address.as_deref().or(asked.address),
-            filter: if asked.filter.is_absent() { Value::Null } else { filter.map() },
-            default_outcome: Some(Outcome::Released),
-            outcomes: if asked.outcomes.is_absent() { outcomes.array() } else { asked.outcomes },
-            ..asked
-        };
+        let mut buffer = BytesMut::new();
+        let source = answer::queue_source(&asked, dynamic_queue.as_ref(), is_stream, &mut buffer);
+        let queue =
+            dynamic_queue.map_or_else(|| address::parse_source(asked.address.unwrap_or_default()), Ok)?;
 
         self.handles.insert(attached.id, attach.handle);
         let is_presettled = attach.snd_settle_mode == Some(settle_mode::SETTLED);
         let consumer =
             Consumer { attached, queue, is_presettled, unsettled: 0, requested_credit: 0, drains: 0 };
-        self.accept_sender(attach, source.to_value(&mut BytesMut::new()), Origin::Queue(consumer), context);
+        self.accept_sender(attach, source, Origin::Queue(consumer), context);
         Ok(())
     }
 
@@ -160,15 +167,12 @@ impl Session {
         context: &mut Context,
     ) {
         let is_presettled = !matches!(origin, Origin::Queue(Consumer { is_presettled: false, .. }));
+        let properties = matches!(origin, Origin::Management { .. }).then(answer::paired);
         let answer = Attach {
             snd_settle_mode: Some(if is_presettled { settle_mode::SETTLED } else { settle_mode::UNSETTLED }),
             source,
             max_message_size: attach.max_message_size,
-            properties: if matches!(origin, Origin::Management { .. }) {
-                attach.properties
-            } else {
-                Value::Null
-            },
+            properties: properties.as_ref().map_or(Value::Null, Builder::map),
             ..answer_to(attach)
         };
         self.send(answer, context);
@@ -239,7 +243,17 @@ impl Session {
     }
 }
 
-/// The fields that every answer to an attach has.
+/// The consumer of a link with the distribution mode `copy`, if its source is a stream.
+fn request_for_copies(attach: &Attach<'_>, source: &QueueDescription) -> Result<ConsumeRequest, Fault> {
+    if source.queue_type != "stream" {
+        return Err(terminus::cannot_copy());
+    }
+
+    let stream = address::parse_source(terminus::source_of(attach)?.address.unwrap_or_default())?;
+    terminus::consume_request(attach, stream)
+}
+
+/// The fields that every answer to an attach has. The caller must replace the node's own terminus.
 fn answer_to<'a>(attach: &Attach<'a>) -> Attach<'a> {
     let Attach { name, handle, is_receiver, snd_settle_mode, rcv_settle_mode, source, target, .. } = *attach;
 

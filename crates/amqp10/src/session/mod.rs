@@ -8,6 +8,7 @@
 //!
 //! A shortage defers no frame. The session *holds* the complete messages instead, so that its consumers can still settle.
 
+mod answer;
 mod attach;
 mod consuming;
 mod credit;

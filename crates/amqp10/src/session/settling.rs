@@ -1,6 +1,7 @@
 //! Applies the outcomes that consumers send (§3.4), and takes messages back that stay without one for too long.
 
 use super::Session;
+use super::answer::DEFAULT_OUTCOME;
 use super::link::Link;
 use crate::codec::{Disposition, Outcome};
 use crate::fault::{Fault, INVALID_FIELD, PRECONDITION_FAILED};
@@ -24,7 +25,7 @@ impl Session {
         }
 
         let last = disposition.last.unwrap_or(disposition.first);
-        let verdict = verdict_of(disposition.state)?;
+        let verdict = verdict_of(disposition.state.or(disposition.settled.then_some(DEFAULT_OUTCOME)))?;
         let failure = match disposition.state {
             Some(Outcome::Rejected(Some(error))) => {
                 error.description.as_str().and_then(FailureText::sanitize)

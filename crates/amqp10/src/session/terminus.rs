@@ -8,7 +8,15 @@ use quorate_amqp::topology::{QueueDeclaration, StreamStart};
 use quorate_topology::{Declaration, REPLY_ADDRESS_PREFIX, Settings};
 use quorate_types::{Entropy, Millis, QueueName};
 
-const MANAGEMENT_ADDRESS: &str = "/management";
+pub(super) const MANAGEMENT_ADDRESS: &str = "/management";
+
+/// The distribution modes (§3.5.7). A message that a link has received with `copy` stays available to other links.
+pub(super) const MOVE: &str = "move";
+pub(super) const COPY: &str = "copy";
+
+/// The capabilities with which a dynamic source asks for a temporary queue, and for direct replies.
+pub(super) const TEMPORARY_CAPABILITY: &str = "temporary-queue";
+pub(super) const VOLATILE_CAPABILITY: &str = "rabbitmq:volatile-queue";
 
 /// The start of the name of a temporary queue, as in RabbitMQ.
 const TEMPORARY_PREFIX: &str = "amq.dyn-";
@@ -34,6 +42,8 @@ pub(super) enum Node {
     Anonymous,
     Target(Address),
     Source(QueueName),
+    /// A source that must keep its messages, which only a stream does.
+    Copies(QueueName),
     /// A new queue for direct replies.
     Replies(QueueDeclaration),
     /// A new queue that ends with its link.
@@ -84,6 +94,17 @@ pub(super) fn target_of<'a>(attach: &Attach<'a>) -> Result<Target<'a>, Fault> {
         }
         _ => Fault::new(INVALID_FIELD, "the link needs a target, whose address may be null"),
     })
+}
+
+pub(super) fn wants_copies(source: &Source<'_>) -> bool {
+    source.distribution_mode.as_str() == Some(COPY)
+}
+
+pub(super) fn cannot_copy() -> Fault {
+    Fault::new(
+        NOT_IMPLEMENTED,
+        "only a stream supports the distribution mode 'copy': look into a queue with `quorate queue peek` or the dashboard",
+    )
 }
 
 /// The consumer has no credit until the client's first flow.
@@ -147,12 +168,16 @@ fn source_node(attach: &Attach<'_>, entropy: &dyn Entropy) -> Result<Node, Fault
 
     let is_presettled = attach.snd_settle_mode == Some(settle_mode::SETTLED);
     match source.address.unwrap_or_default() {
+        address if wants_copies(&source) && (source.dynamic || address == MANAGEMENT_ADDRESS) => {
+            Err(cannot_copy())
+        }
+        address if wants_copies(&source) => parse_source(address).map(Node::Copies),
         MANAGEMENT_ADDRESS => Ok(Node::Management),
         address if !source.dynamic => parse_source(address).map(Node::Source),
-        _ if source.capabilities.has_symbol("rabbitmq:volatile-queue") && is_presettled => Ok(Node::Replies(
+        _ if source.capabilities.has_symbol(VOLATILE_CAPABILITY) && is_presettled => Ok(Node::Replies(
             QueueDeclaration::internal(REPLY_ADDRESS_PREFIX, Declaration::for_replies(), entropy)?,
         )),
-        _ if source.capabilities.has_symbol("temporary-queue") => {
+        _ if source.capabilities.has_symbol(TEMPORARY_CAPABILITY) => {
             let declaration = Declaration::new(&Settings::new().durable(false).auto_delete(true));
             Ok(Node::Temporary(QueueDeclaration::internal(TEMPORARY_PREFIX, declaration, entropy)?))
         }

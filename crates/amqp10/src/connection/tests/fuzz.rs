@@ -17,14 +17,13 @@ use std::collections::{BTreeSet, VecDeque};
 
 const ADDRESSES: [&str; 6] = ["/queues/q", "/exchanges/x/k", "/management", "", "q", "/topic/%"];
 
-/// The last one has the arguments `{"a":1}`.
 const PATHS: [&str; 6] = [
     "/queues/q",
     "/exchanges/x",
     "/bindings",
     "/bindings?src=x&dstq=q",
     "/auth/tokens",
-    "/bindings/src=x;dstq=q;key=;args=eyJhIjoxfQ",
+    "/bindings/src=x;dstq=q;key=;args=0123456789abcdef0123456789abcdef",
 ];
 
 /// A node that answers late, and checks what the client receives.
