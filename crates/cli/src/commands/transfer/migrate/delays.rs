@@ -5,6 +5,7 @@
 
 use super::address::encode;
 use super::api::Api;
+use super::delivery_limits;
 use super::snapshot::SourceQueue;
 use crate::output::failure::Failure;
 use serde_json::{Value as Json, json};
@@ -25,7 +26,7 @@ struct ExpiringHead {
 }
 
 impl Delays {
-    /// Whether the first message of a queue will expire into an exchange. The queue must have no delivery limit, and no link may be
+    /// Whether the first message of a queue will expire into an exchange. Its delivery limit must be lifted, and no link may be
     /// taking its messages, which would overtake the first one.
     pub(super) async fn head_expires(
         &mut self,
@@ -33,11 +34,6 @@ impl Delays {
         virtual_host: &str,
         queue: &SourceQueue,
     ) -> Result<bool, Failure> {
-        // A queue that looks empty is checked too, because the statistics lag.
-        if !queue.has("dead-letter-exchange") {
-            return Ok(false);
-        }
-
         let is_current = |head: &ExpiringHead| {
             head.messages == queue.messages && head.seen_at.elapsed() < head.time_to_live
         };
@@ -54,6 +50,19 @@ impl Delays {
 
         Ok(true)
     }
+}
+
+/// Whether the messages of a queue could be delayed ones. That holds also if it looks empty, because the statistics lag.
+pub(super) fn may_delay(queue: &SourceQueue) -> bool {
+    queue.has("dead-letter-exchange")
+}
+
+/// A look requeues the first message. A quorum queue without a delivery limit moves it to the end, and a delayed retry holds it back.
+pub(super) fn look_changes_order(queue: &SourceQueue) -> bool {
+    let retry_types = [queue.argument("delayed-retry-type"), queue.policy_value("delayed-retry-type")];
+    let delays_retries = retry_types.iter().any(|kind| kind.as_str().is_some_and(|kind| kind != "disabled"));
+
+    queue.is_quorum() && (delivery_limits::is_switched_off(queue) || delays_retries)
 }
 
 /// Reads the `expiration` of the first message. The message returns to the head of its queue, and keeps its deadline.

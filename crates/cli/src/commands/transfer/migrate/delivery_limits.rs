@@ -58,21 +58,32 @@ pub(super) fn needs_lifting(queue: &SourceQueue) -> bool {
     queue.is_quorum() && is_limited
 }
 
+/// Whether an argument or a policy sets a negative limit. Unlike a lifted limit, that changes where a requeued message goes.
+pub(super) fn is_switched_off(queue: &SourceQueue) -> bool {
+    [queue.argument(KEY), queue.policy_value(KEY)]
+        .iter()
+        .any(|limit| limit.as_i64().is_some_and(i64::is_negative))
+}
+
 pub(super) fn is_override(name: &str) -> bool {
     name.starts_with(NAME_PREFIX)
 }
 
 /// Creates the overrides that the queues lack. RabbitMQ's statistics show their effect some seconds later.
+///
+/// An override that fails does not stop the others. Returns the first such error.
 pub(super) async fn lift(api: &Api, virtual_host: &str, queues: &[&SourceQueue]) -> Result<(), Failure> {
+    let mut result = Ok(());
+
     for layer in Layer::ALL {
         let path = layer.path(virtual_host);
 
         for (name, policy) in missing_overrides(layer, &api.list(&path).await?, queues) {
-            api.put(&format!("{path}/{name}"), &policy).await?;
+            result = result.and(api.put(&format!("{path}/{name}"), &policy).await);
         }
     }
 
-    Ok(())
+    result
 }
 
 /// Deletes all overrides.

@@ -2,14 +2,15 @@
 
 use super::address::{AmqpAddress, encode};
 use super::api::Api;
-use super::delays::Delays;
+use super::delays::{self, Delays};
 use super::delivery_limits;
 use super::progress::{HostProgress, QueueProgress};
 use super::snapshot::{HostSnapshot, SourceQueue};
 use super::treatment::{Circumstances, Treatment};
 use super::{NAME_PREFIX, fingerprint};
-use crate::output::failure::Failure;
+use crate::output::failure::{Exit, Failure};
 use quorate_client::{CallError, Client, Reason, Refusal, v1};
+use quorate_node::decode_json_value;
 use serde_json::json;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,8 +42,6 @@ pub(super) struct Host {
     pub(super) client: Client,
     /// The definitions that this process has stored, by the name of the link. Storing one again would change nothing.
     stored: BTreeMap<String, String>,
-    /// The queues that were drained in the last round.
-    draining: BTreeSet<String>,
     delays: Delays,
 }
 
@@ -52,6 +51,8 @@ pub(super) struct Step<'a> {
     pub(super) destination: Option<&'a v1::Queue>,
     pub(super) treatment: Treatment,
     pub(super) link: Option<&'a v1::Link>,
+    /// Why this round could not take the step. The other queues continue, and the next round tries again.
+    pub(super) error: Option<String>,
 }
 
 impl Host {
@@ -60,7 +61,6 @@ impl Host {
             name: name.to_owned(),
             client: client.vhost(name),
             stored: BTreeMap::new(),
-            draining: BTreeSet::new(),
             delays: Delays::default(),
         }
     }
@@ -106,20 +106,19 @@ impl Host {
             let is_forced = source.forced.contains(&queue.name);
             let circumstances = Circumstances { destination, is_forced, is_finishing };
             let treatment = Treatment::of(queue, circumstances);
+            let link = links.get(&link_name(&queue.name));
 
-            steps.push(Step { queue, destination, treatment, link: links.get(&link_name(&queue.name)) });
+            steps.push(Step { queue, destination, treatment, link, error: None });
         }
 
-        self.spare_delay_queues(source, &mut steps).await?;
-
-        let limited = steps.iter().filter(|step| step.treatment == Treatment::LiftLimit);
-        let limited: Vec<_> = limited.map(|step| step.queue).collect();
-        if !limited.is_empty() {
-            delivery_limits::lift(&source.api, &self.name, &limited).await?;
-        }
+        self.spare_delay_queues(source, &mut steps).await;
+        self.lift_limits(source, &mut steps).await;
 
         let links_max = self.links_max(source, snapshot).await;
-        self.update_links(source, &steps, &links, links_max).await?;
+        let mut errors = self.update_links(source, &steps, &links, links_max).await?;
+        for step in &mut steps {
+            step.error = errors.remove(&link_name(&step.queue.name)).or(step.error.take());
+        }
 
         let queues = steps.iter().map(QueueProgress::new).collect();
         Ok(HostProgress::new(&self.name, snapshot, queues))
@@ -144,24 +143,51 @@ impl Host {
     }
 
     /// Before a queue without consumers is drained, checks that its messages do not wait for their own time to live.
-    async fn spare_delay_queues(&mut self, source: &Source, steps: &mut [Step<'_>]) -> Result<(), Failure> {
-        let mut draining = BTreeSet::new();
-
+    async fn spare_delay_queues(&mut self, source: &Source, steps: &mut [Step<'_>]) {
         for step in steps.iter_mut().filter(|step| step.treatment == Treatment::Drain) {
-            let name = &step.queue.name;
-            let may_delay = step.destination.is_some_and(|queue| queue.stats().consumers == 0)
-                && !source.forced.contains(name)
-                && !self.draining.contains(name);
-
-            if may_delay && self.delays.head_expires(&source.api, &self.name, step.queue).await? {
-                step.treatment = Treatment::AwaitExpiry;
-            } else {
-                draining.insert(name.clone());
+            match self.awaits_expiry(source, step).await {
+                Ok(false) => {}
+                Ok(true) => step.treatment = Treatment::AwaitExpiry,
+                Err(failure) => {
+                    step.treatment = Treatment::OnDemand;
+                    step.error = Some(format!(
+                        "cannot see whether it delays messages, so only --force drains it: {failure}"
+                    ));
+                }
             }
         }
+    }
 
-        self.draining = draining;
-        Ok(())
+    async fn awaits_expiry(&mut self, source: &Source, step: &Step<'_>) -> Result<bool, Failure> {
+        let may_look = delays::may_delay(step.queue)
+            && !delays::look_changes_order(step.queue)
+            && step.destination.is_some_and(|queue| queue.stats().consumers == 0)
+            && !source.forced.contains(&step.queue.name)
+            && !self.is_draining(step).await?;
+
+        Ok(may_look && self.delays.head_expires(&source.api, &self.name, step.queue).await?)
+    }
+
+    /// Asks the cluster, because an earlier run can have started the drain.
+    async fn is_draining(&self, step: &Step<'_>) -> Result<bool, Failure> {
+        let Some(key) = step.link.and_then(|link| link.key.as_ref()) else { return Ok(false) };
+        let link = self.client.describe_link(key).await?.link.unwrap_or_default();
+
+        Ok(decode_json_value(link.definition.as_bytes())
+            .is_ok_and(|definition| definition["src-on-demand"] == false))
+    }
+
+    async fn lift_limits(&self, source: &Source, steps: &mut [Step<'_>]) {
+        let limited = Vec::from_iter(steps.iter_mut().filter(|step| step.treatment == Treatment::LiftLimit));
+        let queues = Vec::from_iter(limited.iter().map(|step| step.queue));
+
+        if !queues.is_empty()
+            && let Err(failure) = delivery_limits::lift(&source.api, &self.name, &queues).await
+        {
+            for step in limited {
+                step.error = Some(format!("cannot lift its delivery limit: {failure}"));
+            }
+        }
     }
 
     /// The links take at most half of the connections that RabbitMQ still allows.
@@ -174,13 +200,14 @@ impl Host {
         usize::try_from(free / 2).unwrap_or(LINKS_MAX).clamp(1, LINKS_MAX)
     }
 
+    /// Returns the errors of the links that the cluster has refused, by the name of the link.
     async fn update_links(
         &mut self,
         source: &Source,
         steps: &[Step<'_>],
         links: &BTreeMap<String, v1::Link>,
         links_max: usize,
-    ) -> Result<(), Failure> {
+    ) -> Result<BTreeMap<String, String>, Failure> {
         let linked = choose_linked(steps, links_max);
         let linked: BTreeMap<String, &Step<'_>> =
             linked.into_iter().map(|step| (link_name(&step.queue.name), step)).collect();
@@ -190,6 +217,7 @@ impl Host {
             self.delete_link(name).await?;
         }
 
+        let mut errors = BTreeMap::new();
         for (name, step) in linked.into_iter().filter(|(_, step)| step.treatment.wants_link()) {
             let options = LinkOptions {
                 is_on_demand: step.treatment != Treatment::Drain,
@@ -200,12 +228,18 @@ impl Host {
             // A run without `--finish` may still be open, and may have replaced the definition.
             let must_drain = step.treatment == Treatment::Drain && step.queue.messages > Some(0);
             if must_drain || self.stored.get(&name) != Some(&definition) {
-                self.client.put_link(&v1::LinkKey::shovel(&name), &definition, None).await?;
-                self.stored.insert(name, definition);
+                let stored = self.client.put_link(&v1::LinkKey::shovel(&name), &definition, None).await;
+
+                match stored.map_err(Failure::from) {
+                    Ok(_) => self.stored.insert(name, definition),
+                    // The cluster is unavailable for all queues.
+                    Err(failure) if failure.exit() == Exit::Retryable => return Err(failure),
+                    Err(failure) => errors.insert(name, format!("cannot create its link: {failure}")),
+                };
             }
         }
 
-        Ok(())
+        Ok(errors)
     }
 
     async fn delete_link(&self, name: &str) -> Result<(), Failure> {

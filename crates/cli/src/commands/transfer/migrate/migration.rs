@@ -10,6 +10,7 @@ use super::plan::{Plan, exceptions};
 use super::progress::HostProgress;
 use super::record::ImportRecord;
 use super::snapshot::{Freshness, HostSnapshot, Snapshot};
+use super::unchecked::{self, Unchecked};
 use crate::commands::transfer::definitions::check_complete;
 use crate::output::failure::{Exit, Failure};
 use crate::output::{Output, counted};
@@ -54,12 +55,28 @@ pub(super) struct Import {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Event<'a> {
-    Plan { plan: &'a Plan },
-    Imported { imported: &'a [v1::ImportedObject] },
-    Progress { progress: &'a [HostProgress], only_in_quorate: &'a [v1::ImportedObject] },
-    Retrying { retrying: String },
-    Cancelled { cancelled: bool },
-    Done { done: bool, left_behind: &'a [v1::ImportedObject], only_in_quorate: &'a [v1::ImportedObject] },
+    Plan {
+        plan: &'a Plan,
+    },
+    Imported {
+        imported: &'a [v1::ImportedObject],
+    },
+    Progress {
+        progress: &'a [HostProgress],
+        only_in_quorate: &'a [v1::ImportedObject],
+    },
+    Retrying {
+        retrying: String,
+    },
+    Cancelled {
+        cancelled: bool,
+    },
+    Done {
+        done: bool,
+        left_behind: &'a [v1::ImportedObject],
+        unchecked: &'a [Unchecked],
+        only_in_quorate: &'a [v1::ImportedObject],
+    },
 }
 
 impl Migration {
@@ -113,6 +130,7 @@ impl Migration {
             self.check_link(host.links().await?.map(|_| host)).await?;
 
             plan.add_host(&self.source, &host.name, snapshot);
+            plan.unchecked.extend(unchecked::find(&self.source, &host.name, snapshot).await?);
             if definitions.has_free_nacks() {
                 plan.warn_of_counted_nacks(&host.name, snapshot);
             }
@@ -337,7 +355,9 @@ impl Migration {
         let everything = self.fetch_definitions().await?;
         let differences = import(&self.client, &everything, true).await?.objects;
         let mut left = Vec::from_iter(differences.into_iter().map(leftovers::of_definition));
+        let mut unchecked = Vec::new();
         for (host, snapshot) in self.hosts.iter().zip(&snapshots) {
+            unchecked.extend(unchecked::find(&self.source, &host.name, snapshot).await?);
             left.extend(leftovers::of_host(
                 &host.name,
                 snapshot,
@@ -348,13 +368,9 @@ impl Migration {
 
         self.restore_limits().await?;
 
-        let mut text = "Done. The links are deleted, and the delivery limits are restored.".to_owned();
-        text += &exceptions(&left).map_or(" Everything has moved.".to_owned(), |table| {
-            format!("\n\nEverything has moved, except:\n{table}")
-        });
-        text.extend(exceptions(&surplus).map(|table| format!("\n\nOnly in Quorate:\n{table}")));
-        self.output
-            .result(text, &Event::Done { done: true, left_behind: &left, only_in_quorate: &surplus })?;
+        let event =
+            Event::Done { done: true, left_behind: &left, unchecked: &unchecked, only_in_quorate: &surplus };
+        self.output.result(describe_end(&left, &unchecked, &surplus), &event)?;
         Ok(true)
     }
 
@@ -417,6 +433,24 @@ impl Import {
 
         check_complete(&self.preview, allows_skipped)
     }
+}
+
+/// Says that everything has moved only if no place is unchecked.
+fn describe_end(
+    left: &[v1::ImportedObject],
+    unchecked: &[Unchecked],
+    surplus: &[v1::ImportedObject],
+) -> String {
+    let mut text = "Done. The links are deleted, and the delivery limits are restored.".to_owned();
+
+    text += &match (unchecked::section(unchecked), exceptions(left)) {
+        (None, None) => " Everything has moved.".to_owned(),
+        (None, Some(left)) => format!("\n\nEverything has moved, except:\n{left}"),
+        (Some(unchecked), None) => format!("\n\n{unchecked}"),
+        (Some(unchecked), Some(left)) => format!("\n\n{unchecked}\n\nNot moved:\n{left}"),
+    };
+    text.extend(exceptions(surplus).map(|table| format!("\n\nOnly in Quorate:\n{table}")));
+    text
 }
 
 /// A drain would take the messages of a consumer that has not moved.

@@ -21,6 +21,7 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 mod treatment;
+mod unchecked;
 
 use crate::connect::clients::ClientArgs;
 use crate::output::Output;

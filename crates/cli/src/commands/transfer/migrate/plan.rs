@@ -1,10 +1,12 @@
 //! Describes what a migration will do, before the user consents to it.
 
 use super::definitions::existing_users_with_permissions;
+use super::delays;
 use super::delivery_limits;
 use super::host::Source;
 use super::snapshot::HostSnapshot;
 use super::treatment::{Obstacle, is_delay_queue};
+use super::unchecked::{self, Unchecked};
 use crate::output::terminal::escape_line;
 use crate::output::{Column, counted, table_of};
 use quorate_client::v1;
@@ -20,6 +22,7 @@ pub(super) struct Plan {
     /// The result of a dry run of the import.
     pub(super) import: Vec<v1::ImportedObject>,
     pub(super) warnings: Vec<String>,
+    pub(super) unchecked: Vec<Unchecked>,
     /// The address of RabbitMQ's AMQP port, without the login.
     source: String,
     /// Whether the run drains the queues and ends the migration.
@@ -59,6 +62,8 @@ impl Plan {
     }
 
     pub(super) fn add_host(&mut self, source: &Source, vhost: &str, snapshot: &HostSnapshot) {
+        let mut unseen = Vec::new();
+
         for queue in &snapshot.queues {
             let is_forced = source.forced.contains(&queue.name);
             let obstacle = Obstacle::of(queue, is_forced);
@@ -76,12 +81,22 @@ impl Plan {
             }
 
             if obstacle.is_none() {
+                let is_unseen = delays::may_delay(queue) && delays::look_changes_order(queue);
+                unseen.extend((is_unseen && !is_delayed && !is_forced).then_some(queue.name.as_str()));
+
                 self.queues += 1;
                 self.messages = self.messages.saturating_add(queue.messages.unwrap_or(0));
                 self.lifted_limits += u64::from(delivery_limits::needs_lifting(queue));
             }
         }
 
+        if !unseen.is_empty() {
+            self.warnings.push(format!(
+                "a look would change the order of {} in {vhost}, so --finish moves their messages at once. If these wait for \
+                 their own time to live, first let them expire, or their delay starts again",
+                join_some(&unseen)
+            ));
+        }
         if snapshot.delayed > 0 {
             let messages = counted(snapshot.delayed, "message");
             self.warnings.push(format!(
@@ -138,6 +153,7 @@ impl Plan {
         if !self.left.is_empty() {
             sections.push(format!("These queues are not drained:\n{}", table_of(LEFT_COLUMNS, &self.left)));
         }
+        sections.extend(unchecked::section(&self.unchecked));
         sections.extend(self.warnings.iter().map(|warning| format!("warning: {}", escape_line(warning))));
 
         sections.join("\n\n") + "\n"

@@ -120,6 +120,7 @@ impl QueueProgress {
         let error = step.link.and_then(|link| link.error.as_ref()).map_or("", |error| &error.message);
 
         let state = match (step.treatment, link_state) {
+            _ if let Some(error) = &step.error => error,
             (Treatment::Leave(obstacle), _) => obstacle.advice(),
             (Treatment::AwaitPolicy, _) => {
                 "another policy applies in Quorate: correct the priorities, or use --force"
@@ -143,7 +144,7 @@ impl QueueProgress {
             queue: step.queue.name.clone(),
             messages: step.queue.messages,
             consumers,
-            is_blocked: link_state == Some(LinkState::Blocked) || has_other_policy,
+            is_blocked: link_state == Some(LinkState::Blocked) || has_other_policy || step.error.is_some(),
             has_other_policy,
             lacks_consumer,
             state: state.to_owned(),

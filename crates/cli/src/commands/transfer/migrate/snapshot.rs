@@ -9,6 +9,7 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
 const QUEUE_COLUMNS: &str = "vhost,name,type,exclusive,auto_delete,arguments,policy,operator_policy,effective_policy_definition,messages";
+const EXCHANGE_COLUMNS: &str = "vhost,name,type,messages_delayed";
 const CONNECTION_COLUMNS: &str = "vhost,user,peer_host,client_properties.connection_name";
 
 /// How recent the figures of a snapshot are.
@@ -31,8 +32,16 @@ pub(super) struct HostSnapshot {
     pub(super) applications: BTreeMap<Application, u64>,
     /// Number of connections that the links of the migration have opened.
     pub(super) link_connections: u64,
-    /// Number of messages that wait in delayed message exchanges.
+    /// Number of messages that wait in delayed message exchanges, on the node that has answered.
     pub(super) delayed: u64,
+    pub(super) delayed_exchanges: Vec<DelayedExchange>,
+}
+
+#[derive(Debug)]
+pub(super) struct DelayedExchange {
+    pub(super) name: String,
+    /// Whether the node that has answered has counted its own messages.
+    pub(super) has_count: bool,
 }
 
 /// A client of RabbitMQ other than a link of the migration.
@@ -64,8 +73,7 @@ impl Snapshot {
 
         // The list of one virtual host's connections is never live. No list is read in pages, which could skip an item.
         let connections = api.list(&format!("connections?columns={CONNECTION_COLUMNS}{options}")).await?;
-        let exchanges =
-            api.list(&format!("exchanges{scope}?columns=vhost,messages_delayed{options}")).await?;
+        let exchanges = api.list(&format!("exchanges{scope}?columns={EXCHANGE_COLUMNS}{options}")).await?;
         let queues = api.list(&format!("queues{scope}?columns={QUEUE_COLUMNS}{options}")).await?;
 
         Ok(Self::new(queues, &exchanges, &connections))
@@ -79,7 +87,13 @@ impl Snapshot {
         }
         for exchange in exchanges {
             let host = snapshot.host_of(exchange);
-            host.delayed = host.delayed.saturating_add(exchange["messages_delayed"].as_u64().unwrap_or(0));
+            let count = exchange["messages_delayed"].as_u64();
+
+            host.delayed = host.delayed.saturating_add(count.unwrap_or(0));
+            if exchange["type"] == "x-delayed-message" {
+                host.delayed_exchanges
+                    .push(DelayedExchange { name: text(&exchange["name"]), has_count: count.is_some() });
+            }
         }
         for connection in connections {
             let host = snapshot.host_of(connection);

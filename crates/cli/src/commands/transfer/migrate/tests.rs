@@ -189,8 +189,13 @@ fn queues_with_work_take_the_links_of_idle_ones() {
     let link = v1::Link::default();
     let queues = [("idle", 0), ("linked", 0), ("full", 9), ("left", 9)]
         .map(|(name, messages)| queue(json!({ "name": name, "messages": messages })));
-    let step =
-        |index: usize, treatment, link| Step { queue: &queues[index], destination: None, treatment, link };
+    let step = |index: usize, treatment, link| Step {
+        queue: &queues[index],
+        destination: None,
+        treatment,
+        link,
+        error: None,
+    };
     let steps = [
         step(0, Treatment::Drain, None),
         step(1, Treatment::AwaitStatistics, Some(&link)),
