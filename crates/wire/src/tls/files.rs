@@ -72,7 +72,8 @@ pub(super) type Contents = BTreeMap<PathBuf, Vec<u8>>;
 /// Reads all files in `paths`.
 pub(super) fn read(paths: &[PathBuf]) -> Result<Contents, TlsError> {
     let read = |path: &PathBuf| match text_file::read(path) {
-        Ok(text) => Ok((path.clone(), text.into_bytes())),
+        // A bundle that was joined from several files has their marks, and the parser would silently skip the block behind each.
+        Ok(text) => Ok((path.clone(), text.replace('\u{feff}', "").into_bytes())),
         Err(source) if source.kind() == ErrorKind::InvalidData => {
             Err(TlsError::NotText { path: path.clone(), source })
         }

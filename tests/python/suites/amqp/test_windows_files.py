@@ -47,6 +47,20 @@ def test_node_and_client_read_files_with_a_mark(container, tmp_path, encoding):
             assert "shop" in quorate(container, f"vhost list --nodes 127.0.0.1:{container.ports['client']} --ca tls.crt {login}")
 
 
+def test_bundle_of_files_with_a_mark_keeps_all_certificates(container, tmp_path):
+    bundle = b""
+    for _ in range(2):
+        subprocess.run(OPENSSL.split(), capture_output=True, check=True)
+        bundle += (tmp_path / "tls.crt").read_text().encode("utf-8-sig")
+    (tmp_path / "bundle.crt").write_bytes(bundle)
+    (tmp_path / "password").write_text("correct-horse")
+
+    container.command += ["--tls-client-cert=tls.crt", "--tls-client-key=tls.key"]
+    with container.ready({"QUORATE_AUTH_ADMIN_PASSWORD_FILE": "password"}):
+        node = f"127.0.0.1:{container.ports['client']}"
+        assert "/" in quorate(container, f"vhost list --nodes {node} --ca bundle.crt --user admin --password-file password")
+
+
 def test_first_password_with_a_trailing_space_is_refused(container, tmp_path):
     (tmp_path / "password").write_text("correct-horse \n")
 
