@@ -8,8 +8,8 @@ use anyhow::{Result, ensure};
 use quorate_amqp::client::ConnectOptions;
 use quorate_amqp::codec::method::{BasicConsume, QueueDeclare};
 use quorate_amqp::codec::{TableBuilder, Value};
-use std::time::{Duration, Instant};
-use tokio::time::{sleep, timeout};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
 
 /// The messages of one row of the table.
 #[derive(Clone, Copy)]
