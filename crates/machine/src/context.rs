@@ -84,6 +84,8 @@ pub(crate) struct Context {
     pub(crate) grant_budget: Budget,
     /// Leases that bursts may still create. Counted when the entry first needs it, which takes time for each consumer.
     pub(crate) burst_leases_left: Option<u64>,
+    /// For each queue, the number of messages that have arrived with a short time to live since its last grant.
+    pub(crate) short_lived: BTreeMap<QueueId, u64>,
     /// Steps of work that the operations of this entry have taken ([`Limits::steps_max`]).
     steps: u64,
     /// The value of `steps` when the current operation began.

@@ -190,7 +190,7 @@ def test_mistake_in_a_permission_costs_a_connected_device_no_message(site, recon
         return str(site.cluster.status()["problems"])
 
     def check_named():
-        assert f"may no longer make the subscription: {site.root}device" in problems()
+        assert f"were forbidden at their delivery: {site.root}device" in problems()
 
     device = site.connect(user=site.add_user("meter"), **LASTING)
     device.subscribe("~/down")

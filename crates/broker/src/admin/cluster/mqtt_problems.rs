@@ -25,10 +25,10 @@ pub(super) fn mqtt_problems(group: &Group, name: &str) -> Vec<Problem> {
     }
     if !group.forbidden_sessions.is_empty() {
         let text = format!(
-            "{name}: messages wait in these MQTT sessions, because their users may no longer make the subscription: {}",
+            "{name}: messages wait in these MQTT sessions, because their subscriptions were forbidden at their delivery: {}",
             join_subscribers(&group.forbidden_sessions)
         );
-        let advice = "correct `read` with `quorate permission set-topic`, and each client receives its messages as soon as it is connected. If the change was intended, remove the sessions with `quorate mqtt delete-session`";
+        let advice = "correct `read` with `quorate permission set-topic`, unless you have done so. Each client receives its messages when it is connected, which ends this warning. If the change was intended, remove the sessions with `quorate mqtt delete-session`";
         problems.push(problem(Severity::Warning, "SUBSCRIPTIONS_FORBIDDEN", text, advice));
     }
 

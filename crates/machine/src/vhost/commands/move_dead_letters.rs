@@ -270,7 +270,7 @@ impl VhostState {
         }
 
         let (queue, mut tables) = self.queue_with_tables(id)?;
-        queue.make_room(&mut tables, ctx);
+        queue.make_room(1, &mut tables, ctx);
         if queue.tracks_bytes() && part.read.payload_bytes.is_none() {
             return None;
         }

@@ -195,14 +195,14 @@ impl Queue {
         Some(Removed::Leased(position, part.lease))
     }
 
-    /// Lets the earlier messages leave, by a grant or by their expiry. Returns whether any has left.
-    pub(crate) fn make_room(&mut self, tables: &mut Tables<'_>, ctx: &mut Context) -> bool {
+    /// Lets the earlier messages leave, by a grant or by their expiry, because `arriving` more want to enter. Returns whether any has left.
+    pub(crate) fn make_room(&mut self, arriving: u64, tables: &mut Tables<'_>, ctx: &mut Context) -> bool {
         let before = self.counted_messages();
 
         ctx.touch_queue(self.id);
         self.update(tables, ctx);
         if self.config.backlog.rejects_publishes() && self.counted_messages() >= before {
-            self.grant_burst(tables, ctx);
+            self.grant_burst(arriving, tables, ctx);
         }
         if !ctx.grant_budget.is_exhausted() {
             self.expire_messages(ctx.now.after(TTL_MIN), tables, ctx);

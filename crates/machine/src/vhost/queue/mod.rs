@@ -429,6 +429,7 @@ impl Queue {
             if self.with_credit.top_priority_count() > 0 {
                 ctx.grant_budget.add_unit();
             }
+            self.count_short_lived(&run, ctx);
             self.put_ready(position, run, ctx);
         }
         ctx.touch_queue(self.id);

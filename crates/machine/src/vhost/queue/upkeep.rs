@@ -3,7 +3,6 @@
 use super::Queue;
 use super::tables::{Tables, Topics};
 use crate::context::Context;
-use crate::vhost::routing::admission::TTL_MIN;
 use quorate_types::Millis;
 
 impl Queue {
@@ -16,16 +15,10 @@ impl Queue {
         if self.excess().is_some() {
             self.grant(tables.consumers, tables.topics, ctx);
         }
-        if self.excess().is_some() {
-            self.grant_burst(tables, ctx);
-        }
+        self.grant_excess(tables, ctx);
         self.enforce_backlog_limit(tables, ctx);
         self.grant(tables.consumers, tables.topics, ctx);
-
-        // Such a queue keeps no message for the next entry.
-        if self.config.ttl == Some(TTL_MIN) {
-            self.grant_burst(tables, ctx);
-        }
+        self.grant_short_lived(tables, ctx);
     }
 
     /// Runs at the end of each log entry that has changed the queue.

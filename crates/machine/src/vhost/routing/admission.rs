@@ -213,7 +213,7 @@ impl VhostState {
             if fitting > 0 {
                 queue.enqueue(rest.part(0, fitting), due, ctx);
                 admitted += fitting;
-            } else if !queue.make_room(&mut tables, ctx) {
+            } else if !queue.make_room(rest.count, &mut tables, ctx) {
                 if limit.rejects_publishes() && may_refuse {
                     let removed = Removed::Arriving(rest, admission);
                     queue.dead_letter_or_drop(removed, DeathReason::BacklogFull.into(), &mut tables, ctx);

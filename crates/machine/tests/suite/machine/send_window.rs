@@ -105,7 +105,7 @@ fn publish_partly(driver: &mut Driver, session: SessionId, count: u32) {
 
 #[test]
 fn burst_that_a_queue_would_lose_is_leased_beyond_the_window_up_to_a_bound() {
-    let without_wait = QueueConfig { ttl: Some(Duration::from_millis(1)), ..Default::default() };
+    let without_wait = QueueConfig { ttl: Some(Duration::from_millis(100)), ..Default::default() };
 
     for (limits, bound) in small_windows().into_iter().zip([8 * 32, 8 * 5]) {
         for config in
@@ -164,4 +164,21 @@ fn bursts_of_all_consumers_share_one_bound_on_their_leases() {
 
     let leased: u64 = consumers.iter().map(|consumer| held(&driver, *consumer)).sum();
     assert_eq!(leased, QUEUES * 8 + 6 * 8 * 32);
+}
+
+#[test]
+fn full_queue_leases_only_its_excess_beyond_the_window() {
+    for limits in small_windows() {
+        for when_full in [WhenFull::DropOldest, WhenFull::RejectPublish] {
+            let backlog = BacklogLimit { messages_max: Some(20), when_full, ..Default::default() };
+            let (mut driver, session) =
+                vhost_with(limits.clone(), QueueConfig { backlog, ..Default::default() });
+            publish_partly(&mut driver, session, 20);
+            let (hung, _) = driver.attach(session, 1, "s", 1_000);
+
+            publish_partly(&mut driver, session, 8 + 3);
+
+            assert_eq!((held(&driver, hung), driver.queue("s").stats.counters.ready), (8 + 3, 20));
+        }
+    }
 }

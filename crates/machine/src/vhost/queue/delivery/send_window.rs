@@ -40,6 +40,15 @@ struct Part {
     bytes: u64,
 }
 
+/// The room that a burst asks of a full window.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stretch {
+    /// Number of further messages.
+    pub(super) wanted: u64,
+    /// The most further messages beyond the usual number of the window. Each can be a lease of its own.
+    pub(super) leases_max: u64,
+}
+
 /// The limits to which a window returns after a burst.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
@@ -93,15 +102,16 @@ impl SendWindow {
         self.bytes_max = if size.takes_bursts { bytes_max } else { bytes_max.div_ceil(2) };
     }
 
-    /// Makes room for a burst of up to `messages`, until [`Self::relax`]. `None` if the consumer takes no bursts.
-    pub(super) fn stretch(&mut self, messages: u64, limits: &Limits) -> Option<Bounds> {
+    /// Makes room for a burst, until [`Self::relax`]. `None` if the consumer takes no bursts.
+    pub(super) fn stretch(&mut self, stretch: Stretch, limits: &Limits) -> Option<Bounds> {
         let bounds = Bounds { messages_max: self.messages_max, bytes_max: self.bytes_max };
         if bounds.bytes_max < limits.unsent_bytes_max.into() {
             return None;
         }
 
-        let wanted = self.unsent().saturating_add(messages).min(limits.unsent_messages_max.into());
-        self.messages_max = bounds.messages_max.max(wanted);
+        let unsent = self.unsent();
+        let allowed = unsent.saturating_add(stretch.leases_max).min(limits.unsent_messages_max.into());
+        self.messages_max = allowed.max(bounds.messages_max).min(unsent.saturating_add(stretch.wanted));
         self.bytes_max = bounds.bytes_max * BURST_BYTES_FACTOR;
         Some(bounds)
     }
