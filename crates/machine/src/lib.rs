@@ -67,7 +67,7 @@ pub use op::batch::{Batch, Envelope, Origin};
 pub use op::declare::{Conflict, Declare};
 pub use op::mqtt::{HandshakeStep, MqttConnect, MqttOp, MqttUser, MqttWill};
 pub use op::publishes::{MalformedPublishes, PublishView, Publishes, PublishesBuilder, RunView, Runs};
-pub use op::settlement::{LeaseRange, Settlement, Verdict};
+pub use op::settlement::{LeaseRange, PermissionsChecksum, Settlement, Verdict};
 pub use op::{
     Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, ConsumerToken, DeadLetterAction,
     DeadLetterRange, DeadLetterRun, DeadLetterSource, DeleteConditions, Match, MeasuredRun, MovedBlock,

@@ -10,7 +10,7 @@ use super::expressions::Expressions;
 use super::name_matcher::NameMatcher;
 use super::tags;
 use super::variables::Variables;
-use quorate_machine::{Grant, RoleRecord, TopicPermission, UserRecord, delayed_topic};
+use quorate_machine::{Grant, PermissionsChecksum, RoleRecord, TopicPermission, UserRecord, delayed_topic};
 use quorate_topology::{is_stream_reader, stream_name};
 use quorate_types::mqtt::{self, ClientId};
 use quorate_types::{NAME_BYTES_MAX, NamePattern, Permission, VhostName};
@@ -72,6 +72,13 @@ impl Account<'_> {
             grant.names = Variables { vhost, ..self.variables("") }.in_pattern(&grant.names);
         }
         grants
+    }
+
+    /// Changes with the grants, and with the topic permissions in the virtual host. It is the same on every node.
+    pub(super) fn checksum(&self, vhost: &str) -> PermissionsChecksum {
+        let permissions = (self.name, self.grants(), Vec::from_iter(self.topic_permissions(vhost)));
+
+        PermissionsChecksum(crc32c::crc32c(&serde_json::to_vec(&permissions).unwrap_or_default()))
     }
 
     /// Whether a grant meets the requirement, regardless of topic permissions.

@@ -8,7 +8,7 @@ use super::token::KeyFingerprint;
 use super::{Dialect, Rules};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
-use quorate_machine::{Grant, MqttUser};
+use quorate_machine::{Grant, MqttUser, PermissionsChecksum};
 use quorate_types::mqtt::ClientId;
 use quorate_types::{DEFAULT_EXCHANGE, NAME_BYTES_MAX, Permission, Reason, Refusal};
 use serde::{Deserialize, Serialize};
@@ -329,6 +329,13 @@ impl Caller {
     pub(super) fn tags(&self) -> Vec<String> {
         let user = self.as_user().and_then(|identity| identity.access.account_of(identity).ok()?.user);
         user.map(|user| user.tags.clone()).unwrap_or_default()
+    }
+
+    /// The checksum of the caller's current permissions in a virtual host.
+    pub(crate) fn permissions_checksum(&self, vhost: &str) -> PermissionsChecksum {
+        let account = self.as_user().and_then(|identity| identity.access.account_of(identity).ok());
+
+        account.map(|account| account.checksum(vhost)).unwrap_or_default()
     }
 
     /// Whether the caller currently has the required permission.

@@ -131,6 +131,7 @@ impl Machine {
             | RowKey::Policy(_)
             | RowKey::Link(_)
             | RowKey::MqttFilter(..)
+            | RowKey::ParkedUnder(_)
             | RowKey::Will(_)
             | RowKey::Retained(_) => self.restore_row_verbatim(key, &row.value)?,
             _ => return Err(unreadable_row(row.key.clone())),

@@ -43,6 +43,7 @@ macro_rules! with_row_type {
             RowKey::Policy(_) => $function::<quorate_topology::Policy>($($argument),*),
             RowKey::Link(_) => $function::<crate::Link>($($argument),*),
             RowKey::MqttFilter(..) => $function::<crate::vhost::SessionFilter>($($argument),*),
+            RowKey::ParkedUnder(_) => $function::<crate::PermissionsChecksum>($($argument),*),
             RowKey::Will(_) => $function::<crate::vhost::StoredWill>($($argument),*),
             RowKey::Retained(_) => $function::<crate::vhost::RetainedMessage>($($argument),*),
             RowKey::MessageIds(..) | RowKey::QueueMessageIds(..) => $function::<rows::topic::IdPage>($($argument),*),
@@ -74,7 +75,7 @@ macro_rules! with_row_type {
 
 /// Generates a key of any kind, with ids that are likely to exist.
 pub(super) fn any_key(source: &mut Source<'_>) -> Option<RowKey> {
-    let kind = source.byte() % 49;
+    let kind = source.byte() % 50;
     (0..4_usize).find_map(|ids| {
         let mut bytes = vec![kind];
         (0..ids).for_each(|_| bytes.extend(source.number().to_be_bytes()));

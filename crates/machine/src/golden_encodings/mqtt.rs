@@ -132,6 +132,10 @@ pub(super) fn examples() -> Vec<Example> {
         until: Some(302),
     };
     all.extend(Example::plain_row((RowKey::MqttFilter(QueueId::new(300), 7), ""), stored));
+    all.extend(Example::plain_row(
+        (RowKey::ParkedUnder(QueueId::new(300)), ""),
+        crate::PermissionsChecksum(70_000),
+    ));
     let stored = StoredWill {
         client_id: client_id(),
         user: Some("ann".into()),

@@ -442,7 +442,7 @@ fn nested_values() -> Vec<Example> {
         Verdict::Skip,
         Verdict::Deny,
         Verdict::AutoAck,
-        Verdict::Park,
+        Verdict::Park(crate::PermissionsChecksum(70_000)),
     ];
     let backoffs = [
         Backoff::None,

@@ -74,6 +74,7 @@ variants! {
         FencedProducers Superseded DeadLetters TopicDeclaration QueueDeclaration Cancelled
         ReadyPage DelayedPage EntryPage
         QueueMessageIds VhostProperties Policy Link MqttFilter Will Retained Replicas DefinitionFiles SigningKey SignOuts
+        ParkedUnder
     }
     "mqtt_op" MqttOp {
         Connect Configure Subscribe Unsubscribe Publish Handshake PublishWill DeleteRetained

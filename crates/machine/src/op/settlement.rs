@@ -71,7 +71,7 @@ enum EncodedVerdict {
     WithFailure(Verdict, FailureText),
     Deny,
     AutoAck,
-    Park,
+    Park(PermissionsChecksum),
 }
 
 impl From<Settlement> for EncodedSettlement {
@@ -87,7 +87,7 @@ impl From<Settlement> for EncodedSettlement {
             (Verdict::Skip, None) => EncodedVerdict::Skip,
             (Verdict::Deny, None) => EncodedVerdict::Deny,
             (Verdict::AutoAck, None) => EncodedVerdict::AutoAck,
-            (Verdict::Park, None) => EncodedVerdict::Park,
+            (Verdict::Park(permissions), None) => EncodedVerdict::Park(permissions),
             (verdict, Some(failure)) => EncodedVerdict::WithFailure(verdict, failure),
         };
 
@@ -108,7 +108,7 @@ impl From<EncodedSettlement> for Settlement {
             EncodedVerdict::Skip => (Verdict::Skip, None),
             EncodedVerdict::Deny => (Verdict::Deny, None),
             EncodedVerdict::AutoAck => (Verdict::AutoAck, None),
-            EncodedVerdict::Park => (Verdict::Park, None),
+            EncodedVerdict::Park(permissions) => (Verdict::Park(permissions), None),
             EncodedVerdict::WithFailure(verdict, failure) => (verdict, Some(failure)),
         };
 
@@ -144,10 +144,14 @@ pub enum Verdict {
     Deny,
     /// The message was sent to a consumer that sends no acks. Like `Ack`, but a trace does not claim that it was processed.
     AutoAck,
-    /// The user of an MQTT session may no longer make the subscription. The message waits for [`crate::MqttOp::Unpark`], and the
-    /// attempt does not count. Any other queue treats this like `Release`.
-    Park,
+    /// With these permissions, the user of an MQTT session may no longer make the subscription. The message waits for
+    /// [`crate::MqttOp::Unpark`], and the attempt does not count. Any other queue treats this like `Release`.
+    Park(PermissionsChecksum),
 }
+
+/// Tells whether the permissions of a user have changed. The broker computes it, and the state machine only compares it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PermissionsChecksum(pub u32);
 
 impl Verdict {
     /// Whether the message ends as acked.
@@ -162,13 +166,13 @@ impl Verdict {
 
     /// Whether a message stays in its queue after this verdict in this attempt.
     pub(crate) fn keeps_message(self, config: &QueueConfig, attempt: u32) -> bool {
-        let is_free = matches!(self, Self::Release | Self::Park)
+        let is_free = matches!(self, Self::Release | Self::Park(_))
             || (self == Self::Return && config.retry_type.is_some());
         is_free || (self.requeues_message() && !config.is_last_attempt(attempt))
     }
 
     /// Whether the consumer asks for the message to be delivered again.
     pub(crate) fn requeues_message(self) -> bool {
-        matches!(self, Self::Nack | Self::NackAfter { .. } | Self::Release | Self::Return | Self::Park)
+        matches!(self, Self::Nack | Self::NackAfter { .. } | Self::Release | Self::Return | Self::Park(_))
     }
 }

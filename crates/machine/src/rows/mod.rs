@@ -170,6 +170,8 @@ pub(crate) enum RowKey {
     SigningKey,
     /// The sign-ins that one user has ended.
     SignOuts(u64),
+    /// The permissions that have forbidden all parked messages of an MQTT session. Absent if these are not known.
+    ParkedUnder(QueueId),
 }
 
 /// Decodes the value of a row that needs no conversion.

@@ -15,6 +15,7 @@ pub const ADDED_VARIANTS: &[(&str, &str, u32)] = &[
     ("MqttOp", "Unpark", 3),
     ("Verdict", "Park", 3),
     ("EncodedVerdict", "Park", 3),
+    ("RowKey", "ParkedUnder", 3),
 ];
 
 /// The first version that has all variants in `value`.

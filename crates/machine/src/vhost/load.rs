@@ -40,7 +40,7 @@ impl VhostState {
             RowKey::Policy(key) => self.config.policies.get(&key).map(encode_row),
             RowKey::Link(key) => self.links.0.get(&key).map(encode_row),
             RowKey::Restore => self.restoring.as_ref().map(encode_row),
-            RowKey::MqttFilter(..) | RowKey::Will(_) | RowKey::Retained(_) => {
+            RowKey::MqttFilter(..) | RowKey::ParkedUnder(_) | RowKey::Will(_) | RowKey::Retained(_) => {
                 self.mqtt.row(key, &self.queues)
             }
             RowKey::VhostStatus if self.closing != Closing::default() => Some(encode_row(&self.closing)),
@@ -187,7 +187,7 @@ impl VhostState {
             RowKey::VhostProperties => Arc::make_mut(&mut self.config).properties = rows::decode(key, bytes)?,
             RowKey::Policy(hash) => self.load_policy(hash, bytes)?,
             RowKey::Link(hash) => self.links.load(hash, bytes)?,
-            RowKey::MqttFilter(..) | RowKey::Will(_) | RowKey::Retained(_) => {
+            RowKey::MqttFilter(..) | RowKey::ParkedUnder(_) | RowKey::Will(_) | RowKey::Retained(_) => {
                 self.mqtt.load_row(key, bytes, &mut self.queues)?
             }
             _ => self.load_detail(key, bytes)?,

@@ -206,7 +206,8 @@ impl VhostState {
 fn fits_session(settlements: &[Settlement]) -> bool {
     let mut verdicts = settlements.iter().map(|settlement| settlement.verdict);
 
-    verdicts.all(|verdict| verdict.completes_message() || matches!(verdict, Verdict::Release | Verdict::Park))
+    verdicts
+        .all(|verdict| verdict.completes_message() || matches!(verdict, Verdict::Release | Verdict::Park(_)))
 }
 
 /// Whether the type or the name is that of a queue which only the virtual host itself creates.

@@ -19,11 +19,8 @@ const DECADE_MS: u64 = 10 * 365 * 24 * 60 * 60 * 1_000;
 const CENTURY_MS: u64 = 10 * DECADE_MS;
 
 pub async fn import(admin: &Client) -> Result<()> {
-    for part in [access(), topology()] {
-        let request = v1::ImportDefinitionsRequest { file: part.to_string().into(), ..Default::default() };
-        let report = admin.import_definitions(request).await?;
-        ensure!(report.objects.iter().all(|object| object.action != "skip"), "{report:?}");
-    }
+    import_part(admin, &access()).await?;
+    import_part(admin, &topology()).await?;
 
     let grant = v1::Grant {
         permissions: vec!["observe".to_owned()],
@@ -36,6 +33,14 @@ pub async fn import(admin: &Client) -> Result<()> {
 
     let scope = Some(v1::quota::Scope::User("clerk".to_owned()));
     Ok(admin.put_quota(v1::Quota { scope, messages_per_second: Some(500), ..Default::default() }).await?)
+}
+
+pub async fn import_part(admin: &Client, part: &Json) -> Result<()> {
+    let request = v1::ImportDefinitionsRequest { file: part.to_string().into(), ..Default::default() };
+    let report = admin.import_definitions(request).await?;
+
+    ensure!(report.objects.iter().all(|object| object.action != "skip"), "{report:?}");
+    Ok(())
 }
 
 fn access() -> Json {

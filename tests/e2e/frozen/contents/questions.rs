@@ -1,7 +1,7 @@
 //! The questions about the contents whose answers a new record gets.
 
 use super::definitions::{CLERK_PASSWORD, IMPORTED_PASSWORD};
-use super::devices::{PATIENT, READER, SLEEPER};
+use super::devices::{METER, PATIENT, READER, SLEEPER};
 use super::operations::RESTORED;
 use super::queues::{ORDERS, PRODUCER};
 use super::{SAMPLES, SHOP, shovel};
@@ -63,6 +63,7 @@ fn about_backups() -> Vec<Question> {
         Question::Consume { queue: "urgent".into(), count: ORDERS.into() },
         Question::MqttSession { client_id: SLEEPER.into() },
         Question::MqttMessages { client_id: SLEEPER.into() },
+        Question::MqttSession { client_id: METER.into() },
         Question::Retained { filter: "sample/#".into() },
     ];
     [&topics[..], &queues, &others].concat()

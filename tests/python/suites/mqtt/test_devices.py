@@ -214,6 +214,43 @@ def test_mistake_in_a_permission_costs_a_connected_device_no_message(site, recon
     assert "SUBSCRIPTIONS_FORBIDDEN" not in problems()
 
 
+def test_forbidden_messages_in_a_full_session_displace_no_others(site):
+    definition = {"max-length": 20, "overflow": "reject-publish"}
+    site.admin.put("policies/%2F/twenty", {"pattern": f"{site.root}device", "definition": definition})
+    device = site.connect(user=site.add_user("pump"), **LASTING)
+    device.subscribe("~/down")
+    device.subscribe("~/news")
+
+    site.restrict("pump", "news$")
+    site.backend.publish_all([("~/down", number) for number in range(20)])
+    site.wait_for_session(waiting=20, unacked=0)
+
+    site.backend.publish_all([("~/news", number) for number in range(5)])
+    assert payloads(device.messages(5)) == [str(number) for number in range(5)]
+    site.wait_for_session(waiting=20, unacked=0, missed=0)
+    site.connect(user="pump").disconnect()
+
+
+def test_return_with_the_same_permissions_reads_no_forbidden_message_again(site):
+    def count_entries():
+        return sum(group["commit_index"] for group in site.cluster.status()["groups"])
+
+    device = site.connect(user=site.add_user("gauge"), receive_maximum=10, **LASTING)
+    device.subscribe("~/down")
+    device.subscribe("~/news")
+
+    site.restrict("gauge", "news$")
+    site.backend.publish_all([("~/down", number) for number in range(3_000)])
+    site.wait_for_session(waiting=3_000, unacked=0)
+    device.disconnect()
+    site.backend.publish_all([("~/news", "passes")])
+
+    before = count_entries()
+    assert payloads(site.connect(user="gauge", receive_maximum=10, **LASTING).messages(1)) == ["passes"]
+    assert count_entries() - before < 30
+    site.connect(user="gauge").disconnect()
+
+
 def test_client_that_may_not_use_its_session_is_closed_and_keeps_its_messages(site):
     device = site.connect(user=site.add_user("valve"), receive_maximum=1, **LASTING)
     device.subscribe("~/a")

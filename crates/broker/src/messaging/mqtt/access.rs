@@ -17,7 +17,7 @@ impl MqttSession {
         if session.is_some_and(|session| session.subscriptions > 0) {
             self.vhost.authorize("consume", |rules| rules.session())?;
         }
-        Box::pin(self.unpark_if_allowed()).await?;
+        Box::pin(self.unpark_after_change()).await?;
         Box::pin(self.follow_shares()).await
     }
 

@@ -1,7 +1,6 @@
 //! Begins and ends the connection of an MQTT session.
 
 use super::in_flight::InFlight;
-use super::parking::ParkedFilters;
 use super::session::{Answered, MqttSession, Source};
 use super::stored;
 
@@ -182,14 +181,14 @@ impl VhostClient {
 
             sources: VecDeque::from([Source::new(consumer, None)]),
             in_flight: InFlight::new(connect.receive_maximum, connect.qos_2_maximum),
-            parked: ParkedFilters::default(),
+            has_parked: false,
             pending: VecDeque::new(),
             pending_changes: 0,
             room: None,
         };
         if is_resumed {
             session.resume().await?;
-            session.unpark_after_connect().await?;
+            Box::pin(session.unpark_after_change()).await?;
         }
         Ok(session)
     }

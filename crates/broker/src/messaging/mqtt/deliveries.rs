@@ -9,8 +9,7 @@ use super::session::{MqttSession, Share};
 use super::stored::{self, DecodedMessage};
 use crate::messaging::{DeliveryRun, ReadLimits};
 use futures::FutureExt;
-use quorate_machine::Verdict;
-use quorate_machine::{MqttFilters, MqttMatch};
+use quorate_machine::{MqttFilters, MqttMatch, PermissionsChecksum, Verdict};
 use quorate_types::mqtt::{Delivery, Qos};
 use quorate_types::{ConsumerId, Millis, Refusal};
 use std::time::Duration;
@@ -31,8 +30,8 @@ struct Candidate {
     /// `None` if no subscription asks for the message.
     matched: Option<MqttMatch>,
     is_forbidden: bool,
-    /// The message is forbidden, and waits for a corrected permission.
-    is_parked: bool,
+    /// Set if the message is forbidden, and waits for other permissions than these.
+    parked_under: Option<PermissionsChecksum>,
 }
 
 /// The results of one read.
@@ -108,6 +107,7 @@ impl MqttSession {
         let (filters, parks_qos_0) =
             self.vhost.read(|state| (state.mqtt_filters(self.id), state.mqtt_parks_qos_0(self.id)))?;
 
+        let mut permissions = None;
         let mut turn_ends = Instant::now() + MATCHING_TURN;
         for candidate in candidates {
             candidate.match_filters(filters.as_ref(), share, self.client_id.as_str());
@@ -125,10 +125,10 @@ impl MqttSession {
                     self.vhost.authorize("consume", |rules| rules.receive_through(name, matching())).is_err();
 
                 let has_room = parks_qos_0 || message.qos.min(matched.qos) > Qos::AtMostOnce;
-                candidate.is_parked = candidate.is_forbidden
-                    && share.is_none()
-                    && has_room
-                    && self.parked.must_park(&self.vhost, name, own());
+                if candidate.is_forbidden && share.is_none() && has_room {
+                    let permissions = *permissions.get_or_insert_with(|| self.vhost.permissions_checksum());
+                    candidate.parked_under = self.vhost.must_park(own()).then_some(permissions);
+                }
             }
 
             if Instant::now() > turn_ends {
@@ -161,8 +161,9 @@ impl MqttSession {
 
         let has_qos_2 =
             candidate.decoded.as_ref().is_some_and(|decoded| decoded.message.qos == Qos::ExactlyOnce);
-        if candidate.is_parked {
-            self.in_flight.park(leased, has_qos_2, &mut batch.acknowledged);
+        if let Some(permissions) = candidate.parked_under {
+            self.has_parked = true;
+            self.in_flight.park(leased, permissions, has_qos_2, &mut batch.acknowledged);
             return Some(());
         }
 
@@ -267,7 +268,7 @@ fn candidates_of(consumer: ConsumerId, runs: &[DeliveryRun]) -> Vec<Candidate> {
                 decoded,
                 matched: None,
                 is_forbidden: false,
-                is_parked: false,
+                parked_under: None,
             });
         }
     }

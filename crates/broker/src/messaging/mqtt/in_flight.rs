@@ -2,7 +2,8 @@
 
 use super::pace::Pace;
 use quorate_machine::{
-    HandshakeStep, SESSION_PACKET_IDS, Settlement, UnknownIds, Verdict, session_packet_id,
+    HandshakeStep, PermissionsChecksum, SESSION_PACKET_IDS, Settlement, UnknownIds, Verdict,
+    session_packet_id,
 };
 use quorate_types::ConsumerId;
 use quorate_types::mqtt::{Ack, AckReply, Qos};
@@ -192,11 +193,17 @@ impl InFlight {
     }
 
     /// Parks a message. If the client may remember its identifier, that stays unreleased, so that a later delivery is no duplicate.
-    pub(super) fn park(&mut self, leased: Leased, has_qos_2: bool, out: &mut Acknowledged) {
+    pub(super) fn park(
+        &mut self,
+        leased: Leased,
+        permissions: PermissionsChecksum,
+        has_qos_2: bool,
+        out: &mut Acknowledged,
+    ) {
         if has_qos_2 && leased.attempt > 1 {
             self.parked.insert(session_packet_id(leased.position), leased.position);
         }
-        out.settle(leased, Verdict::Park);
+        out.settle(leased, Verdict::Park(permissions));
     }
 
     /// `None` if another, parked message has the identifier of this one. That identifier is released first, or the client could
@@ -301,11 +308,11 @@ mod tests {
         let mut out = Acknowledged::default();
         let repeated = Leased { attempt: 2, ..leased(0) };
 
-        in_flight.park(repeated, true, &mut out);
+        in_flight.park(repeated, PermissionsChecksum::default(), true, &mut out);
         assert_eq!(in_flight.clear_parked_id(repeated, &mut out), Some(()));
         assert_eq!(out.replies, []);
 
-        in_flight.park(repeated, true, &mut out);
+        in_flight.park(repeated, PermissionsChecksum::default(), true, &mut out);
         let later = leased(SESSION_PACKET_IDS.into());
         assert_eq!(in_flight.clear_parked_id(later, &mut out), None);
         assert_eq!(out.replies, [AckReply::Release(1)]);

@@ -1,75 +1,52 @@
-//! Decides which forbidden messages wait in their session, and returns them when a permission is corrected.
+//! Decides which forbidden messages wait in their session, and offers them again when the permissions have changed.
 
 use super::session::MqttSession;
 use crate::messaging::VhostClient;
-use quorate_types::Refusal;
-use quorate_types::mqtt::{TopicFilter, TopicPath};
-use std::collections::BTreeMap;
+use quorate_machine::{MqttOp, PermissionsChecksum};
+use quorate_types::mqtt::TopicFilter;
+use quorate_types::{ConsumerId, Refusal};
 
 /// Limits the time for a forbidden name, which thousands of filters can match.
 const FILTERS_MAX: usize = 32;
 
-/// The filters for which a connection has [parked](quorate_machine::Verdict::Park) messages, each with the name of one of them. They
-/// spare it from reading those messages again after every change of a user.
-#[derive(Default)]
-pub(super) struct ParkedFilters(BTreeMap<TopicFilter, TopicPath>);
+impl VhostClient {
+    /// Whether a forbidden message must be [parked](quorate_machine::Verdict::Park), because its user may make none of the
+    /// subscriptions that match it.
+    pub(super) fn must_park<'f>(&self, filters: impl Iterator<Item = &'f TopicFilter>) -> bool {
+        let is_forbidden = |filter| self.evaluate(|rules| rules.subscription(filter)).is_err();
 
-impl ParkedFilters {
-    /// Whether a forbidden message must wait, because its user may make none of the subscriptions that match it. Remembers these then.
-    pub(super) fn must_park<'f>(
-        &mut self,
-        vhost: &VhostClient,
-        name: &TopicPath,
-        filters: impl Iterator<Item = &'f TopicFilter>,
-    ) -> bool {
-        let filters = Vec::from_iter(filters.take(FILTERS_MAX));
-        if vhost.machine_version() < 3 || filters.iter().any(|filter| may_subscribe(vhost, filter)) {
-            return false;
-        }
-
-        for filter in filters {
-            self.0.entry(filter.clone()).or_insert_with(|| name.clone());
-        }
-        true
+        self.machine_version() >= 3 && filters.take(FILTERS_MAX).all(is_forbidden)
     }
 
-    fn is_any_allowed(&self, vhost: &VhostClient) -> bool {
-        self.0.iter().any(|(filter, name)| {
-            may_subscribe(vhost, filter)
-                || vhost.evaluate(|rules| rules.receive_through(name, [filter].into_iter())).is_ok()
-        })
+    pub(super) fn permissions_checksum(&self) -> PermissionsChecksum {
+        self.client.caller.permissions_checksum(self.name.as_str())
     }
-}
 
-fn may_subscribe(vhost: &VhostClient, filter: &TopicFilter) -> bool {
-    vhost.evaluate(|rules| rules.subscription(filter)).is_ok()
+    fn next_unpark(&self, consumer: ConsumerId) -> Result<Option<MqttOp>, Refusal> {
+        let permissions = self.permissions_checksum();
+
+        self.read(|state| state.mqtt_unpark(consumer, permissions))
+    }
 }
 
 impl MqttSession {
-    /// Offers the parked messages again if the new permissions allow some of them.
-    pub(super) async fn unpark_if_allowed(&mut self) -> Result<(), Refusal> {
-        if self.parked.is_any_allowed(&self.vhost) { self.unpark().await } else { Ok(()) }
-    }
+    /// Makes all parked messages ready, unless the same permissions have forbidden them. A message that is still forbidden is parked
+    /// again at its delivery.
+    pub(super) async fn unpark_after_change(&mut self) -> Result<(), Refusal> {
+        let needs_check = std::mem::take(&mut self.has_parked) || self.vhost.next_unpark(self.id)?.is_some();
+        if !needs_check {
+            return Ok(());
+        }
 
-    /// Offers the messages again that earlier connections have parked.
-    pub(super) async fn unpark_after_connect(&mut self) -> Result<(), Refusal> {
-        let has_parked = self.vhost.read(|state| state.mqtt_unpark(self.id))?.is_some();
-
-        if has_parked { Box::pin(self.unpark()).await } else { Ok(()) }
-    }
-
-    /// Makes all parked messages ready. A message that is still forbidden is parked again at its delivery.
-    async fn unpark(&mut self) -> Result<(), Refusal> {
         let own = self.sources.iter_mut().find(|source| source.share.is_none());
         let Some(source) = own else { return Ok(()) };
-        self.parked = ParkedFilters::default();
 
         // Later messages that are already leased must not overtake the parked ones.
         source.consumer.change_credit(0).await?.await?;
         source.consumer.release_unsent().await?;
         source.is_blocked = false;
 
-        let next_op = || self.vhost.read(|state| state.mqtt_unpark(self.id));
+        let next_op = || self.vhost.next_unpark(self.id);
         if let Some(op) = next_op()? {
             while next_op()?.is_some() {
                 self.vhost.submit_mqtt(op.clone()).await?.await?;

@@ -1,7 +1,6 @@
 //! [`MqttSession`]: its state, and the events that it reports.
 
 use super::in_flight::InFlight;
-use super::parking::ParkedFilters;
 use crate::data::forwarder::Operation;
 use crate::messaging::{Consumer, VhostClient};
 use futures::FutureExt;
@@ -45,7 +44,8 @@ pub struct MqttSession {
     /// The session's own queue and its shared subscriptions, in the order in which they are read next.
     pub(super) sources: VecDeque<Source>,
     pub(super) in_flight: InFlight,
-    pub(super) parked: ParkedFilters,
+    /// Whether messages were parked since the last change of a permission. The local replica may not know them yet.
+    pub(super) has_parked: bool,
     /// The size of the next read, if the last one needed no room. It doubles while that continues.
     pub(super) read_ahead: usize,
     /// The unanswered requests, oldest first.

@@ -64,7 +64,7 @@ fn verdict_name(verdict: Verdict) -> &'static str {
         Verdict::Nack | Verdict::Return | Verdict::NackAfter { .. } => v1::Verdict::Nack,
         Verdict::Reject | Verdict::Skip | Verdict::Deny => v1::Verdict::Reject,
         Verdict::Extend => v1::Verdict::Extend,
-        Verdict::Release | Verdict::Park => v1::Verdict::Release,
+        Verdict::Release | Verdict::Park(_) => v1::Verdict::Release,
     };
     verdict.as_str_name()
 }

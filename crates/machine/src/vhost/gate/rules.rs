@@ -137,7 +137,7 @@ fn is_over_limit(queue: &Queue, removed: &Removed<'_>) -> bool {
     let bytes = queue.counted_bytes().saturating_add(removed.messages().label.bytes_of(1));
 
     matches!(removed, Unleased(..))
-        && limit.evicts_oldest()
+        && (limit.evicts_oldest() || queue.mqtt_session().is_some())
         && limit.exceeded_by(queue.counted_messages() + 1, bytes).is_some()
         && !queue.makes_dead_letter(DeathReason::BacklogFull)
 }

@@ -1,8 +1,8 @@
 //! Read-only queries on MQTT sessions, wills and retained messages, for connections and for operators.
 
 use super::{DueWill, MqttFilters, MqttSessionView, MqttStats, RetainedView, UnknownIds};
-use crate::MqttOp;
 use crate::vhost::{Queue, Session, VhostState};
+use crate::{MqttOp, PermissionsChecksum};
 use quorate_types::mqtt::{ClientId, SESSION_PREFIX, SubscriptionOptions, TopicFilter, TopicPath};
 use quorate_types::{ConsumerId, Millis, QueueName};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -34,10 +34,11 @@ impl VhostState {
         sessions.filter(|queue| queue.parked_runs().next().is_some()).map(Queue::name)
     }
 
-    /// The operation that returns the parked messages of a connection's session. `None` if it has none. Repeat the same operation until
-    /// then, so that the messages keep their order.
-    pub fn mqtt_unpark(&self, consumer: ConsumerId) -> Option<MqttOp> {
-        let queue = self.queues.get(&self.consumers.get(&consumer)?.queue)?;
+    /// The operation that returns the parked messages of a connection's session. `None` if it has none that these permissions may
+    /// allow. Repeat the same operation until then, so that the messages keep their order.
+    pub fn mqtt_unpark(&self, consumer: ConsumerId, permissions: PermissionsChecksum) -> Option<MqttOp> {
+        let queue = self.queues.get(&self.consumers.get(&consumer)?.queue);
+        let queue = queue.filter(|queue| !queue.is_parked_under(permissions))?;
 
         Some(MqttOp::Unpark { consumer, to_end: queue.must_unpark_to_end()? })
     }

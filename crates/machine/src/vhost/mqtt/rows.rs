@@ -1,4 +1,4 @@
-//! The rows of filters, wills and retained messages, and the invariants that connect them.
+//! The rows of sessions, wills and retained messages, and the invariants that connect them.
 
 use super::shares::Shares;
 use super::{MqttState, RetainedMessage};
@@ -17,6 +17,7 @@ impl MqttState {
             RowKey::MqttFilter(id, number) => {
                 queues.get(&id)?.mqtt_session()?.filters.get(number).map(encode_row)
             }
+            RowKey::ParkedUnder(id) => queues.get(&id)?.mqtt_session()?.parked_under.as_ref().map(encode_row),
             RowKey::Will(number) => self.wills.get(number).map(encode_row),
             RowKey::Retained(offset) => self.retained.get(offset).map(encode_row),
             _ => None,
@@ -29,7 +30,12 @@ impl MqttState {
             filters.map(move |(number, _)| RowKey::MqttFilter(queue.id(), number))
         });
 
-        filters.chain(self.wills.row_keys()).chain(self.retained.row_keys())
+        let parked = queues
+            .values()
+            .filter(|queue| queue.mqtt_session().is_some_and(|session| session.parked_under.is_some()))
+            .map(|queue| RowKey::ParkedUnder(queue.id()));
+
+        filters.chain(parked).chain(self.wills.row_keys()).chain(self.retained.row_keys())
     }
 
     pub(crate) fn load_row(
@@ -45,6 +51,11 @@ impl MqttState {
 
                 queue.load_filter(number, stored.clone())?;
                 self.shares.join(&stored);
+            }
+            RowKey::ParkedUnder(id) => {
+                let queue = queues.get_mut(&id).ok_or_else(|| LoadError::dangling(key))?;
+
+                queue.load_parked_under(rows::decode(key, bytes)?)?;
             }
             RowKey::Will(number) => self.wills.insert(number, rows::decode(key, bytes)?),
             RowKey::Retained(offset) => {

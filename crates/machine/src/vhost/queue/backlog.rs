@@ -119,6 +119,9 @@ impl Queue {
 
     /// The run that is evicted next, with its position. RabbitMQ evicts the message that it would deliver next.
     fn next_to_evict(&self) -> Option<(u64, QueuedRun)> {
+        if self.mqtt.is_some() && self.config.backlog.rejects_publishes() {
+            return self.evictable_parked_run();
+        }
         if self.mqtt.is_some() {
             let mut waiting = merge(self.parked_runs(), self.unleased_ending_after(self.sent_below()));
             return waiting.find(|(_, queued)| queued.messages().attempts == 0);
@@ -138,7 +141,7 @@ impl Queue {
     /// The number of messages and bytes that must be evicted. `None` if the backlog is within its limit, if the
     /// queue rejects publishes instead, or if it is deleted and drops all messages anyway.
     pub(crate) fn excess(&self) -> Option<(u64, u64)> {
-        if self.deleting || !self.config.backlog.evicts_oldest() {
+        if self.deleting || !(self.config.backlog.evicts_oldest() || self.mqtt.is_some()) {
             return None;
         }
 

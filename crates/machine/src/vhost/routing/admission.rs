@@ -214,13 +214,16 @@ impl VhostState {
                 queue.enqueue(rest.part(0, fitting), due, ctx);
                 admitted += fitting;
             } else if !queue.make_room(rest.count, &mut tables, ctx) {
-                if limit.rejects_publishes() && may_refuse {
+                let refuses = limit.rejects_publishes() && may_refuse;
+                if refuses && !queue.evicts_parked_for(&rest) {
                     let removed = Removed::Arriving(rest, admission);
                     queue.dead_letter_or_drop(removed, DeathReason::BacklogFull.into(), &mut tables, ctx);
                     break;
                 }
-                queue.overfill(rest, due, &mut tables, ctx);
-                admitted = run.count;
+
+                let count = if refuses { 1 } else { rest.count };
+                queue.overfill(rest.part(0, count), due, &mut tables, ctx);
+                admitted += count;
             }
 
             if admitted == run.count {

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use quorate_machine::{
     Answer, Commit, CommitSettle, ConfigureMode, ConsumerIdentity, ConsumerMode, ConsumerToken, ConsumerView,
     DeadLetterRange, Declare, DeleteConditions, Discarded, Entity, KeyHash, MessageOptions, MqttConnect,
-    MqttOp, MqttOptions, MqttUser, NewMessage, PublishBatch, QueueView, Settlement, Start, Verdict, VhostOp,
+    MqttOp, MqttOptions, MqttUser, NewMessage, PermissionsChecksum, PublishBatch, QueueView, Settlement,
+    Start, Verdict, VhostOp,
 };
 use quorate_topology::generate::{SettingsGenerator, payload_bytes};
 use quorate_topology::{
@@ -170,7 +171,12 @@ impl Host {
             if self.snapshot.queue_named(name).is_none() {
                 let object =
                     if name == STREAM { ObjectType::Stream } else { self.pick(&ObjectType::ALL[..3]) };
-                let settings = GENERATOR.declaration(object, &mut |end| self.below(end));
+                let mut settings = GENERATOR.declaration(object, &mut |end| self.below(end));
+
+                // A delivery limit drops a message only if three settings agree, which is too rare to leave to chance.
+                if name != STREAM && self.below(20) == 0 {
+                    settings = Settings::new().delivery_limit(1).dead_letter_messages_max(0);
+                }
                 self.run_with(
                     &settings,
                     Declare::queue(queue_name(name), Declaration::new(&settings)).into(),
@@ -330,13 +336,14 @@ impl Host {
         if consumer.mode.only_forwards() {
             self.publish(Some((consumer, ack)));
         } else if self.driver.state().queue_config(consumer.queue).unwrap().queue_type.is_mqtt() {
+            let permissions = PermissionsChecksum(self.pick(&[1, 2]));
             let verdict = self.pick(&[
                 Verdict::Ack,
                 Verdict::AutoAck,
                 Verdict::Skip,
                 Verdict::Deny,
                 Verdict::Release,
-                Verdict::Park,
+                Verdict::Park(permissions),
             ]);
             assert!(self.settle(&consumer, Settlement { verdict, ..ack }), "a device cannot settle");
 

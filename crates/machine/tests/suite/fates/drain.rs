@@ -7,8 +7,8 @@ use super::oracle::{leads_nowhere, needs_route};
 use super::snapshot::{QueueContent, QueuedCopy};
 use crate::common::{self, queue_name};
 use quorate_machine::{
-    ConfigureMode, ConsumerMode, Declare, Entity, Settlement, TopicBindingView, Verdict, VhostOp,
-    delayed_topic,
+    ConfigureMode, ConsumerMode, Declare, Entity, PermissionsChecksum, Settlement, TopicBindingView, Verdict,
+    VhostOp, delayed_topic,
 };
 use quorate_topology::{AppliedPolicies, Declaration, QueueType, Settings, table};
 
@@ -52,7 +52,9 @@ impl Host {
 
     fn unpark_everywhere(&mut self) {
         for consumer in self.driver.consumers() {
-            while let Some(op) = self.driver.state().mqtt_unpark(consumer.consumer) {
+            while let Some(op) =
+                self.driver.state().mqtt_unpark(consumer.consumer, PermissionsChecksum::default())
+            {
                 assert!(self.run(op));
             }
         }

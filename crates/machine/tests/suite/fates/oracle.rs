@@ -268,10 +268,21 @@ impl Change<'_> {
             (DeathReason::Expired, has_expired || config.queue_type == QueueType::Delay),
             (
                 DeathReason::BacklogFull,
-                config.backlog.evicts_oldest() && self.may_overflow(queue) && !self.stays_leased(queue, copy),
+                (config.backlog.evicts_oldest() || self.is_parked(queue, copy))
+                    && self.may_overflow(queue)
+                    && !self.stays_leased(queue, copy),
             ),
         ];
         reasons.into_iter().filter_map(|(reason, applies)| applies.then_some(reason)).collect()
+    }
+
+    /// Whether the message waits in a session for a corrected permission. No other delay lasts for two years.
+    fn is_parked(&self, queue: &QueueContent, copy: &QueuedCopy) -> bool {
+        let two_years = Duration::from_hours(2 * 365 * 24);
+
+        queue.view.config.queue_type == QueueType::MqttSession
+            && (matches!(self.verdict_on(queue.view.id, copy), Some(Verdict::Park(_)))
+                || matches!(copy.state, PeekedState::Delayed { until } if until > self.now.after(two_years)))
     }
 
     /// Whether the message was leased, and nothing has ended that lease. A length limit must leave it to its consumer.

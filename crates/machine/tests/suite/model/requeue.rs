@@ -114,7 +114,7 @@ impl Model {
                 Verdict::NackAfter { delay_ms } => {
                     self.fail(queue, position, s.attempt, u64::from(delay_ms));
                 }
-                Verdict::Release | Verdict::Park => self.requeue(queue, position, s.attempt - 1, 0),
+                Verdict::Release | Verdict::Park(_) => self.requeue(queue, position, s.attempt - 1, 0),
                 Verdict::Extend => {
                     let MessageState::Leased { consumer, attempt, nth, since } = place else { continue };
                     let since = since.map(|_| self.now);

@@ -118,8 +118,8 @@ impl Queue {
                 let delay = Some(Duration::from_millis(u64::from(delay_ms)));
                 self.requeue(&part, count, LeaseEndReason::Nacked { delay, failure }, tables, ctx);
             }
-            Verdict::Park if self.mqtt.is_some() => self.park(&part, ctx),
-            Verdict::Release | Verdict::Park => {
+            Verdict::Park(permissions) if self.mqtt.is_some() => self.park(&part, permissions, ctx),
+            Verdict::Release | Verdict::Park(_) => {
                 simulation::reached("message released");
                 self.requeue(&part, 0, LeaseEndReason::Detached, tables, ctx);
             }

@@ -1,20 +1,26 @@
 //! The *parked* messages of a session: those whose subscription its user was not allowed at their delivery.
 //!
-//! They are delayed messages without an end. So they count towards the limits of the session, and hold back no other message.
+//! They are delayed messages without an end, so they count towards the limits of the session. They must hold back no other message. So a
+//! full session evicts them whatever its overflow, and they are offered again only if the permissions have changed.
 
 use super::SESSION_PACKET_IDS;
+use crate::PermissionsChecksum;
 use crate::context::Context;
+use crate::rows::{LoadError, RowKey};
 use crate::vhost::queue::packed_runs::BY_BACKOFF;
 use crate::vhost::queue::search::PlacedRun;
-use crate::vhost::{DelayedRun, LeasePart, Queue, QueuedRun};
+use crate::vhost::{DelayedRun, LeasePart, Queue, QueuedRun, ReadyRun};
 use quorate_types::mqtt::Qos;
 use quorate_types::simulation;
 
 impl Queue {
     /// Parks the messages of an ended lease. They were not sent in this attempt.
-    pub(crate) fn park(&mut self, part: &LeasePart, ctx: &mut Context) {
+    pub(crate) fn park(&mut self, part: &LeasePart, permissions: PermissionsChecksum, ctx: &mut Context) {
         simulation::reached("MQTT message parked");
         let run = part.lease.to_ready(part.lease.attempt.saturating_sub(1));
+
+        let applies_to_all = self.parked_runs().next().is_none() || self.is_parked_under(permissions);
+        self.set_parked_under(applies_to_all.then_some(permissions), ctx);
 
         self.put(part.position, QueuedRun::Delayed(DelayedRun::parked(run)), ctx);
         ctx.touch_queue(self.id);
@@ -22,6 +28,7 @@ impl Queue {
 
     /// Applies [`crate::MqttOp::Unpark`].
     pub(crate) fn unpark(&mut self, to_end: bool, ctx: &mut Context) {
+        self.set_parked_under(None, ctx);
         let first_runs = self.parked_runs().take_while(|_| ctx.spend());
 
         for position in Vec::from_iter(first_runs.map(|(position, _)| position)) {
@@ -40,6 +47,40 @@ impl Queue {
         let runs = self.delayed.ranked_in(BY_BACKOFF, 0).filter(|(_, delayed)| delayed.is_parked());
 
         runs.map(|(position, delayed)| (position, QueuedRun::Delayed(*delayed)))
+    }
+
+    /// The oldest parked run that the client cannot have received.
+    pub(crate) fn evictable_parked_run(&self) -> Option<PlacedRun> {
+        self.mqtt.as_ref()?;
+
+        self.parked_runs().find(|(_, queued)| queued.messages().attempts == 0)
+    }
+
+    /// Whether a full session takes the first of these messages, and evicts parked ones for it.
+    pub(crate) fn evicts_parked_for(&self, run: &ReadyRun) -> bool {
+        let fits_alone = self.config.backlog.exceeded_by(1, run.label.bytes_of(1)).is_none();
+
+        fits_alone && self.evictable_parked_run().is_some()
+    }
+
+    /// Whether these permissions are known to forbid all parked messages.
+    pub(crate) fn is_parked_under(&self, permissions: PermissionsChecksum) -> bool {
+        self.mqtt.as_ref().is_some_and(|session| session.parked_under == Some(permissions))
+    }
+
+    pub(super) fn set_parked_under(&mut self, permissions: Option<PermissionsChecksum>, ctx: &mut Context) {
+        if let Some(session) = self.mqtt.as_mut().filter(|session| session.parked_under != permissions) {
+            session.parked_under = permissions;
+            ctx.touch(RowKey::ParkedUnder(self.id));
+        }
+    }
+
+    /// Loads the row [`RowKey::ParkedUnder`].
+    pub(crate) fn load_parked_under(&mut self, permissions: PermissionsChecksum) -> Result<(), LoadError> {
+        let session = self.mqtt.as_mut().ok_or_else(|| LoadError::dangling(RowKey::ParkedUnder(self.id)))?;
+
+        session.parked_under = Some(permissions);
+        Ok(())
     }
 
     pub(super) fn is_parked(&self, position: u64) -> bool {

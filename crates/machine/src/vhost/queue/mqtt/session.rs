@@ -10,7 +10,7 @@ use super::retained_copies::Exempt;
 use crate::context::Context;
 use crate::rows::RowKey;
 use crate::vhost::{Absence, Queue, ReadyRun, Removed};
-use crate::{Cause, MqttUser};
+use crate::{Cause, MqttUser, PermissionsChecksum};
 use quorate_topology::QueueType;
 use quorate_types::mqtt::{ClientId, TopicPath};
 use quorate_types::{Millis, routing_keys};
@@ -59,6 +59,9 @@ pub(crate) struct Session {
     /// Each filter has a row of its own. The connection shares them while it [matches messages](crate::MqttFilters).
     #[serde(skip)]
     pub(crate) filters: Arc<Filters>,
+    /// The permissions that have forbidden all parked messages. `None` if some may be allowed. It has a row of its own.
+    #[serde(skip)]
+    pub(crate) parked_under: Option<PermissionsChecksum>,
 }
 
 impl Session {
@@ -134,8 +137,9 @@ impl Queue {
         if self.mqtt.is_some() { self.positions_at_end(count) } else { position }
     }
 
-    /// Takes the session out of a queue that is being deleted, and removes the rows of its filters.
+    /// Takes the session out of a queue that is being deleted, and removes its other rows.
     pub(crate) fn end_session(&mut self, ctx: &mut Context) -> Option<Box<Session>> {
+        self.set_parked_under(None, ctx);
         let session = self.mqtt.take()?;
 
         for (number, _) in session.filters.iter() {
