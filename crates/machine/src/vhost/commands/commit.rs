@@ -17,7 +17,7 @@ use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::vhost::NewIds;
 use crate::vhost::{ClaimedKeys, Projection, RoutingPlan, VhostState};
 use quorate_topology::Declaration;
-use quorate_types::{ConsumerId, Millis, QueueId, QueueName, TopicId, TopicName, simulation};
+use quorate_types::{ConsumerId, QueueId, QueueName, TopicId, TopicName, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One settlement of a commit, with its consumer and queue resolved.
@@ -59,7 +59,7 @@ impl VhostState {
             pending => pending?,
         };
         let admitted = self.admit_publishes(commit, fragment, ctx)?;
-        self.check_commit_backlogs(&pending, &commit.publishes, &admitted, ctx.now)?;
+        self.check_commit_backlogs(&pending, &commit.publishes, &admitted, ctx)?;
         self.report_acks(&pending, ctx);
         let (late, early): (Vec<_>, Vec<_>) = pending.into_iter().partition(|one| self.settles_last(one));
         self.apply_settlements(&early, ctx);
@@ -191,14 +191,14 @@ impl VhostState {
         pending: &[PendingSettlement<'_>],
         publishes: &Publishes,
         admitted: &[AdmittedPublish],
-        now: Millis,
+        ctx: &Context,
     ) -> Result<(), OpError> {
         let mut projection = Projection::default();
         projection.forbids_eviction = pending.iter().any(|one| self.is_mover(one.consumer));
 
         for (publish, admitted) in publishes.iter().zip(admitted) {
             if let Some(routing) = admitted.routing.as_ref().filter(|_| !admitted.is_duplicate) {
-                self.project_publish(&publish, routing, &mut projection, now)?;
+                self.project_publish(&publish, routing, &mut projection, ctx)?;
             }
         }
         Ok(())

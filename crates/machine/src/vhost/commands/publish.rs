@@ -62,7 +62,7 @@ impl VhostState {
             self.router().check_routable(publish, routing.as_ref())?;
         }
         if let Some(routing) = routing.as_ref().filter(|_| !publish.allow_partial) {
-            self.project_publish(publish, routing, &mut Projection::default(), ctx.now)?;
+            self.project_publish(publish, routing, &mut Projection::default(), ctx)?;
         }
         self.check_key_limits(publish.runs, routing.as_ref(), &mut ClaimedKeys::new(), &ctx.limits)?;
 

@@ -255,8 +255,9 @@ impl VhostState {
         publish: &PublishView<'_>,
         routing: &RoutingPlan,
         projection: &mut Projection,
-        now: Millis,
+        ctx: &Context,
     ) -> Result<(), OpError> {
+        let now = ctx.now;
         let mut arrivals = Arrivals::new(publish.runs, routing, now);
         projection.bytes += u64::from(publish.fragment_bytes);
 
@@ -279,8 +280,12 @@ impl VhostState {
 
             let room = projection.rooms.entry(queue.id()).or_insert_with(|| Room::for_publishes(queue));
             let delivered = projection.delivered.entry(queue.id()).or_default();
-            let credit =
-                queue.free_credit(&self.consumers, *delivered + route.messages.count, projection.bytes, now);
+            let wanted = *delivered + route.messages.count;
+            let credit = if ctx.version >= 3 && limit.rejects_publishes() {
+                queue.burst_credit(&self.consumers, wanted, projection.bytes, ctx)
+            } else {
+                queue.free_credit(&self.consumers, wanted, projection.bytes, now)
+            };
 
             let parts = arrivals.of(route.messages, queue, &self.mqtt);
             for arrival in parts.iter().filter(|arrival| queue.skips(arrival, now).is_none()) {

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use quorate_machine::{
     Answer, Commit, CommitSettle, ConfigureMode, ConsumerIdentity, ConsumerMode, ConsumerToken, ConsumerView,
     DeadLetterRange, Declare, DeleteConditions, Discarded, Entity, KeyHash, MessageOptions, MqttConnect,
-    MqttOp, MqttOptions, MqttUser, NewMessage, PermissionsChecksum, PublishBatch, QueueView, Settlement,
-    Start, Verdict, VhostOp,
+    MqttOp, MqttOptions, MqttUser, NewMessage, PermissionsChecksum, PublishBatch, QueueView,
+    SettleAndPublish, Settlement, Start, Verdict, VhostOp,
 };
 use quorate_topology::generate::{SettingsGenerator, payload_bytes};
 use quorate_topology::{
@@ -351,6 +351,8 @@ impl Host {
                 let to_end = self.below(2) == 0;
                 self.run(MqttOp::Unpark { consumer: consumer.consumer, to_end });
             }
+        } else if self.below(8) == 0 {
+            self.publish(Some((consumer, ack)));
         } else {
             let verdict = self.pick(&[
                 Verdict::Ack,
@@ -370,17 +372,22 @@ impl Host {
         }
     }
 
-    /// Publishes as AMQP does. A link publishes in a transaction with its ack.
-    fn publish(&mut self, link: Option<(ConsumerView, Settlement)>) {
+    /// Publishes as AMQP does. A link publishes in a transaction with its ack, and a worker in one operation with it.
+    fn publish(&mut self, acked: Option<(ConsumerView, Settlement)>) {
         let name = self.pick(&TOPICS);
         let first = self.ledger.messages.len();
         let (publishes, fragment) = self.new_batch(name);
 
         let mut requests =
-            link.as_ref().map_or_else(Requests::default, |(consumer, ack)| settling(consumer, ack));
-        let must_store = link.is_some() && self.below(2) == 0;
-        let op = match link {
+            acked.as_ref().map_or_else(Requests::default, |(consumer, ack)| settling(consumer, ack));
+        let is_link = acked.as_ref().is_some_and(|(consumer, _)| consumer.mode.only_forwards());
+        let must_store = is_link && self.below(2) == 0;
+        let op = match acked {
             None => VhostOp::Publish(publishes.clone()),
+            Some((consumer, ack)) if !is_link => VhostOp::SettleAndPublish(Box::new(SettleAndPublish {
+                settles: [(consumer.consumer, vec![ack])].into(),
+                publishes: publishes.clone(),
+            })),
             Some((consumer, ack)) => {
                 let settle = CommitSettle {
                     queue: consumer.queue_name,

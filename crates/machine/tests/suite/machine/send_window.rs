@@ -71,17 +71,35 @@ fn message_that_exceeds_the_window_is_leased_alone() {
 }
 
 #[test]
-fn full_queue_does_not_count_on_credit_beyond_the_window() {
+fn full_queue_does_not_count_on_credit_beyond_the_largest_window() {
     let backlog =
         BacklogLimit { messages_max: Some(2), when_full: WhenFull::RejectPublish, ..Default::default() };
 
-    for limits in small_windows() {
+    for (limits, largest) in small_windows().into_iter().zip([8 * 32, 8]) {
         let (mut driver, session) = vhost_with(limits, QueueConfig { backlog, ..Default::default() });
         driver.attach(session, 1, "s", 1_000);
 
+        let (refused, _) = driver.try_publish(session, "t", &[("a", largest + 3)]);
+        assert_eq!(refused.unwrap_err().reason(), Reason::BacklogFull);
+        driver.publish(session, "t", &[("a", largest - 1)]);
+    }
+}
+
+#[test]
+fn batch_that_needs_a_burst_is_accepted_only_for_a_consumer_that_takes_one() {
+    let [limits, _] = small_windows();
+    let (mut driver, session) = vhost_with(limits, short_queue(WhenFull::RejectPublish));
+    let (consumer, _) = driver.attach(session, 1, "s", 1_000);
+
+    driver.publish(session, "t", &[("a", 100)]);
+    assert_eq!((held(&driver, consumer), driver.queue("s").stats.counters.ready), (98, 2));
+
+    driver.settle(consumer, 0, 97, 1, Verdict::Ack);
+    for size in [WindowSize { messages: 8, takes_bursts: false }, WindowSize::CLOSED] {
+        driver.run_ok(session, VhostOp::ResizeWindow { consumer, sent: 100, size });
+
         let (refused, _) = driver.try_publish(session, "t", &[("a", 11)]);
         assert_eq!(refused.unwrap_err().reason(), Reason::BacklogFull);
-        driver.publish(session, "t", &[("a", 7)]);
     }
 }
 

@@ -3,7 +3,7 @@
 use super::send_window::SendWindow;
 use crate::op::{ConsumerIdentity, ConsumerMode};
 use crate::rows::RowKey;
-use quorate_types::{ConsumerId, NodeId, QueueId};
+use quorate_types::{ConsumerId, Limits, NodeId, QueueId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included};
@@ -65,6 +65,15 @@ impl Consumer {
         let credit = self.available_credit();
 
         if bytes < self.send_window.free_bytes() { credit } else { credit.min(1) }
+    }
+
+    /// The same if their queue would otherwise refuse them.
+    pub(super) fn burst_credit_for(&self, bytes: u64, limits: &Limits) -> u64 {
+        if bytes >= self.send_window.free_bytes() {
+            return self.credit_for(bytes);
+        }
+
+        self.unused_credit().min(self.send_window.free_for_burst(limits))
     }
 
     pub(crate) fn is_passive(&self) -> bool {

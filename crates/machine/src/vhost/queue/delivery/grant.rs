@@ -34,17 +34,35 @@ impl Queue {
     /// Number of new messages that the consumers are certain to take at once, counted up to about `max`. The messages have
     /// `bytes` in total.
     pub(crate) fn free_credit(&self, consumers: &Consumers, max: u64, bytes: u64, now: Millis) -> u64 {
+        self.sum_credit(consumers, max, now, |consumer| consumer.credit_for(bytes))
+    }
+
+    /// Like [`Self::free_credit`], with a [burst](Self::grant_burst). That is not certain, because the bursts of a virtual host share a
+    /// bound. So only a queue that keeps an excess may count on it.
+    pub(crate) fn burst_credit(&self, consumers: &Consumers, max: u64, bytes: u64, ctx: &Context) -> u64 {
+        self.sum_credit(consumers, max, ctx.now, |consumer| consumer.burst_credit_for(bytes, &ctx.limits))
+    }
+
+    fn sum_credit(
+        &self,
+        consumers: &Consumers,
+        max: u64,
+        now: Millis,
+        credit: impl Fn(&Consumer) -> u64,
+    ) -> u64 {
         let kind = self.config.kind;
         if self.counters.ready > 0 || kind.has_sticky_keys() || self.grants_are_blocked(now) {
             return 0;
         }
 
-        let credit_of = |id| consumers.get(&id).map_or(0, |consumer| consumer.credit_for(bytes));
+        let credit_of = |id| consumers.get(&id).map_or(0, &credit);
         if kind.has_single_active_consumer() {
             let active = grantable_active_consumer(self, consumers);
             return active.filter(|_| self.delayed.is_empty()).map_or(0, credit_of);
         }
-        (0..max).zip(self.with_credit.consumers()).map(|(_, id)| credit_of(id)).sum()
+
+        let candidates = self.with_credit.consumers().chain(self.with_full_window.iter().copied());
+        (0..max).zip(candidates).map(|(_, id)| credit_of(id)).sum()
     }
 
     /// Whether a consumer could take a ready message. Ignores whether grants are blocked, for example by a pause.

@@ -102,13 +102,26 @@ impl SendWindow {
         self.bytes_max = if size.takes_bursts { bytes_max } else { bytes_max.div_ceil(2) };
     }
 
+    /// The most messages that a burst may add.
+    pub(super) fn free_for_burst(&self, limits: &Limits) -> u64 {
+        if self.messages_max == 0 || !self.takes_bursts(limits) {
+            return self.free_messages();
+        }
+
+        u64::from(limits.unsent_messages_max).saturating_sub(self.unsent())
+    }
+
+    fn takes_bursts(&self, limits: &Limits) -> bool {
+        self.bytes_max >= limits.unsent_bytes_max.into()
+    }
+
     /// Makes room for a burst, until [`Self::relax`]. `None` if the consumer takes no bursts.
     pub(super) fn stretch(&mut self, stretch: Stretch, limits: &Limits) -> Option<Bounds> {
-        let bounds = Bounds { messages_max: self.messages_max, bytes_max: self.bytes_max };
-        if bounds.bytes_max < limits.unsent_bytes_max.into() {
+        if !self.takes_bursts(limits) {
             return None;
         }
 
+        let bounds = Bounds { messages_max: self.messages_max, bytes_max: self.bytes_max };
         let unsent = self.unsent();
         let allowed = unsent.saturating_add(stretch.leases_max).min(limits.unsent_messages_max.into());
         self.messages_max = allowed.max(bounds.messages_max).min(unsent.saturating_add(stretch.wanted));
