@@ -227,7 +227,7 @@ def test_forbidden_messages_in_a_full_session_displace_no_others(site):
 
     site.backend.publish_all([("~/news", number) for number in range(5)])
     assert payloads(device.messages(5)) == [str(number) for number in range(5)]
-    site.wait_for_session(waiting=20, unacked=0, missed=0)
+    site.wait_for_session(waiting=19, unacked=0, missed=1)
     site.connect(user="pump").disconnect()
 
 

@@ -135,10 +135,11 @@ fn has_expired(run: &ReadyRun, ctx: &Context) -> bool {
 fn is_over_limit(queue: &Queue, removed: &Removed<'_>) -> bool {
     let limit = queue.config().backlog;
     let bytes = queue.counted_bytes().saturating_add(removed.messages().label.bytes_of(1));
+    let is_excess = limit.evicts_oldest() && limit.exceeded_by(queue.counted_messages() + 1, bytes).is_some();
+    let may_be_parked = limit.rejects_publishes() && queue.mqtt_session().is_some();
 
     matches!(removed, Unleased(..))
-        && (limit.evicts_oldest() || queue.mqtt_session().is_some())
-        && limit.exceeded_by(queue.counted_messages() + 1, bytes).is_some()
+        && (is_excess || may_be_parked)
         && !queue.makes_dead_letter(DeathReason::BacklogFull)
 }
 

@@ -10,7 +10,7 @@
 use std::cmp::Reverse;
 
 use super::packed_runs::BYTES;
-use super::search::{PENDING_RUNS_MAX, merge};
+use super::search::{PENDING_RUNS_MAX, PlacedRun, merge};
 use crate::context::Context;
 use crate::message::provenance::DeathReason;
 use crate::vhost::routing::admission::TTL_MIN;
@@ -119,9 +119,6 @@ impl Queue {
 
     /// The run that is evicted next, with its position. RabbitMQ evicts the message that it would deliver next.
     fn next_to_evict(&self) -> Option<(u64, QueuedRun)> {
-        if self.mqtt.is_some() && self.config.backlog.rejects_publishes() {
-            return self.evictable_parked_run();
-        }
         if self.mqtt.is_some() {
             let mut waiting = merge(self.parked_runs(), self.unleased_ending_after(self.sent_below()));
             return waiting.find(|(_, queued)| queued.messages().attempts == 0);
@@ -141,7 +138,7 @@ impl Queue {
     /// The number of messages and bytes that must be evicted. `None` if the backlog is within its limit, if the
     /// queue rejects publishes instead, or if it is deleted and drops all messages anyway.
     pub(crate) fn excess(&self) -> Option<(u64, u64)> {
-        if self.deleting || !(self.config.backlog.evicts_oldest() || self.mqtt.is_some()) {
+        if self.deleting || !self.config.backlog.evicts_oldest() {
             return None;
         }
 
@@ -227,41 +224,55 @@ impl Queue {
 
     /// Evicts the oldest messages until the backlog is within its limit, or the entry's eviction budget is exhausted.
     pub(crate) fn enforce_backlog_limit(&mut self, tables: &mut Tables<'_>, ctx: &mut Context) {
-        while let Some((excess_messages, excess_bytes)) = self.excess() {
+        while let Some(excess) = self.excess() {
             if simulation::bug_enabled("a full backlog does not evict") || !ctx.eviction_budget.spend() {
                 return;
             }
 
-            let Some((position, oldest)) = self.next_to_evict() else { return };
-            let ReadyRun { topic, offset, count, label, .. } = oldest.messages();
-            let block = tables.topics.get(&topic).and_then(|topic| topic.block_at(offset));
-            let Some((first, block)) = block else { return };
-
-            let skipped = offset - first;
-            let excess_count = excess_messages.max(messages_for_bytes(label.bytes_of(1), excess_bytes));
-            let mut count = count.min(u64::from(block.count) - skipped).min(excess_count);
-
-            // Messages that a purge covers count as purged, so stop at the end of the purge.
-            let purged_count = self.purge_end(false).saturating_sub(position);
-            if purged_count > 0 {
-                count = count.min(purged_count);
-            }
-
-            let count = self.take_turns(position, count, ctx);
-            let is_kept = self.makes_dead_letter(DeathReason::BacklogFull);
-            let Some(removed) = self.take_first(position, count, tables.consumers, ctx) else { return };
-
-            if purged_count > 0 {
-                self.purge_run(removed, tables, ctx);
-            } else {
-                simulation::reached(if is_kept {
-                    "oldest message dead-lettered"
-                } else {
-                    "oldest message dropped"
-                });
-                self.dead_letter_or_drop(removed, DeathReason::BacklogFull.into(), tables, ctx);
+            let Some(oldest) = self.next_to_evict() else { return };
+            if !self.evict(oldest, excess, tables, ctx) {
+                return;
             }
         }
+    }
+
+    /// Evicts the first messages of a run, up to an [excess](Self::excess). Returns whether it has removed any.
+    pub(super) fn evict(
+        &mut self,
+        (position, oldest): PlacedRun,
+        (excess_messages, excess_bytes): (u64, u64),
+        tables: &mut Tables<'_>,
+        ctx: &mut Context,
+    ) -> bool {
+        let ReadyRun { topic, offset, count, label, .. } = oldest.messages();
+        let block = tables.topics.get(&topic).and_then(|topic| topic.block_at(offset));
+        let Some((first, block)) = block else { return false };
+
+        let skipped = offset - first;
+        let excess_count = excess_messages.max(messages_for_bytes(label.bytes_of(1), excess_bytes));
+        let mut count = count.min(u64::from(block.count) - skipped).min(excess_count);
+
+        // Messages that a purge covers count as purged, so stop at the end of the purge.
+        let purged_count = self.purge_end(false).saturating_sub(position);
+        if purged_count > 0 {
+            count = count.min(purged_count);
+        }
+
+        let count = self.take_turns(position, count, ctx);
+        let is_kept = self.makes_dead_letter(DeathReason::BacklogFull);
+        let Some(removed) = self.take_first(position, count, tables.consumers, ctx) else { return false };
+
+        if purged_count > 0 {
+            self.purge_run(removed, tables, ctx);
+        } else {
+            simulation::reached(if is_kept {
+                "oldest message dead-lettered"
+            } else {
+                "oldest message dropped"
+            });
+            self.dead_letter_or_drop(removed, DeathReason::BacklogFull.into(), tables, ctx);
+        }
+        true
     }
 }
 

@@ -214,16 +214,17 @@ impl VhostState {
                 queue.enqueue(rest.part(0, fitting), due, ctx);
                 admitted += fitting;
             } else if !queue.make_room(rest.count, &mut tables, ctx) {
-                let refuses = limit.rejects_publishes() && may_refuse;
-                if refuses && !queue.evicts_parked_for(&rest) {
+                if limit.rejects_publishes() && may_refuse {
+                    if queue.evict_parked_for(&rest, &mut tables, ctx) {
+                        continue;
+                    }
+
                     let removed = Removed::Arriving(rest, admission);
                     queue.dead_letter_or_drop(removed, DeathReason::BacklogFull.into(), &mut tables, ctx);
                     break;
                 }
-
-                let count = if refuses { 1 } else { rest.count };
-                queue.overfill(rest.part(0, count), due, &mut tables, ctx);
-                admitted += count;
+                queue.overfill(rest, due, &mut tables, ctx);
+                admitted = run.count;
             }
 
             if admitted == run.count {

@@ -6,7 +6,7 @@ use super::publishes::Published;
 use super::routes::{Routes, Sending};
 use super::snapshot::{QueueContent, QueuedCopy, Snapshot, Stored, TopicContent};
 use quorate_machine::{DeathReason, PeekedState, Verdict, delayed_topic};
-use quorate_topology::{QueueConfig, QueueType, is_stream_topic};
+use quorate_topology::{QueueConfig, QueueType, WhenFull, is_stream_topic};
 use quorate_types::mqtt::Qos;
 use quorate_types::{Millis, QueueId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -268,21 +268,22 @@ impl Change<'_> {
             (DeathReason::Expired, has_expired || config.queue_type == QueueType::Delay),
             (
                 DeathReason::BacklogFull,
-                (config.backlog.evicts_oldest() || self.is_parked(queue, copy))
+                (config.backlog.evicts_oldest()
                     && self.may_overflow(queue)
-                    && !self.stays_leased(queue, copy),
+                    && !self.stays_leased(queue, copy))
+                    || self.gives_way(queue, copy),
             ),
         ];
         reasons.into_iter().filter_map(|(reason, applies)| applies.then_some(reason)).collect()
     }
 
-    /// Whether the message waits in a session for a corrected permission. No other delay lasts for two years.
-    fn is_parked(&self, queue: &QueueContent, copy: &QueuedCopy) -> bool {
-        let two_years = Duration::from_hours(2 * 365 * 24);
+    /// Whether a parked message may leave its full session for a new one. No other delay lasts for two years.
+    fn gives_way(&self, queue: &QueueContent, copy: &QueuedCopy) -> bool {
+        let far = self.now.after(Duration::from_hours(2 * 365 * 24));
+        let is_parked = matches!(copy.state, PeekedState::Delayed { until } if until > far);
+        let Requests { published, moved, redriven, .. } = self.requests;
 
-        queue.view.config.queue_type == QueueType::MqttSession
-            && (matches!(self.verdict_on(queue.view.id, copy), Some(Verdict::Park(_)))
-                || matches!(copy.state, PeekedState::Delayed { until } if until > self.now.after(two_years)))
+        is_parked && self.is_full_session(queue) && (!published.is_empty() || moved.or(*redriven).is_some())
     }
 
     /// Whether the message was leased, and nothing has ended that lease. A length limit must leave it to its consumer.
@@ -308,6 +309,10 @@ impl Change<'_> {
             let stream = self.after.topic(copy.stored.topic);
             return self.verdict_on(queue.view.id, copy).is_some()
                 || stream.is_none_or(|stream| copy.stored.offset < stream.view.first_offset);
+        }
+
+        if config.backlog.when_full == WhenFull::RejectPublish && self.gives_way(queue, copy) {
+            return true;
         }
 
         let mut reasons = self.reasons_to_die(queue, copy, expiry).into_iter();

@@ -1,7 +1,7 @@
 //! The *parked* messages of a session: those whose subscription its user was not allowed at their delivery.
 //!
 //! They are delayed messages without an end, so they count towards the limits of the session. They must hold back no other message. So a
-//! full session evicts them whatever its overflow, and they are offered again only if the permissions have changed.
+//! full session evicts them for a new message whatever its overflow, and they are offered again only if the permissions have changed.
 
 use super::SESSION_PACKET_IDS;
 use crate::PermissionsChecksum;
@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::rows::{LoadError, RowKey};
 use crate::vhost::queue::packed_runs::BY_BACKOFF;
 use crate::vhost::queue::search::PlacedRun;
-use crate::vhost::{DelayedRun, LeasePart, Queue, QueuedRun, ReadyRun};
+use crate::vhost::{DelayedRun, LeasePart, Queue, QueuedRun, ReadyRun, Tables};
 use quorate_types::mqtt::Qos;
 use quorate_types::simulation;
 
@@ -49,18 +49,25 @@ impl Queue {
         runs.map(|(position, delayed)| (position, QueuedRun::Delayed(*delayed)))
     }
 
-    /// The oldest parked run that the client cannot have received.
-    pub(crate) fn evictable_parked_run(&self) -> Option<PlacedRun> {
-        self.mqtt.as_ref()?;
+    /// Evicts some of the oldest parked messages, so that a full session need not refuse the first of `arriving`. Returns whether it has.
+    pub(crate) fn evict_parked_for(
+        &mut self,
+        arriving: &ReadyRun,
+        tables: &mut Tables<'_>,
+        ctx: &mut Context,
+    ) -> bool {
+        let limit = self.config.backlog;
+        let bytes = arriving.label.bytes_of(1);
+        if self.mqtt.is_none() || limit.exceeded_by(1, bytes).is_some() {
+            return false;
+        }
 
-        self.parked_runs().find(|(_, queued)| queued.messages().attempts == 0)
-    }
+        // The client may have received a message of an earlier attempt.
+        let oldest = self.parked_runs().find(|(_, queued)| queued.messages().attempts == 0);
+        let excess =
+            limit.exceeded_by(self.counted_messages() + 1, self.counted_bytes().saturating_add(bytes));
 
-    /// Whether a full session takes the first of these messages, and evicts parked ones for it.
-    pub(crate) fn evicts_parked_for(&self, run: &ReadyRun) -> bool {
-        let fits_alone = self.config.backlog.exceeded_by(1, run.label.bytes_of(1)).is_none();
-
-        fits_alone && self.evictable_parked_run().is_some()
+        oldest.zip(excess).is_some_and(|(oldest, excess)| self.evict(oldest, excess, tables, ctx))
     }
 
     /// Whether these permissions are known to forbid all parked messages.

@@ -73,13 +73,15 @@ fn full_session_gives_up_parked_messages_before_it_misses_others() {
     let mut vhost = Fixture::new();
     let consumer = vhost.subscriber("a", "t");
     let publisher = vhost.connect("b");
-    vhost.set_policy("a", limit(3, "reject-publish"));
     send_and_park(&mut vhost, consumer, 0..3);
 
-    // A message that the client takes at once needs no room.
+    // The limit itself removes nothing, as its preview says.
+    vhost.set_policy("a", limit(1, "reject-publish"));
+    vhost.set_policy("a", limit(3, "reject-publish"));
+
     vhost.send(publisher, "t", 3);
     assert_eq!(vhost.receive(consumer), [3]);
-    assert_eq!(vhost.session("a").map(|session| (session.waiting, session.missed)), Some((3, 0)));
+    assert_eq!(vhost.session("a").map(|session| (session.waiting, session.missed)), Some((2, 1)));
 
     vhost.disconnect(consumer);
     (4..9).for_each(|number| vhost.send(publisher, "t", number));
