@@ -36,6 +36,7 @@ pub const PROBES: &[&str] = &[
     "MQTT retained message checked",
     "MQTT session resumed",
     "MQTT message delivered again",
+    "MQTT message parked",
     "attached consumer taken over",
     "backfill scan completed",
     "backup restored and compared",
