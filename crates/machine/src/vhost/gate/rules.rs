@@ -136,6 +136,8 @@ fn is_over_limit(queue: &Queue, removed: &Removed<'_>) -> bool {
     let limit = queue.config().backlog;
     let bytes = queue.counted_bytes().saturating_add(removed.messages().label.bytes_of(1));
     let is_excess = limit.evicts_oldest() && limit.exceeded_by(queue.counted_messages() + 1, bytes).is_some();
+
+    // A removed run no longer shows whether it was parked.
     let may_be_parked = limit.rejects_publishes() && queue.mqtt_session().is_some();
 
     matches!(removed, Unleased(..))

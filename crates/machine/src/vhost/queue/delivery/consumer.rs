@@ -67,7 +67,7 @@ impl Consumer {
         if bytes < self.send_window.free_bytes() { credit } else { credit.min(1) }
     }
 
-    /// The same if their queue would otherwise refuse them.
+    /// Like [`Self::credit_for`], for messages that their queue would otherwise refuse.
     pub(super) fn burst_credit_for(&self, bytes: u64, limits: &Limits) -> u64 {
         if bytes >= self.send_window.free_bytes() {
             return self.credit_for(bytes);
