@@ -241,7 +241,9 @@ async fn replica_that_differs_after_a_disk_was_rolled_back_stops_and_keeps_its_d
     .await?;
 
     cluster.wait_for_step(2, Action::Rebuild, &[1]).await?;
-    cluster.nodes[2].run_command(&["cluster", "rebuild", "1"]).await?;
+    // The command is refused while the node does not answer, as on its way into the halt.
+    wait_until("the rebuild", async || cluster.nodes[2].run_command(&["cluster", "rebuild", "1"]).await)
+        .await?;
     cluster.wait_ready().await?;
     cluster.wait_converged().await?;
 

@@ -91,9 +91,10 @@ def test_missing_ack_stops_no_message_until_qos_2_needs_its_identifier(site):
     device.message()
 
     for qos in (1, 2):
-        for _ in range(7):
-            site.backend.write(site.backend.encode_publish("~/a", qos=0) * 4_681)
-            for _ in range(4_681):
+        # 32,767 messages in all. With larger bursts, a node that is short of CPU time falls behind and closes its clients.
+        for _ in range(151):
+            site.backend.write(site.backend.encode_publish("~/a", qos=0) * 217)
+            for _ in range(217):
                 device.message()
         site.backend.publish("~/a", "with the same identifier", qos=qos)
         if qos == 1:
