@@ -37,7 +37,7 @@ test("selected messages of a dead-letter topic are discarded, and the others ret
   // The dead-letter topic no longer retains the message after the ack, and the history must still show the repair.
   await shop.consume("receipts", 2);
   await tab.open("/message?name=payments&offset=1");
-  await tab.waitFor("h1", /^ledger and receipts acknowledged it/);
+  await tab.waitFor("h1", /^In receipts, it was dead-lettered: rejected\. ledger and receipts acknowledged it\.$/);
   assert.doesNotMatch(await tab.text("main"), /by an operator|1970/);
 });
 
@@ -125,9 +125,9 @@ test("message is published to a queue with properties, found by them, copied and
   await tab.press("Publish");
 
   await tab.open("/actions/move?name=letters_error", { heading: /^Move 4 messages/ });
-  await shop.publish("letters_error --queue", "later");
   await tab.fill({ "To queue": "leters" });
   await tab.press("Move", { status: 404 });
+  await shop.publish("letters_error --queue", "later");
   await tab.fill({ "To queue": "letters" });
   await tab.press("Move");
   // After 5 s, the page says that the move continues.
@@ -215,7 +215,7 @@ test("setting that would delete messages asks first", async (t) => {
   assert.equal((await shop.run("read logs --linearizable")).length, 3);
 
   await tab.confirm("logs", "Save, and delete 3 messages");
-  await tab.notice(/They delete 3 messages/);
+  await tab.notice(/They remove 3 messages/);
   await eventually(async () => assert.deepEqual(await shop.run("read logs"), []));
 });
 

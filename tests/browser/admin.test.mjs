@@ -91,7 +91,9 @@ test("user is added, permitted, demoted and deleted", async (t) => {
   await tab.fill({ Password: cluster.password, Roles: "" });
   await tab.press("Add");
   await tab.press("Set permissions");
-  await tab.fill({ "Virtual host": "people", Configure: "^ann", Write: "", Read: "^ann-reads" });
+  await tab.fill({ "Virtual host": "people" });
+  await tab.press("Continue");
+  await tab.fill({ Configure: "^ann", Write: "", Read: "^ann-reads" });
   await tab.press("Save");
   await tab.audit();
 

@@ -12,8 +12,7 @@ const { cluster, newTab } = await startSuite();
 /** A virtual host of its own with the queue `jobs`, a tab, and a channel. */
 async function start(t, name, settings = {}) {
   const cli = await cluster.vhost(name);
-  const shop = Object.assign(new Shop(), { cluster, cli });
-  t.after(() => shop.close());
+  const shop = Shop.empty(t, cli);
 
   const channel = await shop.channel("checkout");
   await channel.assertQueue("jobs", { arguments: settings });
@@ -61,15 +60,20 @@ test("poison message is set aside as a dead letter, also from its trace", async 
   await tab.waitFor("main", /poison/);
 });
 
-test("queue with a dead-letter exchange is not offered a limit, which could delete the message", async (t) => {
-  const { shop, send, tab } = await start(t, "exchange", { "x-dead-letter-exchange": "missing" });
+test("poison message that is set aside waits for a missing dead-letter exchange", async (t) => {
+  const { cli, shop, channel, send, tab } = await start(t, "exchange", { "x-dead-letter-exchange": "missing" });
   await shop.consume("jobs", requeuePoison);
   await send("poison");
 
-  await tab.open("/queue?name=jobs");
-  await tab.waitFor("#remedies", /let the consumer give up/);
-  assert.doesNotMatch(await tab.text("#remedies"), /Set aside/);
-  await tab.open("/actions/remedy?name=jobs&setting=delivery-limit", { status: 422 });
+  await openRemedy(tab, "Set aside", /goes to the dead-letter exchange missing.*others that it has prefetched/s);
+  assert.match(await tab.text("form.confirm"), /at-least-once.*Dead letters wait until you create the dead-letter exchange missing/s);
+  await tab.press("Set aside", { within: "form.confirm" });
+  await eventually(async () => assert.equal((await cli.counters("jobs")).dead, 1));
+
+  await channel.assertQueue("failed");
+  await channel.assertExchange("missing", "fanout");
+  await channel.bindQueue("failed", "missing", "");
+  assert.deepEqual(await cli.consume("failed", 1), ["poison"]);
 });
 
 test("rejected messages are kept from then on", async (t) => {
@@ -190,4 +194,25 @@ test("stuck consumer gives its messages back when its connection is closed", asy
   await tab.confirm(await tab.text("label strong"), "Close the connection");
 
   await eventually(async () => assert.equal((await cli.counters("jobs")).ready, 60));
+});
+
+test("full queue that refuses MQTT or gRPC publishers is on the overview", async (t) => {
+  const { cli, channel, tab } = await start(t, "refusals");
+  const device = await cluster.connectMqtt("refusals", "sensor", { protocolVersion: 5 });
+  t.after(() => device.end(true));
+  const publishers = {
+    mqtt: () => device.publishAsync("mqtt", "reading", { qos: 1 }),
+    grpc: () => cli.run("publish amq.topic reading --routing-key grpc --timeout 1s"),
+  };
+
+  for (const [queue, publish] of Object.entries(publishers)) {
+    await channel.assertQueue(queue, { arguments: { "x-max-length": 1, "x-overflow": "reject-publish" } });
+    await channel.bindQueue(queue, "amq.topic", queue);
+    await eventually(publish);
+    await assert.rejects(publish());
+
+    await tab.open("/", { heading: new RegExp(`${queue} refuses`) });
+    await tab.audit();
+    await channel.deleteQueue(queue);
+  }
 });

@@ -85,6 +85,19 @@ test("node is drained and undrained", async (t) => {
   assert.deepEqual(await draining(), []);
 });
 
+test("while a drained node is stopped, the next step is to start it", async (t) => {
+  const tab = await newTab(t, traffic);
+  await eventually(() => cluster.cli.run("cluster drain 3"));
+  await cluster.nodes[2].kill();
+
+  await tab.open("/nodes");
+  await tab.waitFor("main", /[Ss]tart node 3 again when your work there is done/);
+  assert.doesNotMatch(await tab.text("main"), /Wait\b/);
+
+  cluster.nodes[2].start();
+  await tab.waitFor("h1", /^Yes/);
+});
+
 test("leader is moved, and the leaders are rebalanced", async (t) => {
   // The nodes balance the leaders of virtual hosts by themselves, which would undo a move. They leave the system group alone.
   const systemLeader = async () => (await cluster.status()).groups.find((group) => group.id === 0).leader;

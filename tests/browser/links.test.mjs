@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { eventually } from "./support/eventually.mjs";
+import { Shop } from "./support/shop.mjs";
 import { numbered, startSuite } from "./support/suite.mjs";
 
 /** A move that waits for a quota notices its deletion only when its request times out, after 30 s. */
@@ -95,3 +96,53 @@ test("user with a token moves messages on the command line", async () => {
   assert.deepEqual(await shop.run("move by-token moved --yes"), [{ moved: 2, unknown: 0 }]);
   assert.deepEqual(await shop.peek("moved"), ["one", "two"]);
 });
+
+test("shovel that discards its messages has a warning in its headline and in the list", async (t) => {
+  const host = await cluster.vhost("discarding");
+  await host.run("queue create outbox --type classic");
+  await host.run("exchange create nowhere --type direct");
+  await host.publish("outbox --queue", ...numbered("message", 12));
+  await host.as("admin").run("link create leak --src-queue outbox --dest-exchange nowhere");
+
+  const tab = await newTab(t, host);
+  await tab.open("/link?name=leak", { heading: /has discarded 12 messages/ });
+  await tab.audit();
+  await tab.open("/links", { heading: /^1 of 1 link has discarded messages/ });
+  assert.match(await tab.text("tbody .warn"), /12/);
+  assert.match(await host.text("link list"), /12 message\(s\) discarded/);
+
+  await host.as("admin").run("link create leak --src-queue outbox --dest-queue archive");
+  await tab.open("/link?name=leak", { heading: /is running\.$/ });
+});
+
+test("move that fails halfway says how many messages have moved", async (t) => {
+  await shop.run("queue create plenty --type classic");
+  await shop.run("queue create narrow --type classic --max-length 100 --overflow reject-publish");
+  await shop.publish("plenty --queue", ...numbered("message", 150));
+
+  const tab = await newTab(t, shop);
+  await tab.open("/actions/move?name=plenty", { heading: /^Move 150 messages/ });
+  await tab.fill({ "To queue": "narrow" });
+  await tab.press("Move");
+  await tab.notice(/100 messages were moved from plenty to narrow. The others stay in plenty/);
+  assert.doesNotMatch(await tab.text(".notice"), /nothing was stored/);
+  assert.deepEqual([(await shop.counters("plenty")).ready, (await shop.counters("narrow")).ready], [50, 100]);
+});
+
+for (const type of ["standard", "classic", "quorum"]) {
+  test(`${type}: move leaves the messages that stay untouched`, async (t) => {
+    const [source, target] = [`${type}-source`, `${type}-target`];
+    for (const queue of [source, target]) await shop.run(`queue create ${queue} --type ${type}`);
+    await shop.publish(`${source} --queue`, ...numbered("message", 300));
+
+    const tab = await newTab(t, shop);
+    await tab.open(`/actions/move?name=${source}`, { heading: /^Move 300 messages/ });
+    await tab.fill({ "To queue": target, Messages: "10" });
+    await tab.press("Move");
+    await tab.notice(/10 messages were moved/);
+
+    const channel = await Shop.empty(t, shop).channel("worker");
+    const { content, fields, properties } = await channel.get(source);
+    assert.deepEqual([content.toString(), fields.redelivered, properties.headers?.["x-delivery-count"]], ["message 11", false, undefined]);
+  });
+}

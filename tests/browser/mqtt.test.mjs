@@ -25,7 +25,7 @@ test("sleeping devices are no problem, and the largest backlog is found and dele
   assert.equal(await tab.text("nav .bad"), "");
 
   await tab.press("MQTT sessions");
-  assert.match(await tab.text("h1"), /There are 56 sessions/);
+  assert.match(await tab.text("h1"), /The virtual host fleet has 56 sessions/);
   assert.match(await tab.text("tbody tr:first-child"), /device-7.*absent for/s);
   await tab.audit();
   await tab.press("device-7");
@@ -83,6 +83,7 @@ test("topic permission is set and removed", async (t) => {
   await tab.open("/access?contains=mete", { heading: /0 of 1 matching user/ });
   await tab.press("meter");
   await tab.press("Restrict routing keys");
+  await tab.press("Continue");
   await tab.fill({ Write: "^up", Read: String.raw`^down\.{client_id}$` });
   await tab.press("Save");
   await host.paste(await tab.text(".notice .cmd"));

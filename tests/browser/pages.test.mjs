@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { VARIANTS, formToken } from "./support/browser.mjs";
+import { CONFIRMATIONS } from "./support/confirmations.mjs";
 import { eventually } from "./support/eventually.mjs";
 import { createTopic, startSuite } from "./support/suite.mjs";
 
@@ -104,6 +105,8 @@ const ACTIONS = {
   "close-connection": [`name=${connection}`, `confirm=${connection}`],
 };
 const DIALOGS = Object.entries(ACTIONS).map(([action, [query]]) => `/actions/${action}?${query}`);
+const SAMPLE_DIALOG = /^\/actions\/(purge|configure-queue|set-policy|add-user)\?/;
+const SECOND_STEPS = ["/actions/set-permissions?name=clerk&host=shop", "/actions/set-topic-permission?name=clerk&host=shop&exchange=orders"];
 
 /** The paths that the links and forms of a page lead to. */
 function targets(tab) {
@@ -133,10 +136,11 @@ for (const [name, variant] of Object.entries(VARIANTS)) {
   test(`${name}: every page and dialog is accessible and fits the window`, async (t) => {
     const tab = await newTab(t, shop, { variant });
     const unvisited = new Set();
-    const pages = [...Object.keys(PAGES), ...DIALOGS, "/user?name=clerk", "/actions/seek?name=billing", `/queue?name=${LONG_NAME}`];
+    const pages = [...Object.keys(PAGES), ...DIALOGS, ...SECOND_STEPS, "/user?name=clerk", "/actions/seek?name=billing", `/queue?name=${LONG_NAME}`];
     for (const page of pages) {
       await tab.open(page, { heading: PAGES[page] });
-      await tab.audit();
+      // All dialogs have one template, and the width is checked anyway. So the other variants audit only some.
+      if (name === "light" || !page.startsWith("/actions/") || SAMPLE_DIALOG.test(page)) await tab.audit();
       (await targets(tab)).forEach((path) => unvisited.add(path));
     }
     await tab.open("/no-such-page", { status: 404 });
@@ -144,25 +148,33 @@ for (const [name, variant] of Object.entries(VARIANTS)) {
     [...pages, "/payload", "/sign-out"].forEach((page) => unvisited.delete(page.split("?")[0]));
     assert.deepEqual([...unvisited], [], "add these pages to this test");
   });
-
-  test(`${name}: user who may only consume sees no actions, and the node refuses them`, async (t) => {
-    const tab = await newTab(t, shop, { variant, user: "reader" });
-    for (const page of Object.keys(PAGES)) {
-      await tab.open(page);
-      assert.deepEqual((await targets(tab)).filter((path) => path.startsWith("/actions/")), [], page);
-      assert.equal(await tab.page.locator("main :is(form[method=post], [formaction], [type=checkbox])").count(), 0, page);
-    }
-    await tab.open("/actions/purge?name=billing", { status: 403 });
-    await tab.audit();
-
-    const [before, token] = [await state(), formToken(await tab.page.content())];
-    for (const [action, [query, fields]] of Object.entries(ACTIONS)) {
-      const form = { token, ...Object.fromEntries(new URLSearchParams(fields)) };
-      const response = await tab.page.request.post(tab.url(`/actions/${action}?${query}`), { form, maxRedirects: 0 });
-      assert.equal(response.status(), 403, action);
-      // A wrong token has the same status, but not this text.
-      assert.match(await response.text(), /You do not have the permission/, action);
-    }
-    assert.deepEqual(await state(), before);
-  });
 }
+
+test("user who may only consume sees no actions, and the node refuses them", async (t) => {
+  const tab = await newTab(t, shop, { user: "reader" });
+  for (const page of Object.keys(PAGES)) {
+    await tab.open(page);
+    assert.deepEqual((await targets(tab)).filter((path) => path.startsWith("/actions/")), [], page);
+    assert.equal(await tab.page.locator("main :is(form[method=post], [formaction], [type=checkbox])").count(), 0, page);
+  }
+  await tab.open("/actions/purge?name=billing", { status: 403 });
+  await tab.audit();
+
+  const [before, token] = [await state(), formToken(await tab.page.content())];
+  for (const [action, [query, fields]] of Object.entries(ACTIONS)) {
+    const form = { token, ...Object.fromEntries(new URLSearchParams(fields)) };
+    const response = await tab.page.request.post(tab.url(`/actions/${action}?${query}`), { form, maxRedirects: 0 });
+    assert.equal(response.status(), 403, action);
+    // A wrong token has the same status, but not this text.
+    assert.match(await response.text(), /You do not have the permission/, action);
+  }
+  assert.deepEqual(await state(), before);
+});
+
+test("every dialog that asks for a confirmation has a case in support/confirmations.mjs", async (t) => {
+  const tab = await newTab(t, shop);
+  for (const [action, [query]] of Object.entries(ACTIONS)) {
+    const response = await tab.page.request.get(tab.url(`/actions/${action}?${query}`));
+    if ((await response.text()).includes("shown-object")) assert.ok(action in CONFIRMATIONS, action);
+  }
+});

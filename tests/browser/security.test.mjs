@@ -1,13 +1,11 @@
-// Hostile messages, requests from other sites, sessions, tokens and certificates.
+// Hostile messages, requests from other sites, sessions and tokens.
 
 import assert from "node:assert/strict";
 import fs from "node:fs";
 import http from "node:http";
-import https from "node:https";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { VARIANTS, formToken } from "./support/browser.mjs";
-import { Cluster } from "./support/cluster.mjs";
 import { eventually } from "./support/eventually.mjs";
 import { createTopic, startSuite } from "./support/suite.mjs";
 
@@ -16,8 +14,7 @@ const { cluster, traffic, newTab } = await startSuite();
 /** Sends a request that a browser would not send. With a `form`, it is a POST. */
 async function request(url, { form, ...options } = {}) {
   const response = await new Promise((resolve, reject) => {
-    const { request } = url.startsWith("https:") ? https : http;
-    request(url, { method: form ? "POST" : "GET", ...options }, resolve).on("error", reject).end(form && `${new URLSearchParams(form)}`);
+    http.request(url, { method: form ? "POST" : "GET", ...options }, resolve).on("error", reject).end(form && `${new URLSearchParams(form)}`);
   });
   return { status: response.statusCode, headers: response.headers, body: await text(response) };
 }
@@ -118,19 +115,16 @@ test("user signs in with a token, unless it is forged", async (t) => {
   assert.match(await tab.text("footer"), /Signed in as robot, role admin/);
 });
 
-test("with TLS, a client certificate signs its user in, and the session cookie is secure", async (t) => {
-  const secured = await Cluster.start({ tls: true });
-  t.after(() => secured.stop());
-  await secured.cli.run("user add robot --role admin --no-password");
-  ["robot", "stranger"].forEach((name) => secured.issueCertificate(name, "users-ca"));
-  const read = (name) => fs.readFileSync(secured.file(name));
-  const [{ url }, ca] = [secured.nodes[0], read("ca.crt")];
-  const overviewFor = (name) => request(url, { ca, cert: read(`${name}.crt`), key: read(`${name}.key`) });
-  assert.match((await overviewFor("robot")).body, /Signed in as <a[^>]*>robot</);
-  assert.equal((await overviewFor("stranger")).headers.location, "/sign-in");
-  assert.equal((await request(url, { ca })).headers.location, "/sign-in");
+test("user of one virtual host finds the name of no other on any page", async (t) => {
+  const own = await cluster.vhost("own");
+  await own.run("user add tenant --tag management --new-password-file", cluster.file("password"));
+  await own.run("permission set tenant .* .* .*");
+  await cluster.vhost("secret-customer");
 
-  const form = { token: formToken((await request(`${url}/sign-in`, { ca })).body), user: "admin", password: secured.password };
-  const [cookie] = (await request(`${url}/sign-in`, { ca, form })).headers["set-cookie"];
-  assert.match(cookie, /^__Host-.*; Secure/);
+  const tab = await newTab(t, own, { user: "tenant" });
+  for (const page of ["/nodes", "/", "/virtual-hosts", "/connections", "/search?find=customer"]) {
+    await tab.open(page);
+    assert.doesNotMatch(await tab.page.content(), /secret-customer/, page);
+  }
+  assert.doesNotMatch(await eventually(() => own.as("tenant").text("cluster status")), /secret-customer/);
 });

@@ -1,34 +1,15 @@
 // A user who has only an ID finds out where its message went, through a load balancer that alternates between the nodes.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
-import http from "node:http";
-import { after, test } from "node:test";
+import { test } from "node:test";
 import { eventually } from "./support/eventually.mjs";
+import { forward, startProxy } from "./support/proxy.mjs";
 import { Shop } from "./support/shop.mjs";
 import { startSuite } from "./support/suite.mjs";
 
 const { cluster, traffic, newTab } = await startSuite();
-const proxy = await startProxy();
-
-/** Sends each request to the next node, and replaces its Host header as nginx does. The result takes the place of a node in a tab. */
-async function startProxy() {
-  let turn = 0;
-  const server = http.createServer((request, response) => {
-    const url = new URL(request.url, cluster.nodes[turn++ % cluster.nodes.length].url);
-    // Over plain HTTP, a browser sends these headers only to loopback addresses.
-    const headers = Object.fromEntries(Object.entries(request.headers).filter(([name]) => !name.startsWith("sec-fetch")));
-    const forwarded = http.request(url, { method: request.method, headers: { ...headers, host: url.host }, agent: false });
-    forwarded.on("response", (answer) => answer.pipe(response.writeHead(answer.statusCode, answer.headers)));
-    forwarded.on("error", () => response.destroy());
-    response.on("close", () => forwarded.destroy());
-    request.pipe(forwarded);
-  });
-
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  after(() => server.close().closeAllConnections());
-  return { cluster, url: `http://127.0.0.1:${server.address().port}` };
-}
+let turn = 0;
+const proxy = await startProxy(cluster, (request, response) => forward(cluster.nodes[turn++ % cluster.nodes.length], request, response));
 
 const reject = (requeue) => async (channel, queue) => channel.reject(await channel.get(queue), requeue);
 
@@ -47,8 +28,7 @@ const MISSING = [
 ];
 
 test("one search explains each of ten missing messages, also in another virtual host", async (t) => {
-  const shop = Object.assign(new Shop(), { cluster, cli: await cluster.vhost("shop") });
-  t.after(() => shop.close());
+  const shop = Shop.empty(t, await cluster.vhost("shop"));
   const channel = await shop.channel("forgotten-worker");
   const tab = await newTab(t, traffic, { node: proxy });
 
@@ -70,8 +50,7 @@ test("one search explains each of ten missing messages, also in another virtual 
 });
 
 test("message without an ID is found by its routing key, which explains its route", async (t) => {
-  const shop = Object.assign(new Shop(), { cluster, cli: await cluster.vhost("sales") });
-  t.after(() => shop.close());
+  const shop = Shop.empty(t, await cluster.vhost("sales"));
   const channel = await shop.channel("checkout");
   await channel.assertQueue("audit");
   await channel.bindQueue("audit", "amq.topic", "#");
@@ -86,6 +65,37 @@ test("message without an ID is found by its routing key, which explains its rout
 
   assert.match(await tab.text("#verdict"), /In audit, it is waiting.*published by checkout with the key "order.payed"/s);
   await shop.cli.paste(await tab.text(".cmd"));
+  await tab.audit();
+});
+
+test("headline names a rejection or an expiry before the ack of the dead letter", async (t) => {
+  const shop = Shop.empty(t, await cluster.vhost("deaths"));
+  const channel = await shop.channel("worker");
+  const tab = await newTab(t, shop.cli);
+  await channel.assertQueue("dlq");
+
+  for (const [cause, expiration] of [["rejected"], ["expired", "1"]]) {
+    await channel.assertQueue(cause, { deadLetterExchange: "", deadLetterRoutingKey: "dlq" });
+    channel.sendToQueue(cause, Buffer.from("a lamp"), { messageId: `order-${cause}`, expiration });
+    await channel.waitForConfirms();
+    if (!expiration) await reject(false)(channel, cause);
+    await shop.cli.consume("dlq", 1);
+
+    await tab.open(`/trace?find=order-${cause}`, { heading: new RegExp(`In ${cause}, it was dead-lettered: ${cause}.*dlq acknowledged it`) });
+    assert.doesNotMatch(await tab.text("#verdict"), /No other queue/);
+  }
+});
+
+test("headline names the fate of each message that has the ID", async (t) => {
+  const shop = Shop.empty(t, await cluster.vhost("repeats"));
+  const channel = await shop.channel("checkout");
+  await channel.assertQueue("billing");
+  for (const key of ["biling", "billing"]) channel.sendToQueue(key, Buffer.from("a lamp"), { messageId: "order-twice" });
+  await channel.waitForConfirms();
+  await shop.cli.consume("billing", 1);
+
+  const tab = await newTab(t, shop.cli);
+  await tab.open("/trace?find=order-twice", { heading: /Message 1: .*no binding matched.*Message 2: billing acknowledged it/ });
   await tab.audit();
 });
 

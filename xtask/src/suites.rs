@@ -267,7 +267,7 @@ pub(crate) const SUITES: &[Suite] = &[
         checks: "The dashboard in a browser",
         due: Due::Merge,
         minutes: 2,
-        tools: &[NODE, CHROMIUM, OPENSSL],
+        tools: &[NODE, CHROMIUM, OPENSSL, NGINX],
         program: Node("--test --test-concurrency=2 --test-reporter=spec"),
     },
     Suite {

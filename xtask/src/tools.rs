@@ -47,6 +47,8 @@ pub(crate) const PROTON_BUILD: Tool = Tool {
 };
 pub(crate) const HAPROXY: Tool =
     Tool { name: "HAProxy", probe: "command -v haproxy", packages: &["haproxy"] };
+pub(crate) const NGINX: Tool =
+    Tool { name: "nginx", probe: "command -v nginx || test -x /usr/sbin/nginx", packages: &["nginx-light"] };
 pub(crate) const MOSQUITTO_CLIENTS: Tool =
     Tool { name: "mosquitto_pub", probe: "command -v mosquitto_pub", packages: &["mosquitto-clients"] };
 pub(crate) const PROMETHEUS: Tool =

@@ -24,6 +24,7 @@ mod web;
 pub use admin::backup::check::BackupCheck;
 pub use admin::cluster::visible_status::visible_status;
 pub use admin::hidden_names::HideNames;
+pub use admin::link_owners::DELETED_OWNER_SUFFIX;
 pub use admin::links::{LinkList, LinkView, NewLink, Secrets};
 pub use admin::topology::listing::catalog::{Catalog, Names, TopicEntry};
 pub use admin::topology::typed_binding::{exchange_kind, typed_binding};
@@ -32,7 +33,7 @@ pub use api::{
     Admin, Broker, Handover, HostReplicas, Opened, PeerPortError, Proxy, Relay, VirtualHost, connect_as_node,
     connect_as_node_over, definitions_requirements,
 };
-pub use auth::tags::shown_tags;
+pub use auth::tags::{KNOWN as KNOWN_TAGS, opens_management, shown_tags};
 pub use auth::{
     AccessControl, AsNode, AuthLayer, Authenticated, CALLER_HEADER, CachedCaller, Caller, Dialect, LastLogin,
     Login, LoginCredentials, NameMatcher, Requirement, Rules, TokenKeys, TokenKeysError, VisibleNames,
@@ -74,4 +75,4 @@ pub use vhost::host_settings;
 pub use vhost::links::{
     LinkEnds, LinkMonitor, LinkReport, LinkState, LinkStatus, LinkSummary, LinkSyntax, LinkVersion,
 };
-pub use web::{Purpose, RequestBody, SignIns, WebConnection, WebServer, is_from_web_page};
+pub use web::{FormKey, FormUse, Purpose, RequestBody, SignIns, WebConnection, WebServer, is_from_web_page};

@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Options of a [`Move`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MoveOptions {
-    /// The most messages to move. A move never takes more than are ready when it starts.
+    /// The most messages to move, oldest first. A move takes no message that arrives after its start.
     pub count: Option<u64>,
     /// Maximum number of messages in progress: 1 to 10,000. Default 0, which means 1,000.
     pub credit: u32,
@@ -70,11 +70,31 @@ impl Client {
         to: &Destination,
         options: MoveOptions,
     ) -> Result<Move, CallError> {
+        self.start(self.move_request(source, Some(to)), options).await
+    }
+
+    /// Like [`Self::start_move`], for only the messages below a position, such as an earlier [`v1::Queue::next_position`].
+    ///
+    /// # Errors
+    /// As for [`Self::start_move`]. `UPGRADING` until all nodes support it.
+    pub async fn start_move_before(
+        &self,
+        source: &str,
+        position: u64,
+        to: &Destination,
+        options: MoveOptions,
+    ) -> Result<Move, CallError> {
+        let request = self.move_request(source, Some(to));
+
+        self.start(v1::StartMoveRequest { before_position: Some(position), ..request }, options).await
+    }
+
+    async fn start(&self, request: v1::StartMoveRequest, options: MoveOptions) -> Result<Move, CallError> {
         let name = format!("move-{:016x}", self.options.entropy.next_u64());
         let key = v1::LinkKey::new(v1::LinkKey::MOVE, &name);
 
         let MoveOptions { count, credit } = options;
-        let request = v1::StartMoveRequest { name, count, credit, ..self.move_request(source, Some(to)) };
+        let request = v1::StartMoveRequest { name, count, credit, ..request };
         let count = self.send_move(request).await?;
 
         Ok(Move {
@@ -185,18 +205,19 @@ impl Move {
 
         // A pause clears the reason, which the outcome must still have.
         if self.state != LinkState::Paused {
-            self.outcome.refusal = link.error.as_ref().map(refusal_of_error).map(without_amqp_reply);
+            self.outcome.refusal = link.error.as_ref().map(refusal_of_error).map(for_whole_move);
         }
         Ok(())
     }
 }
 
-/// The link quotes the refusal as it has received it over AMQP, a protocol that the user of a move has not chosen.
-fn without_amqp_reply(refusal: Refusal) -> Refusal {
-    match refusal.message.split_once(&format!(" - {}: ", refusal.reason.code())) {
-        Some((_, message)) => Refusal::new(refusal.reason, message.to_owned()),
-        None => refusal,
-    }
+/// The link quotes the refusal of its last batch, as it has received it over AMQP. The user of a move has not chosen that protocol,
+/// and earlier batches may be stored.
+fn for_whole_move(Refusal { reason, message }: Refusal) -> Refusal {
+    let quoted =
+        message.split_once(&format!(" - {}: ", reason.code())).map_or(&*message, |(_, quoted)| quoted);
+
+    Refusal::new(reason, quoted.strip_prefix("nothing was stored, because ").unwrap_or(quoted).to_owned())
 }
 
 fn ignore_missing(result: Result<(), CallError>) -> Result<(), CallError> {

@@ -51,8 +51,19 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `VHOST_NOT_FOUND`, `PERMISSION_DENIED`, or no answer.
     pub async fn get_vhost_settings(&self) -> Result<v1::GetVhostSettingsResponse, CallError> {
-        let request = v1::GetVhostSettingsRequest { vhost: self.vhost_name() };
+        let request = v1::GetVhostSettingsRequest { vhost: self.vhost_name(), with_policy_uses: false };
         self.call(request, async |node, r| node.virtual_hosts().get_vhost_settings(r).await).await
+    }
+
+    /// Finds the queues and exchanges that each policy matches.
+    ///
+    /// # Errors
+    /// As for [`Client::get_vhost_settings`].
+    pub async fn policy_uses(&self) -> Result<Vec<v1::PolicyUse>, CallError> {
+        let request = v1::GetVhostSettingsRequest { vhost: self.vhost_name(), with_policy_uses: true };
+        let settings = self.call(request, async |node, r| node.virtual_hosts().get_vhost_settings(r).await);
+
+        Ok(settings.await?.policy_uses)
     }
 
     /// Counts what [`Client::delete_vhost_with_contents`] would delete.
@@ -85,31 +96,27 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `INVALID_ARGUMENT`, `WOULD_DELETE_MESSAGES`, `PERMISSION_DENIED`, or no answer.
     pub async fn put_policy(&self, policy: v1::Policy, mode: ConfigureMode) -> Result<u64, CallError> {
-        let request = self.policy_request(policy, mode);
-        let change = self.call(request, async |node, r| node.virtual_hosts().change_policy(r).await).await?;
+        let request = v1::ChangePolicyRequest { policy: Some(policy), ..Default::default() };
 
-        Ok(change.removed_messages)
+        Ok(self.change_policy(request, mode).await?.removed_messages)
     }
 
-    /// Deletes the policy with the name and the kind of `policy`. Returns the number of waiting messages that are removed
-    /// because another policy then applies.
+    /// Stores, renames or deletes a policy. The client sets `vhost`, `dry_run` and `allow_deletion`.
     ///
     /// # Errors
-    /// As for [`Client::put_policy`]. `INVALID_ARGUMENT` means that the policy does not exist.
-    pub async fn delete_policy(&self, policy: v1::Policy, mode: ConfigureMode) -> Result<u64, CallError> {
-        let request = v1::ChangePolicyRequest { delete: true, ..self.policy_request(policy, mode) };
-        let change = self.call(request, async |node, r| node.virtual_hosts().change_policy(r).await).await?;
-
-        Ok(change.removed_messages)
-    }
-
-    fn policy_request(&self, policy: v1::Policy, mode: ConfigureMode) -> v1::ChangePolicyRequest {
-        v1::ChangePolicyRequest {
+    /// As for [`Client::put_policy`]. For a deletion, `INVALID_ARGUMENT` means that the policy does not exist.
+    pub async fn change_policy(
+        &self,
+        request: v1::ChangePolicyRequest,
+        mode: ConfigureMode,
+    ) -> Result<v1::ChangePolicyResponse, CallError> {
+        let request = v1::ChangePolicyRequest {
             vhost: self.vhost_name(),
-            policy: Some(policy),
-            delete: false,
-            dry_run: matches!(mode, ConfigureMode::DryRun),
-            allow_deletion: matches!(mode, ConfigureMode::AllowDeletion),
-        }
+            dry_run: mode == ConfigureMode::DryRun,
+            allow_deletion: mode == ConfigureMode::AllowDeletion,
+            ..request
+        };
+
+        self.call(request, async |node, r| node.virtual_hosts().change_policy(r).await).await
     }
 }

@@ -146,6 +146,11 @@ function replaceRefreshWithPause() {
 if (eventsUrl) {
   replaceRefreshWithPause();
   document.addEventListener("visibilitychange", update);
+  // An update would give the form a new token, and the second click of a double click would then count as another action.
+  addEventListener("submit", () => {
+    source?.close();
+    clearTimeout(watchdog);
+  });
   // Leaving the page aborts the stream, which must not look like a lost node.
   addEventListener("beforeunload", () => source && (source.onerror = null));
   update();

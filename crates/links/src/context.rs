@@ -52,9 +52,14 @@ impl LinkContext {
     /// `former` is the context in which the same link has run until now.
     pub(crate) fn new(node: &Node, term: &LinkTerm, plan: &Plan, former: Option<&Self>) -> Self {
         let monitor = former.map_or_else(|| term.report(plan.key.clone()), |former| former.monitor.clone());
+        let ends = ends_of(plan, term.vhost());
         monitor.update(|status| {
+            // The warning about discarded messages is about the former destination.
+            if status.ends.destination != ends.destination {
+                status.discarded = 0;
+            }
             status.labels.clone_from(&plan.labels);
-            status.ends = ends_of(plan, term.vhost());
+            status.ends = ends;
         });
 
         Self {

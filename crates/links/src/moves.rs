@@ -29,8 +29,11 @@ impl Move {
     pub(crate) fn parse(mut fields: Fields) -> Result<Self, Refusal> {
         let user = fields.text("user")?.map(|name| UserName::parse(&name)).transpose();
         let user = user.map_err(|_| invalid("user", "must be the name of a user"))?;
+        let end = fields.number("src-before-position", 0..=u64::MAX)?;
 
-        Ok(Self { user, shovel: Shovel::parse(fields)? })
+        let mut shovel = Shovel::parse(fields)?;
+        shovel.source.end = end;
+        Ok(Self { user, shovel })
     }
 
     pub(crate) async fn run(&self, context: &LinkContext) -> Ending {

@@ -37,6 +37,7 @@ mod peer_convert;
 mod ping;
 mod queue;
 mod quorum;
+mod removals;
 mod settings;
 mod status;
 mod tcp;

@@ -55,7 +55,7 @@ export class Tab {
   }
 
   url(pathAndQuery) {
-    const url = new URL(pathAndQuery, this.node.url);
+    const url = new URL(this.node.url + pathAndQuery);
     if (this.vhost) url.searchParams.set("vhost", this.vhost);
     return url.href;
   }
@@ -95,6 +95,19 @@ export class Tab {
   async confirm(name, button, options) {
     await this.page.getByLabel("To confirm, type").fill(name);
     await this.press(button, { within: "form.confirm", ...options });
+  }
+
+  /** The request that the dialog's button would send. If the dialog asks for a name, this types it. */
+  async form() {
+    const name = await this.text("label[for=confirm] strong");
+    if (name) await this.page.getByLabel("To confirm, type").fill(name);
+    const read = (form) => ({ target: form.getAttribute("action"), fields: Object.fromEntries(new FormData(form)) });
+    return this.page.locator("form.confirm").evaluate(read);
+  }
+
+  /** Sends a form again, as a reload or a proxy does. Returns the response, without following its redirect. */
+  post({ target, fields }, node = this.node) {
+    return this.page.request.post(node.url + target, { form: fields, maxRedirects: 0 });
   }
 
   async text(selector) {

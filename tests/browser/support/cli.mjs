@@ -36,6 +36,11 @@ export class Cli {
     return this.#execute(BINARY, [...words.split(" "), ...rest]);
   }
 
+  /** Runs a command, and returns what it prints for a person. */
+  text(words) {
+    return this.#capture(BINARY, [...words.split(" "), "--output=text"]);
+  }
+
   /** Runs a command line in bash, as if an operator had pasted it. */
   paste(commandLine) {
     return this.#execute("bash", ["-ec", `quorate() { "$0" "$@"; }\n${commandLine}`, BINARY]);
@@ -101,10 +106,14 @@ export class Cli {
   }
 
   async #execute(program, args, input) {
-    const options = { env: this.environment, cwd: this.cluster.directory, timeout: DEADLINE_MS, killSignal: "SIGKILL" };
+    const lines = (await this.#capture(program, args, input)).split("\n");
+    return lines.filter(Boolean).flatMap((line) => JSON.parse(line));
+  }
+
+  async #capture(program, args, input) {
+    const options = { env: this.environment, cwd: this.cluster.directory, timeout: DEADLINE_MS, killSignal: "SIGKILL", maxBuffer: Infinity };
     const running = promisify(execFile)(program, args, options);
     running.child.stdin.on("error", () => {}).end(input);
-    const { stdout } = await running;
-    return stdout.split("\n").filter(Boolean).flatMap((line) => JSON.parse(line));
+    return (await running).stdout;
   }
 }

@@ -22,12 +22,12 @@ export class Cluster {
   /** Commands that run in the background. */
   children = [];
 
-  /** Starts three nodes. With `tls`, starts one node whose client port and dashboard use TLS and accept certificates. */
-  static async start({ tls = false } = {}) {
-    const cluster = new Cluster();
+  /** Starts `size` nodes, with further `options` of `serve`. With `tls`, their client ports and dashboards use TLS and accept certificates. */
+  static async start({ size = 3, tls = false, options = [] } = {}) {
+    const cluster = Object.assign(new Cluster(), { options });
     process.on("exit", () => cluster.#cleanUp());
     cluster.#createCredentials();
-    for (let id = 1; id <= (tls ? 1 : 3); id++) cluster.nodes.push(new Node(cluster, id, await freePorts(), tls));
+    for (let id = 1; id <= size; id++) cluster.nodes.push(new Node(cluster, id, await freePorts(), tls));
     cluster.nodes.forEach((node) => node.start());
     await Promise.all(cluster.nodes.map((node) => node.ready()));
     // A token saves the password hash that each command would otherwise cost.
@@ -105,6 +105,7 @@ export class Cluster {
 
   #createCredentials() {
     this.write("password", this.password);
+    fs.mkdirSync(this.file("secrets"));
     this.issueCertificate("ca");
     this.issueCertificate("users-ca");
     this.issueCertificate("node", "ca");
@@ -148,6 +149,7 @@ class Node {
       ...Object.keys(this.ports).map((port) => `--listen-${port}=${this.address(port)}`),
       "--tls-peer-ca=ca.crt --tls-peer-cert=node.crt --tls-peer-key=node.key",
       ...(this.tls ? ["--tls-client-ca=users-ca.crt --tls-client-cert=node.crt --tls-client-key=node.key"] : []),
+      ...this.cluster.options,
     ];
     const log = fs.openSync(this.logFile, "a");
     this.process ??= spawn(BINARY, words.join(" ").split(" "), { cwd: this.cluster.directory, env: ENVIRONMENT, stdio: ["pipe", log, log] });
@@ -181,7 +183,7 @@ const PORT_NAMES = ["client", "peer", "http", "dashboard", "amqp", "mqtt"];
 const PORTS_PER_BLOCK = 10;
 
 /** Reserves a block of ports. This process keeps listening on the first, so that no other test takes the block while its node is down. */
-async function freePorts() {
+export async function freePorts() {
   for (;;) {
     // Below the range of outgoing connections, and below the ports of the protocol tests, which may run at the same time.
     // Browsers refuse port 10,080.

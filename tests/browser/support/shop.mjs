@@ -27,6 +27,13 @@ export class Shop {
     return shop;
   }
 
+  /** A shop without queues or traffic, which closes after the test `t`. */
+  static empty(t, cli) {
+    const shop = Object.assign(new Shop(), { cluster: cli.cluster, cli });
+    t.after(() => shop.close());
+    return shop;
+  }
+
   /** Opens a connection with this name. */
   async channel(name) {
     const node = this.cluster.nodes[this.#connections.length % this.cluster.nodes.length];

@@ -5,14 +5,21 @@ import { after } from "node:test";
 import { Tab, VARIANTS, launchBrowser } from "./browser.mjs";
 import { Cluster } from "./cluster.mjs";
 
-/** Starts three nodes with steady traffic in the virtual host `traffic`, and a browser. Both stop after the file's last test. */
+/** Like `startQuietSuite`, with steady traffic in the virtual host `traffic`. */
 export async function startSuite() {
-  const [cluster, browser] = await Promise.all([Cluster.start(), launchBrowser()]);
-  after(() => Promise.all([browser.close(), cluster.stop()]));
+  const suite = await startQuietSuite();
+  const { cluster } = suite;
   const traffic = await cluster.vhost("traffic");
   await createTopic(traffic, "clicks", "counter");
   traffic.start("consume counter --timeout 1h");
   traffic.startPublisher("clicks", 10, (number) => `click ${number}`);
+  return { ...suite, traffic };
+}
+
+/** Starts a cluster with the options of `Cluster.start`, and a browser. Both stop after the file's last test. */
+export async function startQuietSuite(options) {
+  const [cluster, browser] = await Promise.all([Cluster.start(options), launchBrowser()]);
+  after(() => Promise.all([browser.close(), cluster.stop()]));
 
   /**
    * Opens a tab with its own cookies for the test `t`, on the virtual host of `cli`. The test fails if the tab has collected
@@ -30,7 +37,7 @@ export async function startSuite() {
     return tab;
   }
 
-  return { cluster, traffic, newTab };
+  return { cluster, newTab };
 }
 
 /** Creates a topic that retains its messages, and queues of it. Each name can be followed by options. */

@@ -10,7 +10,9 @@ use quorate_machine::{
     AccessChange, Grant, PasswordHash, RoleRecord, SystemOp, TopicPermission, TopicPermissionChange,
     UserChange, UserRecord,
 };
-use quorate_types::{GroupId, NamePattern, Permission, Reason, Refusal, RoleName, UserName, VhostName};
+use quorate_types::{
+    GroupId, NamePattern, Permission, Reason, Refusal, RoleName, TextFilter, UserName, VhostName,
+};
 use quorate_wire::{self as wire, v1};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
@@ -204,7 +206,8 @@ fn select_users(
     roles: &[Arc<RoleRecord>],
     request: &v1::ListUsersRequest,
 ) -> v1::ListUsersResponse {
-    users.retain(|user| user.name.as_str().contains(&request.name_contains));
+    let filter = TextFilter::new(&request.name_contains, request.ignore_case);
+    users.retain(|user| filter.matches(user.name.as_str()));
     let skipped = users.partition_point(|user| user.name.as_str() <= request.after.as_str());
     let page: Vec<_> =
         users[skipped..].iter().take(page_size(request.limit)).map(|user| user_to_proto(user)).collect();

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Follows the name of an owner that was deleted.
-const DELETED: &str = " (deleted)";
+pub const DELETED_OWNER_SUFFIX: &str = " (deleted)";
 /// Leaves room for that suffix in the 254 bytes of a name.
 const NAME_BYTES_MAX: usize = 240;
 
@@ -72,7 +72,7 @@ fn without_owner(link: &Arc<Link>, owner: &UserName) -> Result<LinkChange, Refus
     }
 
     let name = owner.as_str();
-    let name = format!("{}{DELETED}", &name[..name.floor_char_boundary(NAME_BYTES_MAX)]);
+    let name = format!("{}{DELETED_OWNER_SUFFIX}", &name[..name.floor_char_boundary(NAME_BYTES_MAX)]);
     let owner = UserName::parse(&name).map_err(Refusal::invalid)?;
 
     Ok(LinkChange::Put(Link { owner: Some(owner), ..Link::clone(link) }.into()))

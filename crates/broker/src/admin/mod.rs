@@ -15,6 +15,7 @@ pub(crate) mod links;
 pub(crate) mod mqtt;
 pub(crate) mod node_status;
 pub(crate) mod outdated_links;
+pub(crate) mod policy_effects;
 pub(crate) mod quotas;
 pub(crate) mod rabbitmq_reporter;
 pub(crate) mod reader;

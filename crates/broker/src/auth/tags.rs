@@ -18,7 +18,12 @@ pub(super) const POLICYMAKER: &str = "policymaker";
 pub(super) const IMPERSONATOR: &str = "impersonator";
 
 /// The tags that grant something. A user can also have others.
-pub(crate) const KNOWN: [&str; 5] = [ADMINISTRATOR, MONITORING, MANAGEMENT, POLICYMAKER, IMPERSONATOR];
+pub const KNOWN: [&str; 5] = [ADMINISTRATOR, MONITORING, MANAGEMENT, POLICYMAKER, IMPERSONATOR];
+
+/// Whether a tag lets its user use the management API and the dashboard.
+pub fn opens_management(tag: &str) -> bool {
+    [ADMINISTRATOR, MONITORING, MANAGEMENT, POLICYMAKER].contains(&tag)
+}
 
 /// A user's own grants, and the grants of the user's tags.
 pub(crate) fn personal_grants(user: &UserRecord) -> Vec<Grant> {

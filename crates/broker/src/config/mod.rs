@@ -154,7 +154,7 @@ pub struct AdvertiseConfig {
     pub client: Option<String>,
     /// For peers, as `host:port`. Defaults to this node's entry in [`Config::peers`], if it has one.
     pub peer: Option<String>,
-    /// For browsers. This is a URL without a path, such as `https://quorate-1.example.com:7441`. See
+    /// For browsers. This is a URL such as `https://quorate-1.example.com:7441` or `https://example.com/quorate`. See
     /// [`Config::dashboard_url`] for the default.
     pub dashboard: Option<String>,
 }
@@ -189,7 +189,7 @@ pub enum ConfigError {
     },
     /// The advertised URL of the dashboard is malformed.
     #[error(
-        "advertise.dashboard {url:?} is not a URL without a path: use a value such as https://quorate-1.example.com:7441"
+        "advertise.dashboard {url:?} is not a plain URL: use a value such as https://quorate-1.example.com:7441 or https://example.com/quorate"
     )]
     DashboardUrl {
         /// The invalid URL.

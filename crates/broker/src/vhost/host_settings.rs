@@ -6,8 +6,8 @@ use quorate_machine::{
     ConfigureMode, Declare, Entity, VhostConfig, VhostOp, VhostProperties, VhostSetting, VhostState,
 };
 use quorate_topology::{
-    AppliedPolicies, Declaration, Family, Policy, PolicyKind, QueueType, Settings, is_collecting_queue,
-    is_link_queue, stream_name, table,
+    AppliedPolicies, Declaration, Family, ObjectType, Policy, PolicyKind, QueueType, Settings,
+    is_collecting_queue, is_link_queue, stream_name, table,
 };
 use quorate_types::{DEFAULT_EXCHANGE, Refusal};
 
@@ -105,7 +105,16 @@ impl HostSettings {
         })
     }
 
-    fn policies_of(&self, object: &Entity, declaration: &Declaration) -> AppliedPolicies {
+    /// All policies of a kind whose patterns match a name, in the order of their precedence.
+    pub(crate) fn matching(&self, kind: PolicyKind, name: &str, object: ObjectType) -> Vec<&Policy> {
+        match kind {
+            PolicyKind::User => self.policies.find_all(name, object),
+            PolicyKind::Operator => self.operator_policies.find_all(name, object),
+        }
+    }
+
+    /// The policies that an object should have.
+    pub(crate) fn policies_of(&self, object: &Entity, declaration: &Declaration) -> AppliedPolicies {
         let object_type = declaration.object_type(object.family());
         let queue_type = declaration.queue_type();
         let name = match object {

@@ -71,14 +71,29 @@ impl RankedPolicies {
         object: ObjectType,
         is_wanted: impl Fn(&Policy) -> bool,
     ) -> Option<&Policy> {
+        self.search(name, object, is_wanted, |matching| matching.next())
+    }
+
+    pub(super) fn find_all(&self, name: &str, object: ObjectType) -> Vec<&Policy> {
+        self.search(name, object, |_| true, |matching| matching.collect())
+    }
+
+    /// Passes the matching policies to `take`, best first.
+    fn search<'a, T>(
+        &'a self,
+        name: &str,
+        object: ObjectType,
+        is_wanted: impl Fn(&Policy) -> bool,
+        take: impl FnOnce(&mut dyn Iterator<Item = &'a Policy>) -> T,
+    ) -> T {
         let candidates = self.0.iter().filter(|(policy, pattern)| {
             name.starts_with(&pattern.prefix) && policy.fits(object) && is_wanted(policy)
         });
         let has_regex = candidates.clone().any(|(_, pattern)| pattern.steps() > 0);
-        let search =
-            || candidates.into_iter().find(|(_, pattern)| pattern.matches(name)).map(|(policy, _)| &**policy);
+        let mut matching =
+            candidates.filter(|(_, pattern)| pattern.matches(name)).map(|(policy, _)| &**policy);
 
-        if has_regex { run_blocking(search) } else { search() }
+        if has_regex { run_blocking(|| take(&mut matching)) } else { take(&mut matching) }
     }
 
     /// # Errors

@@ -4,6 +4,7 @@
 //! logins, and the limits on connections and their memory.
 
 mod connection;
+mod forms;
 mod host;
 pub(crate) mod monitoring;
 mod request;
@@ -13,6 +14,7 @@ mod sign_ins;
 mod tests;
 
 pub use connection::WebConnection;
+pub use forms::{FormKey, FormUse};
 pub use request::{RequestBody, is_from_web_page};
 pub use server::WebServer;
 pub use sign_ins::{Purpose, SignIns};

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The longest wait for a majority. It is long enough for an election.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause between two attempts to create the key.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -28,7 +28,7 @@ const COOKIE_BYTES_MAX: usize = 3_900;
 /// Signs and checks the cookies and forms of the dashboard.
 #[derive(Clone)]
 pub struct SignIns {
-    broker: Broker,
+    pub(super) broker: Broker,
     /// Stands in while this node lacks the key of the cluster, which it cannot get without a majority.
     own_key: SigningKey,
 }

@@ -1,5 +1,6 @@
 //! Puts the [`Condition`] of a queue into the few words that `top`, `queue list` and `queue describe` show.
 
+use crate::output::counted;
 use quorate_client::stats::{Backlog, Condition};
 use quorate_client::v1;
 use quorate_node::SystemClock;
@@ -26,14 +27,18 @@ pub(super) fn format_state(backlog: &Backlog) -> String {
         Condition::Stuck => "stuck",
         Condition::HoldsOldMessage => "old message held",
         Condition::Unserved => "not served",
-        Condition::Failing { .. } => "failing",
+        Condition::Failing { .. } | Condition::Poisoned => "failing",
         Condition::TooSlow { .. } if backlog.is_behind() => "too slow",
         Condition::TooSlow { .. } => "falling behind",
         Condition::CatchingUp { .. } => "catching up",
     };
 
     let losses = backlog.format_losses().unwrap_or_default();
-    let parts = [cause, if backlog.is_behind() { "behind" } else { "" }, &losses];
+    let poison = match Backlog::poison_messages(&backlog.stats) {
+        0 => String::new(),
+        count => counted(count, "poison message"),
+    };
+    let parts = [cause, if backlog.is_behind() { "behind" } else { "" }, &poison, &losses];
 
     Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(", ")
 }

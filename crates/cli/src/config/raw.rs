@@ -189,7 +189,7 @@ section! {
         /// URL that browsers use for the dashboard [default: the listen address].
         ///
         /// Without TLS, the dashboard answers only to IP addresses, local and service names, and the hosts of this URL and
-        /// of the advertised client address.
+        /// of the advertised client address. A path, as in `https://example.com/quorate`, serves the dashboard below it.
         #[arg(id = "advertise.dashboard", long = "advertise-dashboard", value_name = "URL", env = "QUORATE_ADVERTISE_DASHBOARD")]
         dashboard: String,
     }

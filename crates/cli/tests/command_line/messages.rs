@@ -123,18 +123,18 @@ fn move_to_a_topic_asks_first_and_ends_although_its_messages_return() {
 }
 
 #[test]
-fn move_refuses_a_topic_that_would_block_it_or_repeat_a_message() {
+fn move_refuses_an_internal_topic_and_takes_no_message_that_has_returned() {
     let dev = Dev::start(&["--nodes=1"]);
     dev.run("queue create urgent t --max-priority 5");
-    dev.run("queue create elsewhere u");
+    dev.run("queue create copies t");
     dev.run("topic create inner --type fanout --internal");
-    dev.run("topic create outer --type fanout --argument alternate-exchange=t");
-    dev.run("publish t a --priority 5");
+    dev.run("publish t low");
+    dev.run("publish t high --priority 5");
+    dev.run("queue purge copies --yes");
 
     dev.assert_refused("move urgent --topic inner --yes", "it is internal");
-    dev.assert_refused("move urgent --topic t --yes", "t can route messages back to urgent");
-    dev.assert_refused("move urgent --topic outer --yes", "outer can route messages back to urgent");
-    assert_eq!(dev.run("move urgent --topic u --yes"), "moved 1 message from urgent to u\n");
+    assert_eq!(dev.run("move urgent --topic t --yes --credit 1"), "moved 2 messages from urgent to t\n");
+    assert_eq!(dev.run("consume copies --count 2 --raw"), "low\nhigh\n");
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn refused_move_gives_the_reason_without_amqp_codes() {
     let dev =
         Dev::prepare(&["queue create a t", "queue create b --max-length 1", "publish t x", "publish t y"]);
 
-    dev.assert_refused("move a b --yes", "error: BACKLOG_FULL: nothing was stored");
+    dev.assert_refused("move a b --yes", "error: BACKLOG_FULL: the backlog of queue b");
 }
 
 #[tokio::test]

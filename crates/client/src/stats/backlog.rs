@@ -46,7 +46,7 @@ pub struct Backlog {
 }
 
 /// The state of a queue. The variants up to `NoConsumer` take precedence, in their order. Otherwise a queue that is not
-/// behind is `KeepsUp`, `Failing` or `TooSlow`. One that is behind is never `KeepsUp`.
+/// behind is `KeepsUp`, `Poisoned`, `Failing` or `TooSlow`. One that is behind is never `KeepsUp`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Condition {
     /// The virtual host has no leader.
@@ -87,6 +87,9 @@ pub enum Condition {
     HoldsOldMessage,
     /// The consumers hold nothing, because they have stopped their deliveries.
     Unserved,
+    /// The queue has a [poison message](Backlog::poison_messages). It distorts the rates and the age of the queue, so it replaces
+    /// every condition that follows from those.
+    Poisoned,
     /// More messages are redelivered than acked.
     Failing {
         /// Redeliveries per second.
@@ -124,7 +127,7 @@ impl Backlog {
             rates: None,
             age_ms: age_ms(&stats, now_ms),
             last_progress_ms: last_progress_ms(&stats),
-            condition: diagnose(&stats, now_ms),
+            condition: with_poison(diagnose(&stats, now_ms), &stats),
             keeps_dropping: Self::is_dropping_at(&stats, now_ms)
                 && EventRates::over(&stats, BEHIND_AFTER, now_ms).failed > FAILED_RATE_MIN,
             drops: recent_causes(&stats, v1::LossKind::Dropped, now_ms).map(str::to_owned).collect(),
@@ -134,7 +137,7 @@ impl Backlog {
     }
 
     /// A key that is lowest for the worst incident. A loss comes before a delay. So the order is: drops messages, falls further
-    /// behind, is behind, is at risk.
+    /// behind, has a poison message, is behind, is at risk.
     ///
     /// The key is the same for all healthy queues whose messages are new, so that their rows do not change places at every update.
     pub fn sort_key(stats: &v1::QueueStats, now_ms: u64) -> impl Ord + use<> {
@@ -147,6 +150,7 @@ impl Backlog {
             backlog.keeps_dropping,
             !backlog.drops.is_empty(),
             backlog.is_behind() && gets_worse,
+            Self::poison_messages(stats) > 0,
             backlog.is_behind(),
             backlog.is_at_risk(),
         ];
@@ -166,13 +170,13 @@ impl Backlog {
                 | Condition::TooSlow { .. }
         );
 
-        !self.is_behind() && (is_failing || !self.drops.is_empty())
+        !self.is_behind() && (is_failing || !self.drops.is_empty() || Self::poison_messages(&self.stats) > 0)
     }
 
     /// Such as "drops messages (rejected, expired)". Dead letters are safe, so they count only if most messages end that way.
     pub fn format_losses(&self) -> Option<String> {
         let deaths = if matches!(self.condition, Condition::Losing { .. }) { &self.deaths[..] } else { &[] };
-        let kinds = [("drops", &self.drops[..]), ("dead-letters", deaths)]
+        let kinds = [(self.verb_for_drops(), &self.drops[..]), ("dead-letters", deaths)]
             .into_iter()
             .filter(|(_, causes)| !causes.is_empty());
 
@@ -182,6 +186,11 @@ impl Backlog {
                 format!("{verb} messages ({})", words.join(", "))
             })
             .reduce(|one, other| format!("{one} and {other}"))
+    }
+
+    /// "refuses" if the publishers were told about all [drops](Backlog::drops), and otherwise "drops".
+    pub fn verb_for_drops(&self) -> &'static str {
+        if self.drops == ["refused"] { "refuses" } else { "drops" }
     }
 
     /// Whether the oldest ready or leased message has been due for more than a minute.
@@ -202,6 +211,11 @@ impl Backlog {
     /// Number of ready, leased and delayed messages.
     pub fn unsettled(&self) -> u64 {
         self.stats.counters().unsettled()
+    }
+
+    /// Number of messages that have failed at least five times, and are still in the queue.
+    pub fn poison_messages(stats: &v1::QueueStats) -> u64 {
+        stats.health.unwrap_or_default().poison_messages
     }
 
     /// The queue's own dead letters, plus its waiting messages that have failed in other queues.
@@ -265,6 +279,21 @@ fn diagnose(stats: &v1::QueueStats, now_ms: u64) -> Condition {
             trend => trend,
         },
     }
+}
+
+fn with_poison(condition: Condition, stats: &v1::QueueStats) -> Condition {
+    let follows_from_rates = matches!(
+        condition,
+        Condition::KeepsUp
+            | Condition::Dropping
+            | Condition::Starting
+            | Condition::HoldsOldMessage
+            | Condition::Failing { .. }
+            | Condition::TooSlow { .. }
+            | Condition::CatchingUp { .. }
+    );
+
+    if follows_from_rates && Backlog::poison_messages(stats) > 0 { Condition::Poisoned } else { condition }
 }
 
 fn cause_of_missing_consumer(stats: &v1::QueueStats) -> Condition {
@@ -434,6 +463,22 @@ mod tests {
         assert_eq!(condition(&delayed, [0, 0, 3, 0]), Condition::Failing { retried: 3.0 });
         assert_eq!(condition(&leased, [0, 0, 3, 0]), Condition::Failing { retried: 3.0 });
         assert_eq!(condition(&delayed, [95, 95, 1, 0]), Condition::KeepsUp);
+    }
+
+    #[test]
+    fn poison_message_is_found_whatever_the_rates_are() {
+        let health = Some(v1::QueueHealth { poison_messages: 1, poison_failures: 5, ..Default::default() });
+        let held = v1::QueueStats { counters: holding(0, 1), health, ..behind() };
+        let in_backoff = v1::QueueStats { oldest_due_ms: None, ..held.clone() };
+
+        for stats in [&held, &in_backoff] {
+            for rates in [[0; 4], [19, 19, 1, 0], [0, 0, 50, 0]] {
+                let backlog = Backlog::at(steady(stats, rates), NOW_MS);
+                assert_eq!(backlog.condition, Condition::Poisoned);
+                assert!(backlog.is_behind() || backlog.is_at_risk());
+            }
+        }
+        assert!(Backlog::at(v1::QueueStats { consumers: 0, ..in_backoff }, NOW_MS).is_at_risk());
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! The dialogs and effects that drain nodes, move leaders and close connections. The request parameter `name` is the ID
 //! of the node, group or connection.
 
-use super::dialog::{Dialog, Field, Input};
-use super::{Done, require_typed_name};
+use super::Done;
+use super::dialog::Dialog;
+use super::field::{Field, Input};
 use crate::diagnosis::{blocked_groups, group_name};
 use crate::pages::Tab;
 use crate::view::{Command, Count, shorten};
@@ -57,7 +58,6 @@ pub(super) async fn drain_dialog(visit: &Visit) -> Result<Dialog, Failure> {
 }
 
 pub(super) async fn drain(visit: &Visit) -> Result<Done, Failure> {
-    require_typed_name(visit)?;
     let node = visit.client.drain(node_id(visit)?, DRAIN_TIMEOUT, DRAIN_DURATION).await?.node;
     Ok(Done::new(visit.link("/nodes"), format!("Node {node} is drained. You can stop it now.")))
 }
@@ -145,7 +145,7 @@ pub(super) async fn close_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     };
     let name = if connection.name.is_empty() { String::new() } else { format!(" ({})", connection.name) };
 
-    Ok(Dialog::new(visit, Tab::Connections, "Close")
+    Ok(Dialog::new(visit, Tab::Connections, "Close a connection")
         .asking(format!("Close the connection{owner} from {}{name}?", connection.address), consequence)
         .fact("Detached", connection.consumers_total.counted_exactly("consumer"))
         .fact(
@@ -165,7 +165,6 @@ pub(super) async fn close_dialog(visit: &Visit) -> Result<Dialog, Failure> {
 }
 
 pub(super) async fn close(visit: &Visit) -> Result<Done, Failure> {
-    require_typed_name(visit)?;
     visit.client.close_connection(visit.name(), visit.params.get("reason").trim()).await?;
     Ok(Done::new(visit.link("/connections"), "The connection is closed."))
 }

@@ -1,7 +1,8 @@
 //! Creates topics, queues and bindings.
 
 use super::Done;
-use super::dialog::{Dialog, Field, Input};
+use super::dialog::Dialog;
+use super::field::{Field, Input};
 use super::settings::{Edits, with_new_settings};
 use crate::pages::Tab;
 use crate::view::shorten;
@@ -9,7 +10,7 @@ use crate::visit::{Failure, Visit};
 use quorate_broker::{exchange_kind, typed_binding};
 use quorate_client::Start;
 use quorate_client::syntax::{parse_arguments, parse_start};
-use quorate_topology::{ExchangeKind, Family, is_standard_exchange};
+use quorate_topology::{Declaration, ExchangeKind, Family, is_standard_exchange};
 use quorate_types::Permission::Configure;
 
 const FILTER_HINT: &str = "Words are separated by dots. * matches one word, and # any number of words.";
@@ -22,7 +23,8 @@ pub(super) fn require_some_name(visit: &Visit) -> Result<(), Failure> {
 pub(super) async fn topic_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     require_some_name(visit)?;
 
-    let dialog = Dialog::new(visit, Tab::Topics, "Create")
+    let dialog = Dialog::new(visit, Tab::Topics, "Create a topic")
+        .button("Create")
         .asking(
             "Create a topic",
             "Publishers send messages to a topic, and its queues receive them. AMQP calls it an exchange.",
@@ -35,9 +37,10 @@ pub(super) async fn topic_dialog(visit: &Visit) -> Result<Dialog, Failure> {
 pub(super) async fn topic(visit: &Visit) -> Result<Done, Failure> {
     let name = visit.name().trim();
     let edits = Edits::of(visit, Family::Topic)?;
+    let has_existed = visit.client.describe_topic(name).await.is_ok();
     visit.client.create_topic(name, edits.settings.clone()).await?;
 
-    Ok(Done::new(visit.link_to("/topic", name), format!("The topic {} is ready.", shorten(name)))
+    Ok(Done::new(visit.link_to("/topic", name), describe_result("topic", name, has_existed))
         .with_command(&edits.add_to(visit.command("topic create", name))))
 }
 
@@ -45,7 +48,8 @@ pub(super) async fn queue_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     require_some_name(visit)?;
     let start = Field::new(visit, "start", "Start", "latest").choice(&["latest", "earliest"]);
 
-    let dialog = Dialog::new(visit, Tab::Queues, "Create")
+    let dialog = Dialog::new(visit, Tab::Queues, "Create a queue")
+        .button("Create")
         .asking("Create a queue", "It keeps its messages until a consumer has processed them.")
         .field(Field::new(visit, "name", "Name", ""))
         .field(
@@ -55,7 +59,19 @@ pub(super) async fn queue_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .field(Field::new(visit, "filter", "Routing key", "#").hint(FILTER_HINT))
         .field(start.hint("latest receives only new messages. earliest also receives the retained ones."))
         .command(visit.command("queue create", "NAME").argument("TOPIC").argument("#"));
-    Ok(with_new_settings(visit, dialog, Family::Queue))
+    let form = with_new_settings(visit, dialog, Family::Queue);
+
+    // The effect reports invalid settings.
+    let Ok(edits) = Edits::of(visit, Family::Queue) else { return Ok(form) };
+    let destination =
+        edits.check_destination(visit, &Declaration::new(&edits.settings).queue_config()).await?;
+    Ok(match destination.warning() {
+        Some((question, consequence)) => form
+            .warning(question, consequence)
+            .fact("Name", visit.name().trim())
+            .with_fixed_input(edits.options),
+        None => form,
+    })
 }
 
 pub(super) async fn queue(visit: &Visit) -> Result<Done, Failure> {
@@ -75,6 +91,13 @@ pub(super) async fn queue(visit: &Visit) -> Result<Done, Failure> {
         command = command.argument(topic).argument(&binding.filter).option("start", start);
         bindings.push(binding);
     }
+
+    let has_existed =
+        visit.client.describe_queue(name).await.is_ok() || visit.client.find_stream(name).await.is_some();
+    let mut text = describe_result("queue", name, has_existed);
+    if has_existed && let Some(binding) = bindings.first() {
+        text += &format!(" It is now bound to {}.", shorten(&binding.topic));
+    }
     visit
         .client
         .create_queue_with(
@@ -89,7 +112,13 @@ pub(super) async fn queue(visit: &Visit) -> Result<Done, Failure> {
         Some(stream) => visit.link_to("/topic", &stream.name),
         None => visit.link_to("/queue", name),
     };
-    Ok(Done::new(next, format!("The queue {} is ready.", shorten(name))).with_command(&edits.add_to(command)))
+    Ok(Done::new(next, text).with_command(&edits.add_to(command)))
+}
+
+fn describe_result(noun: &str, name: &str, has_existed: bool) -> String {
+    let result = if has_existed { "already exists, so none was created" } else { "is ready" };
+
+    format!("The {noun} {} {result}.", shorten(name))
 }
 
 pub(super) async fn bind_dialog(visit: &Visit) -> Result<Dialog, Failure> {

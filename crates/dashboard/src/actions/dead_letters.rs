@@ -1,7 +1,8 @@
 //! Retries and discards dead letters.
 
 use super::dialog::Dialog;
-use super::{Done, queue_to_change, require_typed_name};
+use super::preview::Preview;
+use super::{Done, queue_to_change};
 use crate::pages::{Tab, added_header};
 use crate::view::{Count, shorten};
 use crate::visit::{Failure, Selection, Visit, scan};
@@ -16,6 +17,7 @@ struct Tally {
     is_upper_bound: bool,
     /// When the oldest was stored.
     oldest_ms: Option<u64>,
+    preview: Preview,
 }
 
 impl Tally {
@@ -52,7 +54,7 @@ impl Tally {
             count = available.min(ranges.iter().map(|range| range.last - range.first + 1).sum());
         }
 
-        Ok(Self { count, is_upper_bound, oldest_ms })
+        Ok(Self { count, is_upper_bound, oldest_ms, preview: Preview::of_queue(&queue).counting(&[count]) })
     }
 
     /// Such as "up to 3 dead letters".
@@ -130,6 +132,7 @@ pub(super) async fn discard_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .fact("Deleted", format!("{counted}{}", visit.oldest_from(tally.oldest_ms)))
         .fact("Kept", "all other dead letters, including new ones")
         .fact("Undo", "This cannot be undone.")
+        .confirming(tally.preview)
         .dangerous(visit, "name of the queue", format!("Delete {counted}"))
         .command(selection.discard_command(visit));
     dialog.target = selection.url(visit, "/actions/discard");
@@ -137,7 +140,6 @@ pub(super) async fn discard_dialog(visit: &Visit) -> Result<Dialog, Failure> {
 }
 
 pub(super) async fn discard(visit: &Visit) -> Result<Done, Failure> {
-    require_typed_name(visit)?;
     let (selection, name) = (Selection::of(visit)?, visit.name());
     let count = if selection.is_queued {
         visit.client.discard_queued(name, &selection.ranges).await?

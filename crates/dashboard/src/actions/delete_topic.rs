@@ -1,7 +1,8 @@
 //! Deletes a topic.
 
+use super::Done;
 use super::dialog::Dialog;
-use super::{Done, require_typed_name};
+use super::preview::Preview;
 use crate::view::{Count, shorten};
 use crate::visit::{Failure, Visit};
 use quorate_client::TopicContents;
@@ -22,8 +23,11 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let topic = details.topic.unwrap_or_default();
     let queues = u64::from(topic.bound_queues).counted_exactly("queue");
     let topics = u64::from(topic.bound_topics).counted_exactly("topic");
+    let amounts =
+        [contents.retained + contents.delayed, topic.bound_queues.into(), topic.bound_topics.into()];
 
     Ok(Dialog::of_topic(visit, "Delete")
+        .confirming(Preview::of_topic(&topic).counting(&amounts))
         .asking(
             format!("Delete {} and its {messages}?", shorten(visit.name())),
             "Its messages can no longer be read or replayed, and its queues receive no new ones.",
@@ -38,7 +42,6 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
 }
 
 pub(super) async fn delete(visit: &Visit) -> Result<Done, Failure> {
-    require_typed_name(visit)?;
     visit.client.delete_topic(visit.name()).await?;
 
     Ok(Done::new(visit.link("/topics"), format!("The topic {} is deleted.", shorten(visit.name()))))

@@ -3,22 +3,31 @@
 //! An action has two halves. Its *dialog* says what it will do, asks for input and shows the equivalent command. Its
 //! *effect* calls the node as the *viewer*, the signed-in user. The effect checks no permissions: the node does, and
 //! writes the audit log.
+//!
+//! The effect runs only if the dialog, computed again, asks nothing that the viewer has not confirmed: see [`Action::run`].
 
 mod cluster;
 mod create;
 mod dead_letters;
 mod delete_topic;
 mod dialog;
+mod fate;
+mod field;
 mod links;
 mod move_messages;
 mod mqtt;
+mod permissions;
 mod policies;
+mod policy_removals;
+mod position;
+mod preview;
 mod publish;
 mod purge;
 mod queue;
 mod remedy;
 mod seek;
 mod settings;
+mod shovel;
 mod unbind;
 mod users;
 mod virtual_hosts;
@@ -29,7 +38,7 @@ use crate::visit::{Failure, Visit};
 use axum::http::StatusCode;
 use dialog::Dialog;
 use futures::future::BoxFuture;
-use quorate_client::v1;
+use quorate_client::{ConfigureMode, v1};
 
 /// An action and the path at which it is served.
 #[derive(Clone, Copy)]
@@ -76,7 +85,7 @@ pub(crate) const ACTIONS: &[Action] = actions! {
     "delete-virtual-host": virtual_hosts::delete_dialog, virtual_hosts::delete;
     "set-policy": policies::set_dialog, policies::set;
     "delete-policy": policies::delete_dialog, policies::delete;
-    "create-shovel": links::create_dialog, links::create;
+    "create-shovel": shovel::dialog, shovel::create;
     "pause-link": links::pause_dialog, links::pause;
     "resume-link": links::resume_dialog, links::resume;
     "restart-link": links::restart_dialog, links::restart;
@@ -84,10 +93,10 @@ pub(crate) const ACTIONS: &[Action] = actions! {
     "add-user": users::add_dialog, users::add;
     "edit-user": users::edit_dialog, users::edit;
     "delete-user": users::delete_dialog, users::delete;
-    "set-permissions": users::permit_dialog, users::permit;
-    "remove-permissions": users::revoke_dialog, users::revoke;
-    "set-topic-permission": users::restrict_dialog, users::restrict;
-    "remove-topic-permission": users::unrestrict_dialog, users::unrestrict;
+    "set-permissions": permissions::permit_dialog, permissions::permit;
+    "remove-permissions": permissions::revoke_dialog, permissions::revoke;
+    "set-topic-permission": permissions::restrict_dialog, permissions::restrict;
+    "remove-topic-permission": permissions::unrestrict_dialog, permissions::unrestrict;
     "drain": cluster::drain_dialog, cluster::drain;
     "undrain": cluster::undrain_dialog, cluster::undrain;
     "move-leader": cluster::move_leader_dialog, cluster::move_leader;
@@ -98,6 +107,7 @@ pub(crate) const ACTIONS: &[Action] = actions! {
 };
 
 /// The result of an action that succeeded.
+#[derive(Clone)]
 pub(crate) struct Done {
     /// The page to show next.
     pub(crate) next: Url,
@@ -119,31 +129,56 @@ impl Done {
 impl Action {
     /// The page with the action's dialog.
     pub(crate) async fn show(&self, visit: &Visit) -> Page {
-        self.show_with_error(visit, None).await
+        self.show_after(visit, None).await
     }
 
-    /// Makes the change. If that fails, returns the dialog with the error and the viewer's input.
-    pub(crate) async fn run(&self, visit: &Visit) -> Result<Done, Box<Page>> {
-        let failure = match (self.effect)(visit).await {
-            Ok(done) => return Ok(done),
-            Err(failure) => failure,
-        };
-        let error = Sentence::from_message(&failure.to_string());
+    /// Makes the change, if it is still what the viewer has confirmed.
+    pub(crate) async fn run(&self, visit: &Visit) -> Result<Done, Failure> {
+        let dialog = (self.dialog)(visit).await.inspect_err(|failure| {
+            if failure.status() == StatusCode::FORBIDDEN {
+                tracing::warn!(target: "audit", user = visit.viewer.user, act = self.path, on = visit.name(), "denied");
+            }
+        })?;
+        dialog.check_confirmed(visit)?;
+
+        (self.effect)(visit).await
+    }
+
+    /// The answer to a form that has failed: its dialog, with the error and the viewer's input.
+    pub(crate) async fn explain(&self, visit: &Visit, failure: &Failure) -> Page {
         let page = match failure {
             Failure::Unconfirmed => self.show(visit).await,
-            _ if failure.status() == StatusCode::FORBIDDEN => Page::failure(visit, &failure),
-            Failure::TimedOut(_) => {
-                let error =
-                    error.text(" The change may or may not have been made: check before you repeat it.");
-                self.show_with_error(visit, Some(error)).await
-            }
-            _ => self.show_with_error(visit, Some(error)).await,
+            _ if failure.status() == StatusCode::FORBIDDEN => Page::failure(visit, failure),
+            _ => self.show_after(visit, Some(failure)).await,
         };
-        Err(Box::new(Page { status: page.status.max(failure.status()), is_live: false, ..page }))
+
+        Page { status: page.status.max(failure.status()), is_live: false, ..page }
     }
 
-    async fn show_with_error(&self, visit: &Visit, error: Option<Sentence>) -> Page {
-        let page = (self.dialog)(visit).await.and_then(|dialog| dialog.into_page(error.as_ref()));
+    /// The answer to a form that another node has received first.
+    pub(crate) async fn already_submitted(&self, visit: &Visit) -> Done {
+        let back = (self.dialog)(visit).await.map_or_else(|_| visit.link("/"), |dialog| dialog.back);
+
+        Done::new(
+            back,
+            "This form was already submitted, so nothing was repeated. Check its result before you try again.",
+        )
+    }
+
+    async fn show_after(&self, visit: &Visit, failure: Option<&Failure>) -> Page {
+        let error = failure.map(|failure| {
+            let error = Sentence::from_message(&failure.to_string());
+            match failure {
+                Failure::TimedOut(_) => {
+                    error.text(" The change may or may not have been made: check before you repeat it.")
+                }
+                _ => error,
+            }
+        });
+        let has_grown = matches!(failure, Some(Failure::Grown | Failure::Returned));
+
+        let page =
+            (self.dialog)(visit).await.and_then(|dialog| dialog.into_page(visit, error.as_ref(), has_grown));
         let page = page.unwrap_or_else(|failure| {
             let mut page = Page::failure(visit, &failure);
             // The error of the change matters more than the reason why its dialog cannot be shown again.
@@ -154,14 +189,12 @@ impl Action {
     }
 }
 
-/// Fails unless the viewer has confirmed a dangerous action by typing the name or ID of its target.
-fn require_typed_name(visit: &Visit) -> Result<(), Failure> {
-    match visit.params.find("confirm").map(str::trim) {
-        None => Err(Failure::Unconfirmed),
-        Some(typed) if typed == visit.name() => Ok(()),
-        Some(_) => {
-            Err(Failure::invalid(format!("nothing was changed: what you typed is not \"{}\"", visit.name())))
-        }
+/// Allows a change to delete messages only if the viewer has typed a confirmation, which [`Action::run`] has checked.
+fn deletion_mode(visit: &Visit) -> ConfigureMode {
+    if visit.params.find("confirm").is_some() {
+        ConfigureMode::AllowDeletion
+    } else {
+        ConfigureMode::KeepMessages
     }
 }
 

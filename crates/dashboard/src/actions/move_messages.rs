@@ -1,8 +1,10 @@
 //! Moves the ready messages of a queue to another queue, as `quorate move` does.
 
 use super::Done;
-use super::dialog::{Dialog, Field};
+use super::dialog::Dialog;
+use super::field::Field;
 use super::links::page_of;
+use super::position::{Taken, confirmed_end, with_end};
 use crate::view::{Count, shorten};
 use crate::visit::{Failure, Visit};
 use quorate_client::{CallError, Destination, Move, MoveOptions};
@@ -14,6 +16,8 @@ use tokio::time::timeout;
 /// A browser waits this long for the result of a move. After that, the page of its link shows the progress.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
+const READY: Taken = |counters| counters.ready;
+
 pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
     visit.require(Publish, DEFAULT_EXCHANGE)?;
     visit.require_leader()?;
@@ -22,16 +26,19 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let queue = visit.client.describe_queue(visit.name()).await?;
     let counters = queue.counters();
     let staying = format!(
-        "{}, {} and {}",
+        "every message that arrives from now on, {}, {} and {}",
         counters.leased.counted_exactly("unacked message"),
         counters.delayed.counted_exactly("delayed message"),
         counters.dead.counted_exactly("dead letter")
     );
 
-    Ok(Dialog::of_queue(visit, "Move")
+    let count = Field::editing(visit, "count", "Messages", Some(&counters.ready.to_string()), "")
+        .hint("A lower number moves only the oldest messages.");
+
+    Ok(with_end(Dialog::of_queue(visit, "Move"), &queue, READY)
         .asking(
             format!("Move {} from {}?", counters.ready.counted_exactly("message"), shorten(visit.name())),
-            "Each is moved exactly once and in order, with its headers and properties.",
+            "Each is moved exactly once and oldest first, with its headers and properties.",
         )
         .fact("Not moved", staying)
         .fact(
@@ -39,10 +46,7 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
             "The messages arrive through the default exchange, with the name of their new queue.",
         )
         .field(Field::new(visit, "to", "To queue", ""))
-        .field(
-            Field::new(visit, "count", "Messages", &counters.ready.to_string())
-                .hint("A lower number moves only the first messages."),
-        )
+        .field(count)
         .command(visit.command("move", visit.name()).argument("QUEUE").option("count", counters.ready)))
 }
 
@@ -59,7 +63,11 @@ pub(super) async fn move_messages(visit: &Visit) -> Result<Done, Failure> {
         .ok_or_else(|| Failure::invalid("the number of messages is not a number"))?;
 
     let options = MoveOptions { count: Some(count), ..MoveOptions::default() };
-    let mut moving = visit.client.start_move(source, &Destination::Queue(to.to_owned()), options).await?;
+    let destination = Destination::Queue(to.to_owned());
+    let mut moving = visit
+        .client
+        .start_move_before(source, confirmed_end(visit, READY).await?, &destination, options)
+        .await?;
     let route = format!("from {} to {}", shorten(source), shorten(to));
     let command = visit.command("move", source).argument(to).option("count", count);
 
@@ -79,7 +87,9 @@ pub(super) async fn move_messages(visit: &Visit) -> Result<Done, Failure> {
     }
     match outcome.refusal {
         Some(refusal) if moved + outcome.unknown == 0 => return Err(Failure::Refused(refusal)),
-        Some(refusal) => text += &format!(" The others stay, because the move failed: {}.", refusal.message),
+        Some(refusal) => {
+            text += &format!(" The others stay in {}, because {}.", shorten(source), refusal.message)
+        }
         None => {}
     }
 

@@ -1,10 +1,13 @@
 //! Deletes MQTT sessions and retained messages. The request parameter `name` is a client ID, or a topic name or filter.
 
+use super::Done;
 use super::dialog::Dialog;
-use super::{Done, require_typed_name};
+use super::fate::unless_hidden;
+use super::preview::Preview;
 use crate::pages::Tab;
-use crate::view::{Count, shorten};
+use crate::view::{Count, preview, shorten};
 use crate::visit::{Failure, Visit};
+use quorate_client::v1;
 use quorate_types::Permission::Configure;
 use quorate_types::mqtt::TOPIC;
 
@@ -12,8 +15,12 @@ pub(super) async fn delete_session_dialog(visit: &Visit) -> Result<Dialog, Failu
     let session = visit.client.describe_mqtt_session(visit.name()).await?.session.unwrap_or_default();
     visit.require(Configure, &session.queue)?;
 
-    let messages = (session.waiting + session.unacked).counted("message");
+    let queue = visit.client.describe_queue(&session.queue).await?;
+    let count = session.waiting + session.unacked;
+    let messages = count.counted_exactly("message");
+
     Ok(Dialog::of_object(visit, (Tab::Connections, "/mqtt-session"), "Delete")
+        .confirming(Preview::of_queue(&queue).counting(&[count, session.subscriptions]))
         .asking(
             format!("Delete the session of {}?", shorten(visit.name())),
             "A connected client is disconnected, and its will is published. When the client returns, it must subscribe again.",
@@ -24,7 +31,6 @@ pub(super) async fn delete_session_dialog(visit: &Visit) -> Result<Dialog, Failu
 }
 
 pub(super) async fn delete_session(visit: &Visit) -> Result<Done, Failure> {
-    require_typed_name(visit)?;
     visit.client.delete_mqtt_session(visit.name()).await?;
 
     Ok(Done::new(
@@ -36,7 +42,21 @@ pub(super) async fn delete_session(visit: &Visit) -> Result<Done, Failure> {
 pub(super) async fn delete_retained_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     visit.require(Configure, TOPIC)?;
 
-    Ok(Dialog::new(visit, Tab::Connections, "Delete")
+    let request = v1::ListRetainedMessagesRequest { filter: visit.name().to_owned(), ..Default::default() };
+    let retained = unless_hidden(visit.client.retained_messages(request).await)?.unwrap_or_default().messages;
+    let newest = retained.iter().max_by_key(|message| message.stored_ms);
+
+    // A message that replaces another one is a later message too.
+    let amounts = [retained.len() as u64, newest.map_or(0, |message| message.stored_ms)];
+    let mut dialog = Dialog::new(visit, Tab::Connections, "Delete a retained message");
+    if let Some(message) = newest {
+        dialog = dialog
+            .fact("Stored", visit.now().time(message.stored_ms))
+            .fact("Payload", preview(&message.payload));
+    }
+
+    Ok(dialog
+        .confirming(Preview::default().counting(&amounts))
         .asking(
             format!("Delete what is retained for {}?", shorten(visit.name())),
             "New subscribers no longer receive it. Current subscribers are not informed.",
@@ -46,7 +66,6 @@ pub(super) async fn delete_retained_dialog(visit: &Visit) -> Result<Dialog, Fail
 }
 
 pub(super) async fn delete_retained(visit: &Visit) -> Result<Done, Failure> {
-    require_typed_name(visit)?;
     let messages = visit.client.delete_retained_messages(visit.name()).await?;
 
     Ok(Done::new(visit.link("/mqtt-retained"), format!("Deleted {}.", messages.counted("retained message"))))

@@ -1,7 +1,9 @@
 //! Publishes a test message or a copy of a stored one, and cancels a scheduled message.
 
-use super::dialog::{Dialog, Field, Input};
-use super::{Done, require_typed_name};
+use super::Done;
+use super::dialog::Dialog;
+use super::field::{Field, Input};
+use super::preview::Preview;
 use crate::view::{Count, Url, preview, shorten};
 use crate::visit::{Failure, Visit};
 use quorate_client::syntax::{Metadata, parse_duration};
@@ -177,7 +179,9 @@ pub(super) async fn cancel_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let topic = visit.name();
     let offset = visit.offset()?;
     visit.require(Configure, topic)?;
-    let mut dialog = Dialog::of_topic(visit, "Cancel").asking(
+    let stored = visit.client.describe_topic(topic).await?.topic.unwrap_or_default();
+
+    let mut dialog = Dialog::of_topic(visit, "Cancel").confirming(Preview::of_topic(&stored)).asking(
         format!("Cancel the scheduled message {}@{offset}?", shorten(topic)),
         "No queue of this topic will receive it. A copy that was forwarded to another topic must be cancelled there.",
     );
@@ -192,7 +196,6 @@ pub(super) async fn cancel_dialog(visit: &Visit) -> Result<Dialog, Failure> {
 }
 
 pub(super) async fn cancel(visit: &Visit) -> Result<Done, Failure> {
-    require_typed_name(visit)?;
     let queues = u64::from(visit.client.cancel_scheduled(visit.name(), visit.offset()?).await?);
     let text = format!("The message was cancelled in {}.", queues.counted_exactly("queue"));
     Ok(Done::new(visit.link_to("/topic", visit.name()), text))

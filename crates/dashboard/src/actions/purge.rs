@@ -1,16 +1,19 @@
 //! Purges the ready and delayed messages of a queue. Messages that arrive after the dialog was shown are kept.
 
 use super::dialog::Dialog;
-use super::{Done, queue_to_change, require_typed_name};
+use super::position::{Taken, confirmed_end, with_end};
+use super::{Done, queue_to_change};
 use crate::view::{Count, shorten};
 use crate::visit::{Failure, Visit};
 use quorate_client::{PeekOptions, v1};
+
+const WAITING: Taken = |counters| counters.ready + counters.delayed;
 
 pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let queue = queue_to_change(visit).await?;
     let name = visit.name();
     let counters = queue.counters();
-    let count = counters.ready + counters.delayed;
+    let count = WAITING(counters);
     let leased = counters.leased;
 
     let oldest_ms = oldest_waiting_ms(visit).await.or(queue.oldest_stored_ms).filter(|_| count > 0);
@@ -46,33 +49,13 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
     };
     dialog = dialog.fact("Undo", undo);
 
-    // The purge stops at the current end position, so messages that arrive later are kept.
-    let end = queue.next_position;
-    dialog.target = visit
-        .link_to("/actions/purge", name)
-        .with("counted", count)
-        .with("held", leased)
-        .with("returned", counters.redelivered)
-        .with("before", end);
-    Ok(dialog.command(visit.command("queue purge", name).option("before-position", end).flag("yes", true)))
+    let command = visit.command("queue purge", name).option("before-position", queue.next_position);
+    Ok(with_end(dialog, &queue, WAITING).command(command.flag("yes", true)))
 }
 
 pub(super) async fn purge(visit: &Visit) -> Result<Done, Failure> {
-    require_typed_name(visit)?;
     let name = visit.name();
-    let end = visit.params.number("before").ok_or(Failure::Unconfirmed)?;
-
-    let queue = visit.client.describe_queue(name).await?;
-    let counters = queue.counters();
-    let shown = |name| visit.params.number::<u64>(name).unwrap_or_default();
-    let has_lost_holder = counters.leased < shown("held") && counters.redelivered > shown("returned");
-    if has_lost_holder || waiting_before(&queue, end) > shown("counted") {
-        return Err(Failure::invalid(
-            "nothing was changed: consumers have returned messages that were not counted. Check the new number",
-        ));
-    }
-
-    let count = visit.client.purge_queue_before(name, end).await?;
+    let count = visit.client.purge_queue_before(name, confirmed_end(visit, WAITING).await?).await?;
 
     let text = format!(
         "{} {} deleted from {}.",
@@ -81,16 +64,6 @@ pub(super) async fn purge(visit: &Visit) -> Result<Done, Failure> {
         shorten(name)
     );
     Ok(Done::new(visit.link_to("/queue", name), text))
-}
-
-/// Counts the ready and delayed messages before the position `end`.
-///
-/// The result is a lower bound, because it assumes that all later messages are still ready or delayed.
-fn waiting_before(queue: &v1::Queue, end: u64) -> u64 {
-    let counters = queue.counters();
-    let later = queue.next_position.saturating_sub(end);
-
-    (counters.ready + counters.delayed).saturating_sub(later)
 }
 
 /// When the first ready or delayed message was stored. `None` without such a message, or if the messages cannot be peeked,
@@ -104,21 +77,4 @@ async fn oldest_waiting_ms(visit: &Visit) -> Option<u64> {
     let page = visit.client.peek(visit.name(), options).await.ok()?;
 
     page.messages.first().map(|first| first.stored.timestamp.get())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn returned_messages_count_as_waiting_and_new_ones_do_not() {
-        let queue = |ready, next_position| {
-            let counters = Some(v1::QueueCounters { ready, ..Default::default() });
-            let stats = Some(v1::QueueStats { counters, ..Default::default() });
-            v1::Queue { stats, next_position, ..Default::default() }
-        };
-        // The dialog has shown no ready and 57 leased messages.
-        assert_eq!(waiting_before(&queue(10, 67), 57), 0);
-        assert_eq!(waiting_before(&queue(67, 67), 57), 57);
-    }
 }

@@ -1,7 +1,8 @@
 //! Pauses, resumes and deletes a queue.
 
 use super::dialog::Dialog;
-use super::{Done, queue_to_change, require_typed_name};
+use super::preview::Preview;
+use super::{Done, queue_to_change};
 use crate::view::{Count, shorten};
 use crate::visit::{Failure, Visit};
 
@@ -59,6 +60,7 @@ pub(super) async fn delete_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .fact("Deleted", format!("{unsettled}{}; {dead_letters}; its settings and bindings", oldest))
         .fact("Disconnected", u64::from(queue.stats().consumers).counted_exactly("consumer"))
         .fact("Undo", "This cannot be undone.")
+        .confirming(Preview::of_queue(&queue).counting(&[counters.unsettled() + counters.dead]))
         .dangerous(visit, "name of the queue", "Delete the queue")
         .command(
             visit
@@ -68,7 +70,6 @@ pub(super) async fn delete_dialog(visit: &Visit) -> Result<Dialog, Failure> {
 }
 
 pub(super) async fn delete(visit: &Visit) -> Result<Done, Failure> {
-    require_typed_name(visit)?;
     visit.client.delete_queue(visit.name()).await?;
     Ok(Done::new(visit.link("/queues"), format!("The queue {} is deleted.", shorten(visit.name()))))
 }

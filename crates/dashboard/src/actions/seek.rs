@@ -1,9 +1,11 @@
 //! Moves a queue to another position. The first dialog asks for the position, and the second for a confirmation.
 
-use super::dialog::{Dialog, Field, Input};
-use super::{Done, queue_to_change, require_typed_name};
+use super::dialog::Dialog;
+use super::field::{Field, Input};
+use super::preview::Preview;
+use super::{Done, queue_to_change};
 use crate::diagnosis::describe_retention;
-use crate::view::{Count, shorten};
+use crate::view::{Count, shorten, without_grouping};
 use crate::visit::{Failure, Visit};
 use futures::future::join_all;
 use quorate_client::syntax::parse_start;
@@ -16,7 +18,9 @@ const TOPICS_DESCRIBED_MAX: usize = 10;
 /// The position as it is typed on the command line. The choices that end in a colon are completed by the field `at`.
 fn position(visit: &Visit) -> String {
     let to = visit.params.get("to");
-    format!("{to}{}", if to.ends_with(':') { visit.params.get("at").trim() } else { "" })
+    let at = if to.ends_with(':') { visit.params.get("at").trim() } else { "" };
+
+    format!("{to}{}", without_grouping(at))
 }
 
 pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
@@ -37,7 +41,7 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
             return Ok(ask_for_position(visit, (!position.is_empty()).then_some(error)));
         }
     };
-    let unsettled = queue.counters().unsettled().counted_exactly("unsettled message");
+    let unsettled = queue.counters().unsettled();
     let oldest = visit.oldest_from(queue.oldest_stored_ms);
     let consequence = if position == "latest" {
         "It then receives only new messages."
@@ -45,14 +49,16 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
         "It then receives the retained messages from there on, even if it has already acknowledged them."
     };
     let target = parse_start(&position).map_err(Failure::invalid)?;
-    let lost = match visit.client.preview_seek(name, target).await? {
+    let lost_count = visit.client.preview_seek(name, target).await?;
+    let lost = match lost_count {
         0 => "none of them".to_owned(),
         count => format!("up to {} of them", count.grouped()),
     };
 
     let mut dialog = Dialog::of_queue(visit, "Seek")
         .asking(format!("Move {} to {destination}?", shorten(name)), consequence)
-        .fact("Removed", format!("{unsettled}{}, and any that arrive before you confirm", oldest))
+        .confirming(Preview::of_queue(&queue).and(&queue.bindings).counting(&[unsettled, lost_count]))
+        .fact("Removed", format!("{}{oldest}", unsettled.counted_exactly("unsettled message")))
         .fact("Deleted for good", lost);
     for (topic, details) in bound_topics(visit, &queue).await {
         let config = details.as_ref().map(v1::Topic::config);
@@ -100,14 +106,13 @@ fn ask_for_position(visit: &Visit, error: Option<String>) -> Dialog {
         )
         .field(Field::new(visit, "to", "Continue at", "").input(Input::Choice(choices.into())))
         .field(Field::new(visit, "at", "Time or offset", "").hint(hint))
-        .command(visit.command("queue seek", visit.name()).argument("WHERE"));
-    (dialog.is_first_step, dialog.button) = (true, "Continue".to_owned());
+        .command(visit.command("queue seek", visit.name()).argument("WHERE"))
+        .first_step();
     dialog.target = visit.link_to("/actions/seek", visit.name());
     dialog
 }
 
 pub(super) async fn seek(visit: &Visit) -> Result<Done, Failure> {
-    require_typed_name(visit)?;
     let to = parse_start(&position(visit)).map_err(Failure::invalid)?;
     let removed = visit.client.seek_queue(visit.name(), to).await?.counted_exactly("unsettled message");
     let text = format!("{} was moved. The seek removed {removed}.", shorten(visit.name()));

@@ -1,23 +1,34 @@
-//! Changes the settings of a queue or a topic.
-//!
-//! Only the fields that the viewer has edited are changed, so a form that was open for a while does not revert the changes
-//! of other users. If the edits would delete messages, a second dialog asks for a confirmation.
+//! Changes the settings of a queue or a topic. If the edits would remove messages, a second dialog asks for a confirmation.
 
-use super::dialog::{Dialog, Field};
-use super::{Done, queue_to_change, require_typed_name};
-use crate::view::{Command, Count, shorten};
+use super::dialog::Dialog;
+use super::fate::Fate;
+use super::field::{Field, edited, submitted};
+use super::preview::Preview;
+use super::{Done, deletion_mode, queue_to_change};
+use crate::view::{Command, Count, shorten, without_grouping};
 use crate::visit::{Failure, Visit};
 use quorate_client::{ConfigureMode, v1};
 use quorate_topology::{
-    Declaration, Family, Form, Setting, Settings, ValueKind, is_stream_topic, stream_name, table,
+    Declaration, Family, Form, QueueConfig, Setting, Settings, ValueKind, is_stream_topic, stream_name, table,
 };
+use quorate_types::DEFAULT_EXCHANGE;
 use quorate_types::Permission::Configure;
 
 /// The settings that the viewer has edited.
 pub(super) struct Edits {
     pub(super) settings: Settings,
     /// Each option with its new value.
-    options: Vec<(&'static str, String)>,
+    pub(super) options: Vec<(&'static str, String)>,
+}
+
+/// What submitted edits would do.
+struct Review {
+    edits: Edits,
+    deleted: v1::Deletion,
+    /// The fate of the deleted messages.
+    fate: Fate,
+    /// See [`Edits::check_destination`].
+    destination: Fate,
 }
 
 impl Edits {
@@ -25,18 +36,17 @@ impl Edits {
     pub(super) fn of(visit: &Visit, family: Family) -> Result<Self, Failure> {
         let mut edits = Self { settings: Settings::new(), options: Vec::new() };
 
-        for setting @ Setting { key, .. } in family.settings().filter(|_| visit.is_submitted) {
-            let original = visit.params.get(&original_name(key));
-            let Some(text) = visit.params.find(key).map(str::trim).filter(|text| *text != original) else {
-                continue;
+        for setting @ Setting { key, .. } in family.settings() {
+            let text = match edited(visit, key).map(str::trim) {
+                None => continue,
+                Some("") => setting.reset_word().to_owned(),
+                Some(text) if setting.parse(text).is_err() => without_grouping(text),
+                Some(text) => text.to_owned(),
             };
-            let text = if text.is_empty() { setting.reset_word() } else { text };
 
-            edits.settings.insert(
-                key,
-                setting.parse(text).map_err(|error| Failure::invalid(format!("{key}: {error}")))?,
-            );
-            edits.options.push((key, text.to_owned()));
+            let value = setting.parse(&text).map_err(|error| Failure::invalid(format!("{key}: {error}")))?;
+            edits.settings.insert(key, value);
+            edits.options.push((key, text));
         }
         Ok(edits)
     }
@@ -51,39 +61,68 @@ impl Edits {
         self.options.iter().fold(command, |command, (option, value)| command.option(option, value))
     }
 
+    /// Looks up the queue to which the edits send dead letters. The node checks a dead-letter exchange itself.
+    pub(super) async fn check_destination(&self, visit: &Visit, new: &QueueConfig) -> Result<Fate, Failure> {
+        let is_chosen = [table::DEAD_LETTER_EXCHANGE, table::DEAD_LETTER_ROUTING_KEY]
+            .into_iter()
+            .any(|setting| self.settings.get(setting).is_some());
+        let exchange =
+            new.dead_letter_topic.as_ref().filter(|name| is_chosen && name.as_str() == DEFAULT_EXCHANGE);
+        let routing_key = new.dead_letter_routing_key.as_ref();
+
+        Fate::of(visit, exchange.map(|name| name.as_str()), routing_key.map(|key| key.as_str())).await
+    }
+
     fn command(&self, start: Command, deleted: v1::Deletion) -> Command {
         self.add_to(start).flag("yes", deleted.messages > 0)
     }
-
-    /// The dialog that confirms a deletion. The edits are in its target URL instead of in fields, so the viewer
-    /// confirms exactly the edits that the dry run has checked.
-    fn confirmation(
-        &self,
-        visit: &Visit,
-        mut dialog: Dialog,
-        start: Command,
-        deleted: v1::Deletion,
-    ) -> Dialog {
-        let messages = deleted.messages.counted_exactly("message");
-        for (option, value) in &self.options {
-            dialog.target = dialog.target.with(option, value);
-            dialog = dialog.fact(option, value);
-        }
-        dialog
-            .asking(
-                format!("Delete {messages} from {}?", shorten(visit.name())),
-                "The new settings no longer keep them.",
-            )
-            .fact("Deleted", format!("the oldest {messages}: about {}", deleted.bytes.size()))
-            .fact("Undo", "This cannot be undone.")
-            .dangerous(visit, "name", format!("Save, and delete {messages}"))
-            .command(self.command(start, deleted))
-    }
 }
 
-/// The parameter with the value that a field had when the form was opened.
-fn original_name(option: &str) -> String {
-    format!("old-{option}")
+impl Review {
+    async fn of_queue(visit: &Visit, old: &Declaration) -> Result<Self, Failure> {
+        let edits = Edits::of_change(visit, Family::Queue)?;
+        let deleted =
+            visit.client.configure_queue(visit.name(), &edits.settings, ConfigureMode::DryRun).await?;
+
+        let new = old.changed_by(Family::Queue, &edits.settings).map_err(Failure::invalid)?.queue_config();
+        let removal = v1::QueueRemoval::new(visit.name(), deleted.messages, &old.queue_config(), &new);
+        let fate = Fate::of_removal(visit, &removal).await?;
+        let destination = edits.check_destination(visit, &new).await?;
+        Ok(Self { edits, deleted, fate, destination })
+    }
+
+    async fn of_topic(visit: &Visit) -> Result<Self, Failure> {
+        let edits = Edits::of_change(visit, Family::of_topic(visit.name()))?;
+        let deleted =
+            visit.client.configure_topic(visit.name(), &edits.settings, ConfigureMode::DryRun).await?;
+
+        Ok(Self { edits, deleted, fate: Fate::Deleted, destination: Fate::Deleted })
+    }
+
+    /// Turns the form into a confirmation, if the edits need one.
+    fn ask(self, visit: &Visit, form: Dialog, object: Preview, command: Command) -> Dialog {
+        let Self { edits, deleted, fate, destination } = self;
+        let mut dialog = form.about(object.and(&(&fate, &destination)).counting(&[deleted.messages]));
+
+        if deleted.messages > 0 {
+            let messages = deleted.messages.counted_exactly("message");
+            let verb = if fate.is_loss() { "Delete" } else { "Move" };
+            dialog = dialog
+                .warning(
+                    format!("{verb} {messages} from {}?", shorten(visit.name())),
+                    format!("The new settings no longer keep them. They are {}.", fate.describe()),
+                )
+                .fact("Removed", format!("the oldest {messages}: about {}", deleted.bytes.size()))
+                .fact("Undo", "This cannot be undone.")
+                .dangerous(visit, "name", format!("Save, and {} {messages}", verb.to_lowercase()));
+        }
+        if let Some((question, consequence)) = destination.warning() {
+            dialog = dialog.warning(question, consequence);
+        }
+
+        dialog.commands = vec![edits.command(command, deleted)];
+        dialog.with_fixed_input(edits.options)
+    }
 }
 
 /// Adds a field for each setting of a new object. All but the type are folded away.
@@ -91,18 +130,17 @@ pub(super) fn with_new_settings(visit: &Visit, mut dialog: Dialog, family: Famil
     dialog.folded_from = Some(dialog.fields.len() + 1);
 
     for setting in family.settings().filter(|setting| setting.form != Form::Policy) {
-        // A crafted link must not fill in a value that the viewer cannot see.
-        let submitted = visit.params.find(setting.key).filter(|_| visit.is_submitted);
         let initial = if setting.key == table::QUEUE_TYPE.key { setting.default } else { "" };
-        dialog.fields.push(field(setting, submitted.unwrap_or(initial)));
+        let field =
+            Field::with_value(setting.key, setting.key, submitted(visit, setting.key).unwrap_or(initial));
+        dialog.fields.push(for_setting(field, setting));
     }
     dialog
 }
 
-fn field(setting: &'static Setting, value: &str) -> Field {
-    let Setting { key, summary, details, .. } = setting;
-    let field = Field::with_value(key, key, value)
-        .hint(format!("{summary}. {details} If empty: {}.", setting.describe_defaults()));
+fn for_setting(field: Field, setting: &Setting) -> Field {
+    let Setting { summary, details, .. } = setting;
+    let field = field.hint(format!("{summary}. {details} If empty: {}.", setting.describe_defaults()));
 
     match setting.kind {
         ValueKind::Flag => field.choice(&["", "false", "true"]),
@@ -118,76 +156,71 @@ fn form(visit: &Visit, mut dialog: Dialog, declaration: &Declaration, family: Fa
         .settings()
         .filter(|setting| setting.form != Form::Policy && !setting.is_fixed)
     {
-        let option = setting.key;
         let current = declaration.current.get(setting).map(|value| setting.format(value)).unwrap_or_default();
-        // Ignore parameters until the form is submitted, so that a crafted link cannot fill in values.
-        let submitted =
-            |name: &str| visit.params.find(name).filter(|_| visit.is_submitted).unwrap_or(&current);
-        dialog.target = dialog.target.with(&original_name(option), submitted(&original_name(option)));
-        dialog.fields.push(field(setting, submitted(option)));
+        let field = Field::editing(visit, setting.key, setting.key, Some(&current), "");
+        dialog.fields.push(for_setting(field, setting));
     }
     dialog.asking(
         format!("Change the settings of {}", shorten(visit.name())),
-        "If a change would delete messages, you are asked first.",
+        "If a change would remove messages, you are asked first.",
     )
-}
-
-/// Allows the deletion that a dry run has counted only if the viewer has confirmed it.
-fn permitted_mode(visit: &Visit, dry_run: v1::Deletion) -> Result<ConfigureMode, Failure> {
-    match dry_run.messages {
-        0 => Ok(ConfigureMode::KeepMessages),
-        _ => require_typed_name(visit).map(|()| ConfigureMode::AllowDeletion),
-    }
 }
 
 fn done(visit: &Visit, path: &str, command: &Command, deleted: v1::Deletion) -> Done {
     let text = match deleted.messages {
         0 => "The settings are saved.".to_owned(),
-        count => format!("The settings are saved. They delete {}.", count.counted_exactly("message")),
+        count => format!("The settings are saved. They remove {}.", count.counted_exactly("message")),
     };
     Done::new(visit.link_to(path, visit.name()), text).with_command(command)
 }
 
 pub(super) async fn queue_dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let declaration = queue_to_change(visit).await?.settings();
-    let (name, dialog) = (visit.name(), Dialog::of_queue(visit, "Change settings"));
-    let command = visit.command("queue configure", name);
-    if let Ok(edits) = Edits::of_change(visit, Family::Queue)
-        && let Ok(deleted) = visit.client.configure_queue(name, &edits.settings, ConfigureMode::DryRun).await
-        && deleted.messages > 0
-    {
-        return Ok(edits.confirmation(visit, dialog, command, deleted));
+    let queue = queue_to_change(visit).await?;
+    let declaration = queue.settings();
+    let command = visit.command("queue configure", visit.name());
+
+    let form = form(visit, Dialog::of_queue(visit, "Change settings"), &declaration, Family::Queue)
+        .command(command.clone().option("delivery-limit", "N"));
+    if !visit.is_submitted {
+        return Ok(form);
     }
-    Ok(form(visit, dialog, &declaration, Family::Queue).command(command.option("delivery-limit", "N")))
+
+    Ok(match Review::of_queue(visit, &declaration).await {
+        Ok(review) => review.ask(visit, form, Preview::of_queue(&queue), command),
+        Err(failure) => form.refusing(failure),
+    })
 }
 
 pub(super) async fn configure_queue(visit: &Visit) -> Result<Done, Failure> {
     let edits = Edits::of_change(visit, Family::Queue)?;
-    let configure = |mode| visit.client.configure_queue(visit.name(), &edits.settings, mode);
-    let deleted = configure(permitted_mode(visit, configure(ConfigureMode::DryRun).await?)?).await?;
+    let deleted = visit.client.configure_queue(visit.name(), &edits.settings, deletion_mode(visit)).await?;
+
     let command = edits.command(visit.command("queue configure", visit.name()), deleted);
     Ok(done(visit, "/queue", &command, deleted))
 }
 
 pub(super) async fn topic_dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let (name, dialog) = (visit.name(), Dialog::of_topic(visit, "Change settings"));
+    let name = visit.name();
     visit.require(Configure, name)?;
     let topic = visit.client.describe_topic(name).await?.topic.unwrap_or_default();
-    let command = topic_command(visit);
-    if let Ok(edits) = Edits::of_change(visit, Family::of_topic(visit.name()))
-        && let Ok(deleted) = visit.client.configure_topic(name, &edits.settings, ConfigureMode::DryRun).await
-        && deleted.messages > 0
-    {
-        return Ok(edits.confirmation(visit, dialog, command, deleted));
+
+    let example = if is_stream_topic(name) { "max-age" } else { "retention-age" };
+    let form = form(visit, Dialog::of_topic(visit, "Change settings"), &topic.settings(), Family::Topic)
+        .command(topic_command(visit).option(example, "DURATION"));
+    if !visit.is_submitted {
+        return Ok(form);
     }
-    Ok(form(visit, dialog, &topic.settings(), Family::Topic)
-        .command(command.option(if is_stream_topic(name) { "max-age" } else { "retention-age" }, "DURATION")))
+
+    Ok(match Review::of_topic(visit).await {
+        Ok(review) => review.ask(visit, form, Preview::of_topic(&topic), topic_command(visit)),
+        Err(failure) => form.refusing(failure),
+    })
 }
 
 pub(super) async fn configure_topic(visit: &Visit) -> Result<Done, Failure> {
     let edits = Edits::of_change(visit, Family::of_topic(visit.name()))?;
-    let configure = |mode| visit.client.configure_topic(visit.name(), &edits.settings, mode);
-    let deleted = configure(permitted_mode(visit, configure(ConfigureMode::DryRun).await?)?).await?;
+    let deleted = visit.client.configure_topic(visit.name(), &edits.settings, deletion_mode(visit)).await?;
+
     let command = edits.command(topic_command(visit), deleted);
     Ok(done(visit, "/topic", &command, deleted))
 }

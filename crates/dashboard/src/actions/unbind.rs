@@ -1,17 +1,16 @@
 //! Removes a binding of a topic. The parameters `target` and `binding` select it. If several bindings remain, the viewer
 //! chooses one first.
 
-use super::dialog::{Dialog, Field, Input};
-use super::{Done, require_typed_name};
-use crate::view::{Command, preview, shorten};
+use super::Done;
+use super::dialog::Dialog;
+use super::field::{Field, Input};
+use super::preview::{Preview, hash};
+use crate::view::{Command, Count, preview, shorten};
 use crate::visit::{Failure, Visit};
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_client::syntax::{format_binding, format_topic_binding};
-use quorate_client::{Reason, Refusal, v1};
+use quorate_client::{Reason, Refusal, TopicContents, v1};
 use quorate_types::HIDDEN_NAME;
 use quorate_types::Permission::Configure;
-use ring::digest::{SHA256, digest};
 
 /// A longer list would be of no use. The page of a queue links to its own bindings.
 const CHOICES_MAX: usize = 1_000;
@@ -43,17 +42,24 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .fact("Undo", "Bind it again. It misses the messages that are published in between.")
         .dangerous(visit, "name of the topic", "Remove the binding");
 
-    if details.topic.is_some_and(|topic| topic.config().delete_when_unused) {
-        dialog = dialog
-            .fact("Also deleted", format!("{topic} with its retained messages, if this is its last binding"));
+    let stored = details.topic.clone().unwrap_or_default();
+    let mut preview = Preview::of_topic(&stored);
+    let is_last = details.bindings.len() + details.topic_bindings.len() == 1;
+    if is_last && stored.config().delete_when_unused {
+        let messages = TopicContents::of(&details).retained;
+        let text = format!(
+            "{topic} with its {}, because this is its last binding",
+            messages.counted_exactly("retained message")
+        );
+        dialog = dialog.fact("Also deleted", text);
+        preview = preview.and(&is_last).counting(&[messages]);
     }
     dialog.target = visit.link_to("/actions/unbind", visit.name()).with("binding", binding.id());
     dialog.commands.extend(binding.command(visit));
-    Ok(dialog)
+    Ok(dialog.confirming(preview))
 }
 
 pub(super) async fn unbind(visit: &Visit) -> Result<Done, Failure> {
-    require_typed_name(visit)?;
     let bindings = selected(visit, &visit.client.describe_topic(visit.name()).await?)?;
     let [binding] = bindings.as_slice() else { return Err(Failure::Unconfirmed) };
 
@@ -74,15 +80,13 @@ fn choice_dialog(visit: &Visit, bindings: &[Binding]) -> Dialog {
         .take(CHOICES_MAX)
         .map(|binding| (binding.id(), preview(binding.describe().as_bytes())));
 
-    let mut dialog = Dialog::of_topic(visit, "Remove a binding")
+    Dialog::of_topic(visit, "Remove a binding")
         .asking(
             format!("Which binding of {} should be removed?", shorten(visit.name())),
             "The next page asks you to confirm.",
         )
-        .field(Field::new(visit, "binding", "Binding", "").input(Input::Choice(choices.collect())));
-    dialog.is_first_step = true;
-    dialog.button = "Continue".to_owned();
-    dialog
+        .field(Field::new(visit, "binding", "Binding", "").input(Input::Choice(choices.collect())))
+        .first_step()
 }
 
 /// The bindings that match the parameters. Fails if no binding matches.
@@ -104,7 +108,7 @@ fn selected(visit: &Visit, details: &v1::DescribeTopicResponse) -> Result<Vec<Bi
 impl Binding {
     /// A hash of all fields. The headers of a binding can be too long for a URL, and its place in the list can change.
     fn id(&self) -> String {
-        URL_SAFE_NO_PAD.encode(digest(&SHA256, format!("{self:?}").as_bytes()))
+        hash(self)
     }
 
     fn target(&self) -> &str {

@@ -1,23 +1,26 @@
-//! Creates, changes and deletes users and their permissions. The request parameter `name` is the user.
+//! Creates, changes and deletes users. The request parameter `name` is the user.
 
-use super::dialog::{Dialog, Field};
-use super::{Done, require_typed_name};
-use crate::pages::{Tab, find_user};
-use crate::view::{Command, shorten};
+use super::Done;
+use super::dialog::Dialog;
+use super::field::{Field, original, submitted};
+use super::preview::Preview;
+use crate::pages::{NO_DASHBOARD, Tab, find_user, link_title_of, may_sign_in};
+use crate::view::{Command, join_with_and, shorten};
 use crate::visit::{Failure, Visit};
+use futures::{StreamExt, TryStreamExt, stream};
+use quorate_broker::KNOWN_TAGS;
 use quorate_client::v1;
+use quorate_types::RoleName;
 
-/// The fields of the three patterns: the name, the label and the hint.
-const PATTERNS: [(&str, &str, &str); 3] = [
-    ("configure", "Configure", "The queues and exchanges that the user may declare and delete."),
-    ("write", "Write", "The exchanges that the user may publish to, and the queues that it may bind."),
-    ("read", "Read", "The queues that the user may consume, and the exchanges that it may bind them to."),
-];
+/// The dialog that deletes a user names this many of its links, and reads this many virtual hosts at a time.
+const LINKS_NAMED_MAX: usize = 10;
+const VHOSTS_AT_ONCE: usize = 16;
 
 pub(super) async fn add_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     visit.require_administrator()?;
 
-    let dialog = Dialog::new(visit, Tab::Access, "Add")
+    let dialog = Dialog::new(visit, Tab::Access, "Add a user")
+        .button("Add")
         .asking(
             "Add a user",
             "To use a virtual host, the user also needs permissions in it. You can set them next.",
@@ -32,8 +35,8 @@ pub(super) async fn add_dialog(visit: &Visit) -> Result<Dialog, Failure> {
 
 pub(super) async fn add(visit: &Visit) -> Result<Done, Failure> {
     let name = visit.name().trim();
-    let tags = words(visit, "tags");
-    let roles = words(visit, "roles");
+    let tags = checked_tags(visit, &[])?;
+    let roles = resulting_words(visit, "roles", &[]);
     visit.client.create_user_with_tags(name, password(visit), &roles, &tags).await?;
 
     let command = Command::new("user add")
@@ -41,51 +44,64 @@ pub(super) async fn add(visit: &Visit) -> Result<Done, Failure> {
         .options("tag", &tags)
         .options("role", &roles)
         .flag("no-password", password(visit).is_none());
-    Ok(Done::new(visit.link_to("/user", name), format!("The user {} is ready.", shorten(name)))
-        .with_command(&command))
+    let text = format!("The user {} is ready.{}", shorten(name), sign_in_note(&tags, &roles));
+    Ok(Done::new(visit.link_to("/user", name), text).with_command(&command))
 }
 
 pub(super) async fn edit_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let user = find_user(visit).await?;
+    let connections = submitted(visit, "connections").unwrap_or("keep");
 
-    let mut dialog = Dialog::of_user(visit, "Save")
+    let dialog = Dialog::of_user(visit, "Change tags or password")
+        .button("Save")
         .asking(
             format!("Change the user {}", shorten(&user.name)),
             "New tags and roles also apply to open connections.",
         )
-        .field(Field::password(
-            "If it is empty, the password is kept. A new one closes connections only with the command's option --close-connections.",
-        ))
+        .field(Field::password("If it is empty, the password is kept."))
+        .field(
+            Field::with_value("connections", "Open connections", connections)
+                .choice(&["keep", "close"])
+                .hint("close ends the connections that have logged in with a password. Choose it if the old one has leaked."),
+        )
         .command(Command::new("user tags").argument(&user.name).argument("TAG"))
         .command(Command::new("user roles").argument(&user.name).argument("ROLE"))
-        .command(Command::new("user password").argument(&user.name));
-    if !visit.is_submitted {
-        dialog.target =
-            dialog.target.with("shown-tags", user.tags.join(",")).with("shown-roles", user.roles.join(","));
-    }
-    with_warning(with_tags_and_roles(dialog, visit, &user), visit).await
+        .command(Command::new("user password").argument(&user.name).flag("close-connections", true));
+    with_note_on_last_administrator(with_tags_and_roles(dialog, visit, &user), visit).await
 }
 
 pub(super) async fn edit(visit: &Visit) -> Result<Done, Failure> {
     let user = find_user(visit).await?;
+    let tags = checked_tags(visit, &user.tags)?;
+    let roles = resulting_words(visit, "roles", &user.roles);
+    let text = format!("The user {} is changed.{}", shorten(visit.name()), sign_in_note(&tags, &roles));
+
+    let has_tag = |tags: &[String]| tags.iter().any(|tag| tag == "administrator");
+    let keeps_rights = has_tag(&tags)
+        || roles.iter().any(|role| role == RoleName::ADMIN)
+        || (roles == user.roles && !has_tag(&user.tags));
+    if !keeps_rights {
+        check_is_another(visit)?;
+    }
+
     let request = v1::UpdateUserRequest {
         user: visit.name().to_owned(),
         password: password(visit).map(str::to_owned),
-        tags: Some(v1::Tags { names: edited(visit, "tags", user.tags) }),
-        roles: Some(v1::Roles { names: edited(visit, "roles", user.roles) }),
-        // The dialog has shown a warning.
-        allow_no_administrator: true,
+        close_connections: visit.params.get("connections") == "close",
+        tags: (tags != user.tags).then_some(v1::Tags { names: tags }),
+        roles: (roles != user.roles).then_some(v1::Roles { names: roles }),
         ..Default::default()
     };
     visit.client.update_user(request).await?;
 
-    Ok(done(visit, format!("The user {} is changed.", shorten(visit.name()))))
+    Ok(Done::new(visit.link_to("/user", visit.name()), text))
 }
 
 pub(super) async fn delete_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let user = find_user(visit).await?;
+    let links = links_of(visit, &user.name).await?;
 
-    let dialog = Dialog::of_user(visit, "Delete")
+    let mut dialog = Dialog::of_user(visit, "Delete")
         .asking(
             format!("Delete the user {}?", shorten(&user.name)),
             "Its connections are closed. Their unacked messages return to their queues.",
@@ -94,201 +110,110 @@ pub(super) async fn delete_dialog(visit: &Visit) -> Result<Dialog, Failure> {
             "Deleted",
             "the user, its password and its permissions, and the exclusive queues of its connections",
         )
+        .confirming(Preview::of(&(&user, &links)))
         .dangerous(visit, "name of the user", "Delete the user")
         .command(Command::new("user delete").argument(&user.name));
-    with_warning(dialog, visit).await
-}
 
-async fn with_warning(dialog: Dialog, visit: &Visit) -> Result<Dialog, Failure> {
-    if !visit.client.is_last_administrator(visit.name()).await? {
-        return Ok(dialog);
+    if !links.is_empty() {
+        let others = links.len().checked_sub(LINKS_NAMED_MAX).filter(|count| *count > 0);
+        let named =
+            links.into_iter().take(LINKS_NAMED_MAX).chain(others.map(|count| format!("{count} more")));
+        let text = format!(
+            "{}. A link with an end in this cluster is blocked until another user saves it again, and a move ends.",
+            join_with_and(named)
+        );
+        dialog = dialog.fact("Its links", text);
     }
-
-    Ok(dialog.fact(
-        "Warning",
-        "This is the last administrator. Without one, no user can manage users, roles or nodes.",
-    ))
+    with_note_on_last_administrator(dialog, visit).await
 }
 
 pub(super) async fn delete(visit: &Visit) -> Result<Done, Failure> {
-    require_typed_name(visit)?;
-
-    // The dialog has shown a warning.
-    let request = v1::DeleteUserRequest { user: visit.name().to_owned(), allow_no_administrator: true };
-    visit.client.delete_user_from(request).await?;
+    check_is_another(visit)?;
+    visit.client.delete_user(visit.name()).await?;
 
     Ok(Done::new(visit.link("/access"), format!("The user {} is deleted.", shorten(visit.name()))))
 }
 
-pub(super) async fn permit_dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let user = find_user(visit).await?;
-    let host = visit.params.given("host").unwrap_or(&visit.vhost);
-
-    let current = user.permissions.iter().find(|permissions| permissions.vhost == host);
-    let patterns =
-        current.map_or([".*"; 3], |old| [old.configure.as_str(), old.write.as_str(), old.read.as_str()]);
-    let hosts = visit.sample.vhosts.keys().map(String::as_str);
-
-    let mut dialog = Dialog::of_user(visit, "Save")
-        .asking(
-            format!("What may {} do in a virtual host?", shorten(&user.name)),
-            "Each pattern is a regular expression. .* matches all names, and an empty pattern matches none.",
-        )
-        .field(Field::with_value("host", "Virtual host", host).choice(&hosts.collect::<Vec<_>>()))
-        .command(permit_command(&user.name, host, patterns));
-    for ((name, label, hint), pattern) in PATTERNS.into_iter().zip(patterns) {
-        dialog = dialog.field(Field::new(visit, name, label, pattern).hint(hint));
+/// The node keeps the last administrator, but that user may have no password. A viewer who stays one is known to be able to sign in.
+fn check_is_another(visit: &Visit) -> Result<(), Failure> {
+    if visit.name() != visit.viewer.user {
+        return Ok(());
     }
-    Ok(dialog)
-}
 
-pub(super) async fn permit(visit: &Visit) -> Result<Done, Failure> {
-    let host = host_of(visit)?;
-    let patterns = PATTERNS.map(|(name, ..)| visit.params.get(name));
-
-    let [configure, write, read] = patterns.map(str::to_owned);
-    let permissions = v1::Permissions { vhost: host.to_owned(), configure, write, read };
-    visit.client.set_permissions(visit.name(), permissions).await?;
-
-    let text = format!("The permissions of {} in {} are set.", shorten(visit.name()), shorten(host));
-    Ok(done(visit, text).with_command(&permit_command(visit.name(), host, patterns)))
-}
-
-pub(super) async fn revoke_dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let user = find_user(visit).await?;
-    let host = host_of(visit)?;
-
-    Ok(Dialog::of_user(visit, "Remove")
-        .asking(
-            format!("Remove the permissions of {} in {}?", shorten(&user.name), shorten(host)),
-            "Unless a role permits them, the user's connections to this virtual host are closed.",
-        )
-        .command(Command::new("permission delete").argument(&user.name).option("vhost", host)))
-}
-
-pub(super) async fn revoke(visit: &Visit) -> Result<Done, Failure> {
-    let host = host_of(visit)?;
-    visit.client.revoke_grants(visit.name(), &[host.to_owned()]).await?;
-
-    Ok(done(visit, format!("The permissions of {} in {} are removed.", shorten(visit.name()), shorten(host))))
-}
-
-pub(super) async fn restrict_dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let user = find_user(visit).await?;
-    let host = visit.params.given("host").unwrap_or(&visit.vhost);
-    let exchange = visit.params.given("exchange").unwrap_or("amq.topic");
-
-    let current = user.topic_permissions.iter().find(|old| old.vhost == host && old.topic == exchange);
-    let [write, read] = current.map_or([".*"; 2], |old| [old.write.as_str(), old.read.as_str()]);
-    let hosts = visit.sample.vhosts.keys().map(String::as_str);
-
-    Ok(Dialog::of_user(visit, "Save")
-        .asking(
-            format!("Which routing keys may {} use in an exchange?", shorten(&user.name)),
-            "Each pattern is a regular expression, and can contain {username}, {vhost} and {client_id}. \
-             The levels of an MQTT topic are separated by dots here.",
-        )
-        .field(Field::with_value("host", "Virtual host", host).choice(&hosts.collect::<Vec<_>>()))
-        .field(Field::with_value("exchange", "Exchange", exchange))
-        .field(
-            Field::new(visit, "write", "Write", write)
-                .hint("The routing keys that the user may publish with."),
-        )
-        .field(
-            Field::new(visit, "read", "Read", read)
-                .hint("The keys that the user may bind or subscribe with."),
-        )
-        .command(restrict_command(&user.name, host, [exchange, write, read])))
-}
-
-pub(super) async fn restrict(visit: &Visit) -> Result<Done, Failure> {
-    let host = host_of(visit)?;
-    let values = ["exchange", "write", "read"].map(|name| visit.params.get(name));
-
-    let [topic, write, read] = values.map(str::to_owned);
-    let text = format!("The topic permission of {} for {} is set.", shorten(visit.name()), shorten(&topic));
-    let permission = v1::TopicPermission { vhost: host.to_owned(), topic, write, read };
-    visit.client.set_topic_permission(visit.name(), permission).await?;
-
-    Ok(done(visit, text).with_command(&restrict_command(visit.name(), host, values)))
-}
-
-pub(super) async fn unrestrict_dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let user = find_user(visit).await?;
-    let exchange = exchange_of(visit)?;
-
-    Ok(Dialog::of_user(visit, "Remove")
-        .asking(
-            format!("Remove the topic permission of {} for {}?", shorten(&user.name), shorten(exchange)),
-            "Unless a role restricts them, the user may then use all routing keys of this exchange.",
-        )
-        .command(
-            Command::new("permission delete-topic")
-                .argument(&user.name)
-                .argument(exchange)
-                .option("vhost", host_of(visit)?),
-        ))
-}
-
-pub(super) async fn unrestrict(visit: &Visit) -> Result<Done, Failure> {
-    let exchange = exchange_of(visit)?;
-    visit.client.remove_topic_permission(visit.name(), host_of(visit)?, exchange).await?;
-
-    Ok(done(
-        visit,
-        format!("The topic permission of {} for {} is removed.", shorten(visit.name()), shorten(exchange)),
+    Err(Failure::invalid(
+        "nothing was changed, because you could be the last administrator who can sign in. Let another one do this",
     ))
 }
 
-fn exchange_of(visit: &Visit) -> Result<&str, Failure> {
-    visit.params.given("exchange").ok_or_else(|| Failure::invalid("the exchange is missing"))
+async fn with_note_on_last_administrator(dialog: Dialog, visit: &Visit) -> Result<Dialog, Failure> {
+    if !visit.client.is_last_administrator(visit.name()).await? {
+        return Ok(dialog);
+    }
+
+    Ok(dialog.fact("Note", "This is the last administrator. It must remain one until there is another."))
 }
 
-fn restrict_command(user: &str, host: &str, values: [&str; 3]) -> Command {
-    let command = Command::new("permission set-topic").argument(user).option("vhost", host);
+/// The links that act as a user, such as "shovel relay in shop". A virtual host without a leader must not keep a user from being deleted.
+async fn links_of(visit: &Visit, user: &str) -> Result<Vec<String>, Failure> {
+    let vhosts = visit.client.vhosts().await?.into_iter().map(|vhost| vhost.name);
 
-    values.into_iter().fold(command, Command::argument)
+    let in_vhost = async |vhost: String| {
+        let there = visit.in_vhost(&vhost);
+        if there.require_leader().is_err() {
+            return Ok(vec![format!("any in {}, which does not answer", shorten(&vhost))]);
+        }
+
+        let links = there.client.links().await?.links;
+        let owned = links.iter().filter(|link| link.owner == user);
+        Ok(Vec::from_iter(owned.map(|link| format!("{} in {}", link_title_of(link), shorten(&vhost)))))
+    };
+    stream::iter(vhosts).map(in_vhost).buffered(VHOSTS_AT_ONCE).try_concat().await
 }
 
 fn with_tags_and_roles(dialog: Dialog, visit: &Visit, user: &v1::User) -> Dialog {
-    let tags = Field::new(visit, "tags", "Tags", &user.tags.join(", "))
-        .hint("Any of administrator, monitoring, policymaker, management and impersonator, with commas between them.");
-    let roles = Field::new(visit, "roles", "Roles", &user.roles.join(", "))
-        .hint("Optional. A role is a set of permissions that several users share.");
+    let field = |name, label, stored: &[String]| {
+        Field::with_value(name, label, &resulting_words(visit, name, stored).join(", "))
+            .instead_of(&stored.join(", "))
+    };
+    let hint = format!(
+        "Any of {}, with commas between them. Without a tag or a role, the user cannot sign in to the dashboard.",
+        join_with_and(KNOWN_TAGS)
+    );
 
-    dialog.field(tags).field(roles)
+    dialog.field(field("tags", "Tags", &user.tags).hint(hint)).field(
+        field("roles", "Roles", &user.roles)
+            .hint("Optional. A role is a set of permissions that several users share."),
+    )
 }
 
-/// Applies only the viewer's changes of a list. Another administrator may have changed it since the form was shown.
-fn edited(visit: &Visit, field: &str, mut current: Vec<String>) -> Vec<String> {
-    let shown = words(visit, &format!("shown-{field}"));
-    let mut typed = words(visit, field);
+/// Refuses a new tag that has no meaning, because it is probably misspelt.
+fn checked_tags(visit: &Visit, stored: &[String]) -> Result<Vec<String>, Failure> {
+    let tags = resulting_words(visit, "tags", stored);
 
-    current.retain(|word| typed.contains(word) || !shown.contains(word));
-    typed.retain(|word| !shown.contains(word) && !current.contains(word));
-    [current, typed].concat()
+    match tags.iter().find(|tag| !KNOWN_TAGS.contains(&tag.as_str()) && !stored.contains(tag)) {
+        Some(tag) => Err(Failure::invalid(format!("{tag:?} is not a tag: use {}", KNOWN_TAGS.join(", ")))),
+        None => Ok(tags),
+    }
 }
 
-fn words(visit: &Visit, field: &str) -> Vec<String> {
-    let words = visit.params.get(field).split(',').map(str::trim);
+/// Applies only the viewer's changes to a list. Another administrator may have changed it since the form was shown.
+fn resulting_words(visit: &Visit, field: &str, stored: &[String]) -> Vec<String> {
+    let Some(typed) = submitted(visit, field).map(words) else { return stored.to_vec() };
+    let shown = words(original(visit, field));
 
-    words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
+    let kept = stored.iter().filter(|word| typed.contains(word) || !shown.contains(word));
+    let added = typed.iter().filter(|word| !shown.contains(word) && !stored.contains(word));
+    kept.chain(added).cloned().collect()
+}
+
+fn words(text: &str) -> Vec<String> {
+    text.split(',').map(str::trim).filter(|word| !word.is_empty()).map(str::to_owned).collect()
+}
+
+fn sign_in_note(tags: &[String], roles: &[String]) -> String {
+    if may_sign_in(tags, roles) { String::new() } else { format!(" {NO_DASHBOARD}") }
 }
 
 fn password(visit: &Visit) -> Option<&str> {
     visit.params.find("password").filter(|password| !password.is_empty())
-}
-
-fn host_of(visit: &Visit) -> Result<&str, Failure> {
-    visit.params.given("host").ok_or_else(|| Failure::invalid("the virtual host is missing"))
-}
-
-fn permit_command(user: &str, host: &str, patterns: [&str; 3]) -> Command {
-    let command = Command::new("permission set").argument(user).option("vhost", host);
-
-    patterns.into_iter().fold(command, Command::argument)
-}
-
-fn done(visit: &Visit, text: String) -> Done {
-    Done::new(visit.link_to("/user", visit.name()), text)
 }

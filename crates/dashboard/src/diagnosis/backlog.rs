@@ -4,6 +4,7 @@ use crate::view::{
     Count, Level, Now, UNKNOWN, format_rate, format_rough_duration, format_rounded_ms, shorten,
 };
 use quorate_client::stats::{Backlog, Condition, Counter};
+use quorate_client::v1;
 
 /// The texts and the colour of a [`Backlog`]. They are methods, so that templates can call them.
 pub(crate) trait Explain {
@@ -39,7 +40,8 @@ impl Explain for Backlog {
     }
 
     fn reason(&self, now: Now) -> String {
-        let losses = self.format_losses();
+        let mut losses = self.format_losses();
+        let mut poison = describe_poison(&self.stats);
         let condition = match self.condition {
             Condition::NoLeader => "its group has no leader".to_owned(),
             Condition::Paused => match self.stats.pause.clone().unwrap_or_default() {
@@ -53,8 +55,9 @@ impl Explain for Backlog {
             Condition::ReadsStream => "it reads a stream".to_owned(),
             Condition::Losing { .. } if self.stats.consumers == 0 => "it has no consumer".to_owned(),
             Condition::Losing { .. } | Condition::Dropping => {
-                return format!("it {}", losses.as_deref().unwrap_or("loses messages"));
+                format!("it {}", losses.take().as_deref().unwrap_or("loses messages"))
             }
+            Condition::Poisoned => format!("its messages fail: {}", poison.take().unwrap_or_default()),
             Condition::Parked => "it is parked".to_owned(),
             Condition::LinkBlocked => "its link is blocked".to_owned(),
             Condition::LinkPaused => "its link is paused".to_owned(),
@@ -83,14 +86,15 @@ impl Explain for Backlog {
             }
         };
 
-        condition + &losses.map(|losses| format!(", and it {losses}")).unwrap_or_default()
+        let others = poison.into_iter().chain(losses.map(|losses| format!("it {losses}")));
+        others.fold(condition, |text, other| format!("{text}, and {other}"))
     }
 
     fn verdict(&self, now: Now) -> String {
         match (self.is_behind(), self.condition) {
             (false, Condition::Dropping) => format!(" {}.", self.format_losses().unwrap_or_default()),
             (false, _) if !self.drops.is_empty() => format!(" is failing: {}.", self.reason(now)),
-            (false, Condition::Parked) => {
+            (false, Condition::Parked) if !self.is_at_risk() => {
                 " is parked: it has never had a consumer, and does not grow.".to_owned()
             }
             (false, Condition::KeepsUp) => " keeps up.".to_owned(),
@@ -116,10 +120,20 @@ impl Explain for Backlog {
     }
 }
 
+fn describe_poison(stats: &v1::QueueStats) -> Option<String> {
+    let v1::QueueHealth { poison_messages, poison_failures, .. } = stats.health?;
+    let times = u64::from(poison_failures).grouped();
+
+    match poison_messages {
+        0 => None,
+        1 => Some(format!("a poison message has failed {times} times")),
+        count => Some(format!("{} have failed up to {times} times", count.counted("poison message"))),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_client::v1;
 
     fn verdict(age_ms: u64, condition: Condition) -> String {
         let pause = Some(v1::Pause { user: "ops".to_owned(), at_ms: 50_520_000 });

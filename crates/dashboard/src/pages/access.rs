@@ -44,6 +44,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         limit: Pager::ROWS,
         name_contains: contains.to_owned(),
         name: String::new(),
+        ignore_case: true,
     };
     let (page, roles, quotas) =
         tokio::try_join!(visit.client.users_page(request), visit.client.roles(), visit.client.quotas())?;

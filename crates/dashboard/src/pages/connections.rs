@@ -42,6 +42,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let queue = visit.params.get("queue");
     let request = v1::ListConnectionsRequest {
         contains: contains.to_owned(),
+        ignore_case: true,
         queue: queue.to_owned(),
         with_publishers: !queue.is_empty(),
         ranking: order.map_or(ConnectionRanking::Unspecified, |(_, ranking, _)| *ranking).into(),

@@ -2,7 +2,7 @@
 
 use crate::diagnosis::{Outage, serving_nodes};
 use crate::view::{
-    Button, Count, Level, Params, Sentence, TOKEN_FIELD, Url, Verdict, escape_invisible, shorten,
+    Button, Count, Level, Root, Sentence, TOKEN_FIELD, Url, Verdict, escape_invisible, shorten,
 };
 use crate::visit::{Failure, ProblemCounts, Visit};
 use askama::Template;
@@ -120,7 +120,7 @@ impl Page {
                 Button::link("See your permissions", visit.link("/access"))
             }
             (_, StatusCode::SERVICE_UNAVAILABLE) => Button::link("Check the nodes", visit.link("/nodes")),
-            _ => Button::link("Open the overview", Url::new("/", Params::default())),
+            _ => Button::link("Open the overview", visit.url.root().url("/")),
         };
         let verdict = Verdict { buttons: vec![button], ..Verdict::new("", answer, evidence) };
         Self { status: failure.status(), ..Self::without_body(verdict) }
@@ -137,7 +137,9 @@ impl Page {
             || Outage::of_shortage(&visit.sample.status).filter(|_| self.tab != Some(Tab::Overview));
         let outage = Outage::of(&visit.sample.status).or_else(shortage);
 
-        let layout = Layout { page: self, visit, outage, notice, can_sign_out, behind, dead_letters, vhosts };
+        let root = visit.url.root();
+        let layout =
+            Layout { page: self, visit, root, outage, notice, can_sign_out, behind, dead_letters, vhosts };
         escape_invisible(&layout.render().unwrap_or_else(|error| error.to_string()))
     }
 }
@@ -147,6 +149,7 @@ impl Page {
 struct Layout<'a> {
     page: &'a Page,
     visit: &'a Visit,
+    root: &'a Root,
     outage: Option<Outage>,
     notice: Option<&'a Notice>,
     can_sign_out: bool,
@@ -167,7 +170,9 @@ impl Layout<'_> {
     }
 
     fn events_url(&self) -> Url {
-        Url::new("/events", self.visit.params.clone())
+        self.root
+            .url("/events")
+            .with_params(self.visit.params.clone())
             .with("vhost", &self.visit.vhost)
             .with("page", self.visit.url.path())
     }

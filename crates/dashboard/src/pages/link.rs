@@ -4,6 +4,7 @@ use super::{Page, Tab};
 use crate::view::{Advice, Button, Command, Count, Fact, Level, Sentence, Url, Verdict, shorten};
 use crate::visit::{Failure, Visit};
 use askama::Template;
+use quorate_broker::DELETED_OWNER_SUFFIX;
 use quorate_client::syntax::format_arguments;
 use quorate_client::v1::{self, LinkState};
 
@@ -50,7 +51,7 @@ pub(super) fn level_of(link: &v1::Link) -> Level {
     match link.state() {
         LinkState::Blocked => Level::Bad,
         LinkState::Paused => Level::Warning,
-        _ => Level::Fine,
+        _ => Level::Warning.when(link.discarded > 0),
     }
 }
 
@@ -61,10 +62,15 @@ pub(crate) fn title_of(link: &v1::Link) -> String {
 
 /// The rest of a sentence about a link, such as "is blocked".
 pub(super) fn state_of(link: &v1::Link) -> String {
-    match link.state() {
+    let state = match link.state() {
         LinkState::Unspecified => "runs no task of its own".to_owned(),
         LinkState::Finished => "has finished".to_owned(),
         state => format!("is {}", state.label()),
+    };
+
+    match link.discarded {
+        0 => state,
+        count => format!("{state}, and has discarded {}", count.counted_exactly("message")),
     }
 }
 
@@ -94,6 +100,10 @@ fn explain(link: &v1::Link) -> String {
     let moved = link.moved.counted_exactly("message");
 
     match (link.state(), &link.error) {
+        (LinkState::Blocked, _) if link.owner.ends_with(DELETED_OWNER_SUFFIX) => {
+            "Its owner was deleted, so it stays blocked. To take it over, save it again under the same name."
+                .to_owned()
+        }
         (LinkState::Blocked, Some(error)) => {
             format!("It tries again by itself. The last attempt failed: {}.", error.message)
         }
@@ -102,6 +112,10 @@ fn explain(link: &v1::Link) -> String {
             link.pause_reason
         ),
         (LinkState::Paused, _) => "Its messages wait in its source until you resume it.".to_owned(),
+        _ if link.discarded > 0 => format!(
+            "It has taken {moved}. No binding of its destination matched {} of them, so they are lost. Bind a queue there, or pause the link.",
+            link.discarded.grouped()
+        ),
         _ => format!("It has moved {moved}."),
     }
 }

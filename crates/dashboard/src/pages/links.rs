@@ -54,12 +54,15 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 /// Names the most urgent state that a link has.
 fn answer(links: &[v1::Link], virtual_host: &str) -> String {
     let total = links.len() as u64;
-
-    for state in [LinkState::Blocked, LinkState::Paused] {
-        if let count @ 1.. = links.iter().filter(|link| link.state() == state).count() as u64 {
-            let verb = count.choose("is", "are");
-            return format!("{} of {} {verb} {}.", count.grouped(), total.counted("link"), state.label());
-        }
+    let count =
+        |has_problem: fn(&v1::Link) -> bool| links.iter().filter(|link| has_problem(link)).count() as u64;
+    let problems = [
+        (count(|link| link.state() == LinkState::Blocked), "is blocked", "are blocked"),
+        (count(|link| link.discarded > 0), "has discarded messages", "have discarded messages"),
+        (count(|link| link.state() == LinkState::Paused), "is paused", "are paused"),
+    ];
+    if let Some((count, one, several)) = problems.into_iter().find(|(count, ..)| *count > 0) {
+        return format!("{} of {} {}.", count.grouped(), total.counted("link"), count.choose(one, several));
     }
 
     match total {

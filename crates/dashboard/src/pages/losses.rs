@@ -40,8 +40,10 @@ pub(super) fn all(visit: &Visit) -> Vec<Advice> {
 
 /// One sentence about the worst loss.
 pub(super) fn headline(visit: &Visit) -> Option<Sentence> {
+    let worst = visit.dropping(&visit.vhost).next();
+    let verb = worst.map_or("drops", |stats| visit.backlog(stats.clone()).verb_for_drops());
     let candidates = [
-        ("", queues(visit).next(), " drops messages."),
+        ("", queues(visit).next(), &*format!(" {verb} messages.")),
         ("The MQTT session ", full_sessions(visit).into_iter().next(), " drops messages."),
         ("Messages are dropped in ", other_vhosts(visit).into_iter().next(), "."),
         ("", topics(visit).into_iter().next(), " discards messages."),

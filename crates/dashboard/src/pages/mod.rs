@@ -34,7 +34,7 @@ pub(crate) use layout::{Notice, Page, Tab};
 pub(crate) use link::{key_of as link_key_of, title_of as link_title_of};
 pub(crate) use message_row::added_header;
 pub(crate) use setting_remedy::SettingRemedy;
-pub(crate) use user::find_user;
+pub(crate) use user::{NO_DASHBOARD, find_user, format_pattern, may_sign_in};
 
 use crate::visit::{Failure, Visit};
 use futures::future::BoxFuture;

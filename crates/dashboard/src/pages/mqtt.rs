@@ -61,6 +61,7 @@ pub(super) async fn sessions_page(visit: &Visit) -> Result<Page, Failure> {
             .iter()
             .find(|(name, _)| *name == params.get("state"))
             .and_then(|(_, state)| *state),
+        ignore_case: true,
         largest_first: true,
         ..Default::default()
     };
@@ -71,7 +72,7 @@ pub(super) async fn sessions_page(visit: &Visit) -> Result<Page, Failure> {
     let counted = total.counted(if is_filtered { "matching session" } else { "session" });
     let verdict = Verdict::new(
         Tab::Connections.link(visit).text(" / Which MQTT clients have a session?"),
-        format!("There {} {counted}.", total.choose("is", "are")),
+        format!("The virtual host {} has {counted}.", shorten(&visit.vhost)),
         "A session keeps messages for its client until the client returns or the session expires.",
     );
 

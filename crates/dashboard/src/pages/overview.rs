@@ -108,7 +108,11 @@ fn flow(visit: &Visit, vhost: Option<&VhostSample>, worst: Option<&Backlog>) -> 
         && let Some(Backlog { stats, .. }) = visit.at_risk().next()
     {
         let name = start.link(&stats.name, visit.link_to("/queue", &stats.name));
-        return (name.text(" does not keep up."), evidence);
+        let has_poison = Backlog::poison_messages(&stats) > 0;
+        return (
+            name.text(if has_poison { " has a poison message." } else { " does not keep up." }),
+            evidence,
+        );
     }
 
     if behind == 0

@@ -200,8 +200,12 @@ fn dead_letters(visit: &Visit) -> Option<Advice> {
 }
 
 fn in_other_vhost(visit: &Visit, vhost: &str) -> Option<Advice> {
-    let ProblemCounts { behind, dead_letters, .. } = visit.problem_counts(vhost);
+    let ProblemCounts { poisoned, behind, dead_letters, .. } = visit.problem_counts(vhost);
     let facts = [
+        (
+            poisoned,
+            format!("{} {} a poison message.", poisoned.counted("queue"), poisoned.choose("has", "have")),
+        ),
         (behind, format!("{} {} behind.", behind.counted("queue"), behind.choose("is", "are"))),
         (dead_letters, format!("It has {}.", dead_letters.counted("dead letter"))),
     ];

@@ -89,7 +89,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         visit,
         remedies: match stopped_link {
             Some(one) => vec![link::remedy(visit, one)],
-            None => remedies::remedies(visit, &backlog, &config, holder),
+            None => remedies::remedies(visit, &backlog, &queue.settings(), holder),
         },
         chart: ThroughputChart::new(
             &series(Counter::Routed),
@@ -177,7 +177,7 @@ fn stopped_link<'a>(backlog: &Backlog, links: &'a [v1::Link]) -> Option<&'a v1::
         return None;
     }
 
-    links.iter().find(|one| link::level_of(one) != Level::Fine)
+    links.iter().find(|one| matches!(one.state(), v1::LinkState::Blocked | v1::LinkState::Paused))
 }
 
 impl Consumer {

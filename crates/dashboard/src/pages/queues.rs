@@ -11,7 +11,7 @@ use quorate_client::syntax::format_binding;
 use quorate_client::v1::{self, QueueOrder, QueueState};
 use quorate_topology::{is_reserved, stream_name};
 use quorate_types::Permission::Configure;
-use quorate_types::STREAM_PREFIX;
+use quorate_types::{STREAM_PREFIX, TextFilter};
 use std::cmp::Reverse;
 
 /// Only the list by name has pages. Any other order changes between two requests, so pages would repeat and skip rows.
@@ -86,6 +86,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let is_extended = !is_by_name && visit.params.given("all").is_some();
     let request = v1::ListQueuesRequest {
         after: if is_by_name { visit.params.get("after").to_owned() } else { String::new() },
+        ignore_case: true,
         limit: if is_extended { RANKED_ROWS_MAX } else { Pager::ROWS },
         ..request
     };
@@ -133,8 +134,8 @@ async fn streams(visit: &Visit) -> Result<v1::ListTopicsResponse, Failure> {
     };
     let mut list = visit.client.list_topics(request).await?;
 
-    let text = visit.params.get("contains").trim();
-    list.topics.retain(|topic| stream_name(&topic.name).is_some_and(|name| name.contains(text)));
+    let filter = TextFilter::in_any_case(visit.params.get("contains").trim());
+    list.topics.retain(|topic| stream_name(&topic.name).is_some_and(|name| filter.matches(name)));
     Ok(list)
 }
 
@@ -165,8 +166,9 @@ async fn list_by_rate(
     request: v1::ListQueuesRequest,
     counter: Counter,
 ) -> Result<v1::ListQueuesResponse, Failure> {
+    let filter = TextFilter::in_any_case(&request.name_contains);
     let matches = |stats: &&v1::QueueStats| {
-        stats.name.contains(&request.name_contains)
+        filter.matches(&stats.name)
             && match request.state() {
                 QueueState::Behind => Backlog::is_behind_at(stats, visit.sample.clock_ms),
                 QueueState::NoConsumer => stats.consumers == 0,

@@ -6,7 +6,7 @@ use crate::visit::Visit;
 use quorate_client::stats::{Backlog, Condition};
 use quorate_client::trace::format_cause;
 use quorate_client::v1;
-use quorate_topology::QueueConfig;
+use quorate_topology::{Declaration, QueueConfig};
 use quorate_types::Permission::Configure;
 
 /// The figures that support the verdict of a queue: the unacked messages, the waiting ones, and the oldest.
@@ -43,10 +43,11 @@ pub(super) fn evidence(backlog: &Backlog, now: Now) -> String {
 pub(super) fn remedies(
     visit: &Visit,
     backlog: &Backlog,
-    config: &QueueConfig,
+    declaration: &Declaration,
     holder: Option<&v1::ClientConnection>,
 ) -> Vec<Advice> {
     let name = &backlog.stats.name;
+    let config = &declaration.queue_config();
     let has_one_active = config.kind.has_single_active_consumer();
     let mut remedies = match backlog.condition {
         Condition::Paused => {
@@ -84,7 +85,7 @@ pub(super) fn remedies(
             );
             vec![Advice::new("Check whether that consumer is still working on it.", explanation)]
         }
-        Condition::Failing { .. } => for_failing_messages(visit, name, config),
+        Condition::Failing { .. } => for_failing_messages(visit, name, declaration),
         Condition::TooSlow { .. } if has_one_active => {
             vec![Advice::new("Make the consumer faster.", "This kind of queue has only one active consumer.")]
         }
@@ -105,23 +106,26 @@ pub(super) fn remedies(
         | Condition::Delays
         | Condition::ReadsStream
         | Condition::Parked
+        | Condition::Poisoned
         | Condition::Dropping
         | Condition::KeepsUp
         | Condition::Starting => Vec::new(),
     };
-    remedies.extend(for_failed_messages(visit, backlog, config));
+    remedies.extend(for_failed_messages(visit, backlog, declaration));
     remedies
 }
 
-fn for_failed_messages(visit: &Visit, backlog: &Backlog, config: &QueueConfig) -> Vec<Advice> {
+fn for_failed_messages(visit: &Visit, backlog: &Backlog, declaration: &Declaration) -> Vec<Advice> {
     let name = &backlog.stats.name;
-    let mut remedies =
-        Vec::from_iter(backlog.drops.iter().map(|cause| for_dropped_messages(visit, name, config, cause)));
+    let has_poison = Backlog::poison_messages(&backlog.stats) > 0;
+
+    let mut remedies = if has_poison { for_failing_messages(visit, name, declaration) } else { Vec::new() };
+    remedies.extend(backlog.drops.iter().map(|cause| for_dropped_messages(visit, name, declaration, cause)));
 
     if let count @ 1.. = Backlog::dead_letters(&backlog.stats) {
         let advice = Advice::new(
             format!("Review its {}.", count.counted("dead letter")),
-            outlook_of_dead_letters(config),
+            outlook_of_dead_letters(&declaration.queue_config()),
         );
         remedies.push(advice.button(Button::link("Review them", visit.link_to("/dead-letters", name))));
     }
@@ -129,13 +133,13 @@ fn for_failed_messages(visit: &Visit, backlog: &Backlog, config: &QueueConfig) -
 }
 
 /// `cause` is the code of a cause for which the queue has recently dropped messages.
-fn for_dropped_messages(visit: &Visit, name: &str, config: &QueueConfig, cause: &str) -> Advice {
+fn for_dropped_messages(visit: &Visit, name: &str, declaration: &Declaration, cause: &str) -> Advice {
     match cause {
-        "rejected" if SettingRemedy::KeepRejected.helps(config) => Advice::new(
+        "rejected" if SettingRemedy::KeepRejected.helps(declaration) => Advice::new(
             "Keep the messages that its consumers reject.",
             "They then become dead letters, which you can look at and retry.",
         )
-        .button(SettingRemedy::KeepRejected.button(visit, name, config)),
+        .button(SettingRemedy::KeepRejected.button(visit, name, declaration)),
         "over_limit" | "refused" => {
             Advice::new("Make room for new messages.", "Start more consumers, or raise its length limit.")
         }
@@ -232,16 +236,25 @@ fn for_stuck_consumers(
     [Some(restart), second, close].into_iter().flatten().collect()
 }
 
-fn for_failing_messages(visit: &Visit, name: &str, config: &QueueConfig) -> Vec<Advice> {
+fn for_failing_messages(visit: &Visit, name: &str, declaration: &Declaration) -> Vec<Advice> {
     let look = Advice::new(
         "Look at the messages below.",
         "Messages with many attempts are failing. The consumer's log should say why.",
     );
-    let end = if SettingRemedy::SetAside.helps(config) {
+    let end = if SettingRemedy::SetAside.helps(declaration) {
         let outcome =
             "With a delivery limit, a message that keeps failing becomes a dead letter, which you can retry.";
 
-        Advice::new("Or set them aside.", outcome).button(SettingRemedy::SetAside.button(visit, name, config))
+        Advice::new("Or set them aside.", outcome).button(SettingRemedy::SetAside.button(
+            visit,
+            name,
+            declaration,
+        ))
+    } else if SettingRemedy::SetAside.is_in_effect(&declaration.queue_config()) {
+        Advice::new(
+            "Or wait.",
+            "At its delivery limit, a message that keeps failing becomes a dead letter, which you can retry.",
+        )
     } else {
         Advice::new(
             "Or let the consumer give up.",

@@ -1,16 +1,15 @@
 //! The story of one message, and the answer that follows from it.
 
 use super::SettingRemedy;
-use crate::view::{Button, Count, Level, Sentence, Url, Verdict, join_with_and, shorten};
+use crate::diagnosis::{Wording, describe_fate, is_dropped};
+use crate::view::{Button, Count, Level, Sentence, Url, Verdict};
 use crate::visit::{Selection, Visit};
 use askama::Template;
 use askama::filters::HtmlSafe;
-use quorate_client::trace::{format_event, format_place, rows, shown_events};
+use quorate_client::trace::{format_event, format_place, rows};
 use quorate_client::v1::{self, PeekState, TraceEventKind as Kind};
 use quorate_types::Permission::{Configure, Consume};
 use quorate_types::mqtt::ClientId;
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
 #[derive(Template)]
 #[template(path = "parts/story.html")]
@@ -56,50 +55,39 @@ impl Story {
     }
 }
 
-/// The answer is the most urgent fact: a dead letter, a drop, a waiting copy, or else the acks.
+/// The answer has the fate of the message in every queue. The buttons are for a dead letter, or else for a message that keeps failing.
 pub(super) async fn verdict(visit: &Visit, question: Sentence, story: &v1::MessageStory) -> Verdict {
-    let ends = [describe_ends(story, false), describe_ends(story, true)];
-    let ends = Vec::from_iter(ends.into_iter().flatten()).join(" ");
+    let answer = fate(visit, story);
     let origin = describe_publish(visit, story);
 
-    if let Some((event, selection)) = first_dead_letter(visit, story) {
-        let answer = format!("It is a dead letter in {}.", shorten(&event.queue));
-        let evidence = origin.text(format!("{ends} A retry sends it only to the queue where it failed."));
+    if let Some(selection) = first_dead_letter(visit, story) {
+        let evidence = origin.text("A retry sends it only to the queue where it failed.");
         return Verdict { buttons: actions(visit, &selection), ..Verdict::new(question, answer, evidence) };
     }
 
-    let waiting = story.events.iter().filter(|event| event.kind() == Kind::Waiting);
-    let most_tried = waiting.min_by_key(|event| Reverse(event.attempts));
-    let last = shown_events(story).next_back().filter(|_| ends.is_empty());
-
-    let Some(event) = first_loss(story).or(most_tried).or(last) else {
-        let (answer, evidence) = match ends.as_str() {
-            "" => ("No queue of this topic has it any more.", "The journal has no record of it.".to_owned()),
-            _ if story.omitted_events > 0 => ("No queue has it any more.", format!("At least {ends}")),
-            _ => (ends.as_str(), "No other queue has received it.".to_owned()),
-        };
-        return Verdict::new(question, answer, origin.text(evidence));
+    let evidence = if story.events.is_empty() {
+        "The journal has no record of it."
+    } else if story.omitted_events > 0 {
+        "Its history is too long to be complete."
+    } else {
+        ""
     };
-
-    let verb = if event.at_ms == 0 { "is" } else { "was" };
-    let answer = format!("In {}, it {verb} {}.", shorten(&format_place(event)), describe(visit, event));
-    let buttons = Vec::from_iter(set_aside_button(visit, event).await);
-    Verdict { buttons, ..Verdict::new(question, answer, origin.text(ends)) }
+    let waiting = story.events.iter().filter(|event| event.kind() == Kind::Waiting);
+    let buttons = match waiting.max_by_key(|event| event.attempts) {
+        Some(most_tried) => Vec::from_iter(set_aside_button(visit, most_tried).await),
+        None => Vec::new(),
+    };
+    Verdict { buttons, ..Verdict::new(question, answer, origin.text(evidence)) }
 }
 
-/// Such as "billing acknowledged it.". `None` if no queue has ended the message in this way.
-fn describe_ends(story: &v1::MessageStory, is_auto_acked: bool) -> Option<String> {
-    let acks =
-        story.events.iter().filter(|event| event.cause == "acked" && event.is_auto_acked == is_auto_acked);
-    let places = BTreeSet::from_iter(acks.map(|event| shorten(&format_place(event))));
-
-    let subject = match places.len() {
-        0 => return None,
-        1..=3 => join_with_and(&places),
-        count => (count as u64).counted("queue"),
+/// See [`describe_fate`].
+pub(super) fn fate(visit: &Visit, story: &v1::MessageStory) -> String {
+    let wording = Wording {
+        is_dead_letter: &|event| dead_letter(visit, story, event).is_some(),
+        format_time: &|at| visit.now().time(at),
     };
-    let end = if is_auto_acked { "sent it without waiting for an ack" } else { "acknowledged it" };
-    Some(format!("{subject} {end}."))
+
+    describe_fate(story, &wording)
 }
 
 /// Names the routing key, which explains a wrong route together with the bindings. Empty if the viewer may not see the key.
@@ -116,41 +104,23 @@ fn describe_publish(visit: &Visit, story: &v1::MessageStory) -> Sentence {
 
 /// The button for a message that keeps failing. The page is useful without it, so a failure is ignored.
 async fn set_aside_button(visit: &Visit, event: &v1::TraceEvent) -> Option<Button> {
-    if event.kind() != Kind::Waiting || event.attempts < 2 {
+    if event.attempts < 2 {
         return None;
     }
-    let config = visit.client.describe_queue(&event.queue).await.ok()?.config();
+    let declaration = visit.client.describe_queue(&event.queue).await.ok()?.settings();
 
     SettingRemedy::SetAside
-        .button(visit, &event.queue, &config)
-        .filter(|_| SettingRemedy::SetAside.helps(&config))
+        .button(visit, &event.queue, &declaration)
+        .filter(|_| SettingRemedy::SetAside.helps(&declaration))
 }
 
 /// The first copy that waits as a dead letter.
-pub(super) fn first_dead_letter<'a>(
-    visit: &Visit,
-    story: &'a v1::MessageStory,
-) -> Option<(&'a v1::TraceEvent, Selection)> {
-    story.events.iter().find_map(|event| Some((event, dead_letter(visit, story, event)?)))
-}
-
-/// A queue that has acked the message has not lost it. Neither has a branch without a route, if another branch has stored it.
-pub(super) fn first_loss(story: &v1::MessageStory) -> Option<&v1::TraceEvent> {
-    let was_stored = story.events.iter().any(|event| matches!(event.kind(), Kind::Enqueued | Kind::Retained));
-
-    shown_events(story).filter(|event| is_dropped(event)).find(|event| {
-        let is_surplus = was_stored && event.cause == "unrouted";
-        !is_surplus && !story.events.iter().any(|other| other.cause == "acked" && other.queue == event.queue)
-    })
+pub(super) fn first_dead_letter(visit: &Visit, story: &v1::MessageStory) -> Option<Selection> {
+    story.events.iter().find_map(|event| dead_letter(visit, story, event))
 }
 
 fn describe(visit: &Visit, event: &v1::TraceEvent) -> String {
     format_event(event, |at| visit.now().time(at))
-}
-
-fn is_dropped(event: &v1::TraceEvent) -> bool {
-    matches!(event.kind(), Kind::Declined | Kind::Removed)
-        && !["acked", "retention", "duplicate"].contains(&event.cause.as_str())
 }
 
 fn place_url(visit: &Visit, event: &v1::TraceEvent) -> Url {

@@ -29,6 +29,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         after: visit.params.get("after").to_owned(),
         limit: Pager::ROWS,
         name_contains: visit.params.get("contains").trim().to_owned(),
+        ignore_case: true,
         ..Default::default()
     };
     let is_filtered = !request.name_contains.is_empty();

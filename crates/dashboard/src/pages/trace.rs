@@ -4,6 +4,7 @@
 
 use super::story::{self, Story};
 use super::{Page, Tab};
+use crate::diagnosis::{describe_fates, losses};
 use crate::view::{Button, Command, Sentence, Url, Verdict, shorten};
 use crate::visit::{Failure, Visit};
 use askama::Template;
@@ -24,11 +25,17 @@ const STORIES_MAX: usize = 100;
 #[template(path = "pages/trace.html")]
 struct TracePage<'a> {
     visit: &'a Visit,
-    /// Newest first, each with its virtual host.
-    stories: Vec<(String, Story)>,
+    /// Newest first.
+    stories: Vec<FoundMessage>,
     older: Option<Url>,
     gaps: String,
     command: Command,
+}
+
+struct FoundMessage {
+    vhost: String,
+    fate: String,
+    story: Story,
 }
 
 /// The messages that the viewer looks for.
@@ -85,13 +92,14 @@ impl<'a> Wanted<'a> {
         }
     }
 
-    fn question(self, vhost: &str) -> Sentence {
+    fn question(self, vhost: Option<&str>) -> Sentence {
         let subject = match self {
             Self::Id(id) => Sentence::default().name(id),
             Self::RoutingKey { text, .. } => Sentence::from("the message with the key ").name(text),
         };
+        let place = vhost.map(|name| format!(" in virtual host {}", shorten(name))).unwrap_or_default();
 
-        Sentence::from("Where did ").then(subject).text(format!(" go in virtual host {}?", shorten(vhost)))
+        Sentence::from("Where did ").then(subject).text(format!(" go{place}?"))
     }
 
     fn not_found(self) -> Verdict {
@@ -234,31 +242,44 @@ async fn result(
 ) -> Result<Page, Failure> {
     // The publisher of a refused message has learnt of it, and has probably sent it again.
     let needs_attention = |(vhost, story): &&(&str, v1::MessageStory)| {
-        story::first_loss(story).is_some_and(|loss| loss.cause != "refused")
+        losses(story).any(|loss| loss.cause != "refused")
             || story::first_dead_letter(&visit.in_vhost(vhost), story).is_some()
     };
     let chosen = stories.iter().find(needs_attention).or(stories.first());
 
     let mut verdict = match chosen {
-        Some((vhost, story)) => story::verdict(&visit.in_vhost(vhost), wanted.question(vhost), story).await,
+        Some((vhost, story)) => {
+            story::verdict(&visit.in_vhost(vhost), wanted.question(Some(vhost)), story).await
+        }
         None => wanted.not_found(),
     };
+    let messages = Vec::from_iter(stories.iter().map(|(vhost, story)| {
+        let there = visit.in_vhost(vhost);
+        FoundMessage {
+            vhost: shorten(vhost),
+            fate: story::fate(&there, story),
+            story: Story::new(&there, story),
+        }
+    }));
+
     let noun = wanted.noun();
+    if messages.len() > 1 {
+        let fates = Vec::from_iter(messages.iter().rev().map(|message| message.fate.clone()));
+        verdict.answer =
+            format!("{} messages have this {noun}. {}", fates.len(), describe_fates(&fates)).into();
+        verdict.question = wanted.question(None);
+        verdict.evidence = "They are numbered in the order in which they were published.".into();
+    }
     if found.has_more {
         verdict.evidence = verdict
             .evidence
             .text(format!(" Many messages have this {noun}, and only the newest were searched."));
-    } else if stories.len() > 1 {
-        verdict.evidence = verdict.evidence.text(format!(" {} messages have this {noun}.", stories.len()));
     }
 
     let oldest = stories.last().filter(|_| found.has_more);
     let body = TracePage {
         visit,
-        stories: stories
-            .iter()
-            .map(|(vhost, story)| (shorten(vhost), Story::new(&visit.in_vhost(vhost), story)))
-            .collect(),
+        stories: messages,
         older: oldest.map(|(_, story)| wanted.url(visit).with("until", published_at(story))),
         gaps: format_gaps(&found.gaps, |at| visit.now().time(at)),
         command: wanted.command(chosen.map_or(&visit.vhost, |(vhost, _)| vhost)),

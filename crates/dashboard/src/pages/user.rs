@@ -4,8 +4,13 @@ use super::{Page, Tab};
 use crate::view::{Button, Count, Verdict, shorten};
 use crate::visit::{Failure, Visit};
 use askama::Template;
+use quorate_broker::opens_management;
 use quorate_client::{Reason, Refusal, v1};
 use quorate_types::UserName;
+
+/// Explains a user for whom [`may_sign_in`] is false.
+pub(crate) const NO_DASHBOARD: &str =
+    "It cannot sign in to the dashboard, which needs a role, or a tag such as management.";
 
 #[derive(Template)]
 #[template(path = "pages/user.html")]
@@ -33,7 +38,12 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         hosts => format!("{name} has permissions in {}.", hosts.counted("virtual host")),
     };
     let question = Tab::Access.link(visit).text(format!(" / {name}: what may this user do?"));
-    let mut verdict = Verdict::new(question, answer, "Its tags and roles can permit more.");
+    let evidence = if may_sign_in(&user.tags, &user.roles) {
+        "Its tags and roles can permit more."
+    } else {
+        NO_DASHBOARD
+    };
+    let mut verdict = Verdict::new(question, answer, evidence);
 
     let actions = [
         ("Set permissions", "/actions/set-permissions"),
@@ -47,8 +57,13 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     Ok(Page { is_live: false, ..Page::new(verdict, &User { visit, user })? })
 }
 
+/// Whether a user with these tags and roles may use the dashboard.
+pub(crate) fn may_sign_in(tags: &[String], roles: &[String]) -> bool {
+    !roles.is_empty() || tags.iter().any(|tag| opens_management(tag))
+}
+
 /// Shows a pattern of a permission. An empty one matches no name.
-pub(super) fn format_pattern(pattern: &str) -> &str {
+pub(crate) fn format_pattern(pattern: &str) -> &str {
     if pattern.is_empty() { "(nothing)" } else { pattern }
 }
 

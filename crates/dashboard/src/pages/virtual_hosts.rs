@@ -8,7 +8,7 @@ use crate::visit::{Failure, ProblemCounts, Visit};
 use askama::Template;
 use askama::filters::HtmlSafe;
 use quorate_client::stats::{Counter, Key, VhostSample};
-use quorate_types::VhostName;
+use quorate_types::{TextFilter, VhostName};
 use std::cmp::Reverse;
 
 /// The number of virtual hosts in the overview.
@@ -53,7 +53,8 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
         verdict.buttons.push(Button::link("Add a virtual host", visit.link("/actions/add-virtual-host")));
     }
 
-    rows.retain(|row| row.name.contains(visit.params.get("contains").trim()));
+    let filter = TextFilter::in_any_case(visit.params.get("contains").trim());
+    rows.retain(|row| filter.matches(row.name));
     let matching = rows.len() as u64;
 
     rows.sort_by_key(|row| row.name);
@@ -126,18 +127,19 @@ fn verdict(visit: &Visit, rows: &[Row<'_>]) -> Verdict {
 
 impl Row<'_> {
     fn needs_attention(&self) -> bool {
-        let ProblemCounts { dropping, behind, dead_letters } = self.problems;
+        let ProblemCounts { dropping, poisoned, behind, dead_letters } = self.problems;
 
-        !self.has_leader || dropping > 0 || behind > 0 || dead_letters > 0
+        !self.has_leader || dropping > 0 || poisoned > 0 || behind > 0 || dead_letters > 0
     }
 
     /// Compares greater for the row that matters more.
-    fn urgency(&self) -> [u64; 6] {
+    fn urgency(&self) -> [u64; 7] {
         let totals = self.sample.map(|sample| sample.totals).unwrap_or_default();
 
         [
             u64::from(!self.has_leader),
             self.problems.dropping,
+            self.problems.poisoned,
             self.problems.behind,
             self.problems.dead_letters,
             totals.waiting,

@@ -95,8 +95,9 @@ async fn render(
     sample: Arc<ClusterSample>,
 ) -> Result<Update, Rejection> {
     let (client, viewer) = user.identify(READ_TIMEOUT).await?;
-    let (visit, can_sign_out) =
-        (Visit::new(&client, viewer, user.view_of(sample), (route.path, query)), user.session.is_some());
+    let url = user.dashboard.root.url(route.path).with_params(query);
+    let visit = Visit::new(&client, viewer, user.view_of(sample), url);
+    let can_sign_out = user.session.is_some();
     let key = format!(
         "{:?}",
         (

@@ -1,5 +1,7 @@
 //! Serves pages, dialogs and actions to a signed-in user.
 
+use super::form::Form;
+use super::submissions::run_once;
 use super::user::{Rejection, User};
 use super::{CHANGE_TIMEOUT, READ_TIMEOUT};
 use crate::actions::Action;
@@ -9,6 +11,7 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Redirect, Response};
+use std::sync::Arc;
 use tokio::time::Instant;
 
 async fn read_only_visit(user: &User) -> Result<Visit, Rejection> {
@@ -38,16 +41,21 @@ pub(super) async fn dialog(action: Action, user: User) -> Result<Response, Rejec
 
 /// Runs an action, and redirects to the page that shows its result.
 pub(super) async fn act(action: Action, user: User, request: Request) -> Result<Response, Rejection> {
-    let form = user.form(request).await?;
-    let visit = user.visit(user.dashboard.monitor.recent().await, CHANGE_TIMEOUT).await?.with_form(&form);
+    let form = Form::read(&user, request).await?;
+    let visit = user.visit(user.dashboard.monitor.recent().await, CHANGE_TIMEOUT).await?;
     if let Some(outage) = outage_page(&user, &visit) {
         return Ok(outage);
     }
-
-    let done = match action.run(&visit).await {
-        Ok(done) => done,
-        Err(page) => return Ok(user.respond(&visit, &page)),
+    let Some(form) = form else {
+        return Ok(user.respond(&visit, &action.explain(&visit, &Failure::TooLarge).await));
     };
+
+    let visit = visit.with_form(&form.body);
+    let done = match run_once(Arc::clone(&user.dashboard), action, form, visit.clone()).await {
+        Ok(done) => done,
+        Err(failure) => return Ok(user.respond(&visit, &action.explain(&visit, &failure).await)),
+    };
+
     // Otherwise the next page could show a sample from before the change.
     user.dashboard.monitor.taken_after(Instant::now()).await;
     let mut response = Redirect::to(&done.next.to_string()).into_response();

@@ -2,16 +2,17 @@
 
 mod cookies;
 mod events;
+mod form;
 mod handlers;
 mod security;
-
 mod sign_in;
+mod submissions;
 mod user;
 
 use crate::actions::ACTIONS;
 use crate::monitor::Monitor;
 use crate::pages::ROUTES;
-use crate::view::{ASSETS, Asset};
+use crate::view::{ASSETS, Asset, Root};
 use axum::extract::DefaultBodyLimit;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::routing::{get, post};
@@ -21,9 +22,8 @@ use quorate_broker::SignIns;
 use quorate_client::{Client, ClientOptions, InProcess};
 use std::sync::Arc;
 use std::time::Duration;
+use submissions::Submissions;
 
-/// The largest form. It leaves room for a test message of 64 KiB in percent-encoding.
-const FORM_BYTES_MAX: usize = 256 << 10;
 /// The largest sign-in form. It has room for a token of 16 KiB, and is small because its sender is not authenticated.
 const SIGN_IN_BYTES_MAX: usize = 20 << 10;
 /// The time limit of one call for a page or a sample. It must exceed the one second that a node waits for another
@@ -36,7 +36,9 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 struct Dashboard {
     monitor: Monitor,
     sign_ins: SignIns,
+    root: Root,
     shared_pages: SharedPages,
+    submissions: Submissions,
 }
 
 /// Creates the dashboard of a node, for `Node::serve_web`, and starts to sample the cluster.
@@ -44,10 +46,18 @@ struct Dashboard {
 /// `services` must have all permissions: see `Node::services`. Only sampling uses `services`. Every
 /// other call is made as the signed-in user. Sampling ends when the router and its clones are dropped.
 ///
+/// All links begin with `path`, which is empty or like `/quorate`. A request may have it or not, because some proxies remove it.
+///
 /// Must be called within a Tokio runtime.
-pub fn router(services: InProcess, sign_ins: SignIns) -> Router {
+pub fn router(services: InProcess, sign_ins: SignIns, path: &str) -> Router {
     let monitor = Monitor::start(client(services, READ_TIMEOUT));
-    let dashboard = Dashboard { monitor, sign_ins, shared_pages: SharedPages::default() };
+    let dashboard = Dashboard {
+        monitor,
+        sign_ins,
+        root: Root::new(path),
+        shared_pages: SharedPages::default(),
+        submissions: Submissions::default(),
+    };
     let mut router = Router::new()
         .route(
             "/sign-in",
@@ -67,11 +77,15 @@ pub fn router(services: InProcess, sign_ins: SignIns) -> Router {
         let headers = [(CONTENT_TYPE, content_type), (CACHE_CONTROL, "max-age=31536000, immutable")];
         router = router.route(path, get((headers, content)));
     }
-    router
+    let router = router
         .fallback(handlers::not_found)
-        .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
         .layer(middleware::from_fn(security::protect))
-        .with_state(Arc::new(dashboard))
+        .with_state(Arc::new(dashboard));
+
+    if path.is_empty() {
+        return router;
+    }
+    Router::new().nest_service(path, router.clone()).fallback_service(router)
 }
 
 fn client(services: InProcess, timeout: Duration) -> Client {

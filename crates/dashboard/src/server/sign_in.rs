@@ -2,9 +2,9 @@
 
 use super::Dashboard;
 use super::cookies::Cookies;
-
+use super::form::Form;
 use super::user::{Rejection, User, query_of, with_token};
-use crate::view::{Params, Sentence, TOKEN_FIELD, Url, escape_invisible};
+use crate::view::{Params, Root, Sentence, TOKEN_FIELD, Url, escape_invisible};
 use askama::Template;
 use axum::Extension;
 use axum::body::Bytes;
@@ -21,6 +21,7 @@ const ANYBODY: &str = "anybody";
 #[derive(Template)]
 #[template(path = "sign_in.html")]
 struct SignIn<'a> {
+    root: &'a Root,
     action: Url,
     user: &'a str,
     error: Option<Sentence>,
@@ -65,7 +66,8 @@ pub(super) async fn submit(
     };
     let cookies = Cookies::of(&headers, connection.is_tls(), &dashboard.sign_ins);
 
-    let mut response = Redirect::to(local_path(query_of(&uri).get("next"))).into_response();
+    let next = format!("{}{}", dashboard.root, local_path(query_of(&uri).get("next")));
+    let mut response = Redirect::to(&next).into_response();
     // A login has no user if authentication is off, and then needs no session.
     if let Some(user) = login.user() {
         tracing::info!(target: "audit", user, remote = %connection.remote(), "signed in to the dashboard");
@@ -78,11 +80,13 @@ pub(super) async fn submit(
 }
 
 pub(super) async fn sign_out(user: User, request: Request) -> Result<Response, Rejection> {
-    user.form(request).await?;
+    let too_large = || Rejection::Other(StatusCode::PAYLOAD_TOO_LARGE, "the form is too large".to_owned());
+    Form::read(&user, request).await?.ok_or_else(too_large)?;
+
     let ended = user.dashboard.sign_ins.end(user.session.as_deref().unwrap_or_default()).await;
 
     let mut response = if ended.is_ok() {
-        Redirect::to("/sign-in").into_response()
+        Redirect::to(&user.dashboard.root.url("/sign-in").to_string()).into_response()
     } else {
         let text = "This browser is signed out, but the cluster has no majority. A copy of its cookie stays valid until the password changes, for at most 12 hours.";
         (StatusCode::SERVICE_UNAVAILABLE, form(&user.dashboard, &Uri::default(), "", Some(text.into())))
@@ -93,7 +97,8 @@ pub(super) async fn sign_out(user: User, request: Request) -> Result<Response, R
 }
 
 fn form(dashboard: &Dashboard, uri: &Uri, user: &str, error: Option<Sentence>) -> Html<String> {
-    let page = SignIn { action: Url::new("/sign-in", query_of(uri)), user, error };
+    let root = &dashboard.root;
+    let page = SignIn { root, action: root.url("/sign-in").with_params(query_of(uri)), user, error };
     let html = escape_invisible(&page.render().unwrap_or_else(|error| error.to_string()));
     Html(with_token(&html, &dashboard.sign_ins.sign(Purpose::Form, ANYBODY)))
 }

@@ -1,18 +1,17 @@
 //! Identifies the user of a request, and turns pages into responses for that user.
 
 use super::cookies::Cookies;
-
+use super::form::new_token;
 use super::{Dashboard, client};
 use crate::pages::Page;
 use crate::view::{Params, TOKEN_FIELD, Url};
 use crate::visit::{Viewer, ViewerSample, Visit};
-use axum::extract::{FromRequestParts, Request};
+use axum::extract::FromRequestParts;
 use axum::http::header::REFRESH;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{Html, IntoResponse, Redirect, Response};
-use axum::{RequestExt as _, body::Bytes};
-use quorate_broker::{Login, LoginCredentials, Purpose, WebConnection};
+use quorate_broker::{Login, LoginCredentials, WebConnection};
 use quorate_client::stats::ClusterSample;
 use quorate_client::{Client, Reason, Refusal};
 use std::sync::Arc;
@@ -32,8 +31,8 @@ pub(super) struct User {
 
 /// Why a request is answered without its page.
 pub(super) enum Rejection {
-    /// The user must sign in. Holds the path and query of the page to show afterwards.
-    SignedOut(String),
+    /// The user must sign in, at this URL.
+    SignedOut(Url),
     Other(StatusCode, String),
 }
 
@@ -50,14 +49,15 @@ impl FromRequestParts<Arc<Dashboard>> for User {
         let connection = request.extensions.get::<WebConnection>().cloned().ok_or_else(no_connection)?;
         let cookies = Cookies::of(&request.headers, connection.is_tls(), &dashboard.sign_ins);
         let next = if request.method == Method::GET { request.uri.to_string() } else { "/".to_owned() };
-        let reject = |refusal| Rejection::of(refusal, &next);
+        let sign_in = sign_in_url(dashboard, &next);
+        let reject = |refusal| Rejection::of(refusal, &sign_in);
         let signed_in = cookies.session.as_ref().and_then(|id| dashboard.sign_ins.check(id));
         let (login, session) = match signed_in {
             Some(login) => (login, cookies.session.clone()),
             None => (connection.log_in(LoginCredentials::Connection).await.map_err(reject)?, None),
         };
         if !login.may_use_dashboard() {
-            return Err(Rejection::SignedOut(next));
+            return Err(Rejection::SignedOut(sign_in));
         }
 
         // Called for its side effect: the node now treats the connection as authenticated. The stricter limits
@@ -84,22 +84,22 @@ impl User {
         // Read before the login is checked, because the node can catch up in between.
         let outdated_users = self.login.caller().check_users_are_current().err();
 
-        let next = self.uri.to_string();
+        let sign_in = sign_in_url(&self.dashboard, &self.uri.to_string());
         let has_ended = self.session.as_ref().is_some_and(|id| self.dashboard.sign_ins.check(id).is_none());
         if has_ended || !self.login.may_use_dashboard() {
-            return Err(Rejection::SignedOut(next));
+            return Err(Rejection::SignedOut(sign_in));
         }
         let client = client(
-            self.connection.services(&self.login).map_err(|refusal| Rejection::of(refusal, &next))?,
+            self.connection.services(&self.login).map_err(|refusal| Rejection::of(refusal, &sign_in))?,
             timeout,
         );
         if outdated_users.is_some() {
-            let user = self.login.user().unwrap_or_default().to_owned();
+            let user = self.name().to_owned();
             return Ok((client, Viewer { user, outdated_users, ..Viewer::default() }));
         }
 
         let identity =
-            client.who_am_i().await.map_err(|error| Rejection::of(error.refusal().clone(), &next))?;
+            client.who_am_i().await.map_err(|error| Rejection::of(error.refusal().clone(), &sign_in))?;
         Ok((client, Viewer::new(identity)))
     }
 
@@ -110,31 +110,19 @@ impl User {
         timeout: Duration,
     ) -> Result<Visit, Rejection> {
         let (client, viewer) = self.identify(timeout).await?;
-        Ok(Visit::new(&client, viewer, self.view_of(sample), (self.uri.path(), query_of(&self.uri))))
+        let url = self.dashboard.root.url(self.uri.path()).with_params(query_of(&self.uri));
+
+        Ok(Visit::new(&client, viewer, self.view_of(sample), url))
+    }
+
+    /// Empty if authentication is off.
+    pub(super) fn name(&self) -> &str {
+        self.login.user().unwrap_or_default()
     }
 
     /// A sample as this user may see it.
     pub(super) fn view_of(&self, sample: Arc<ClusterSample>) -> Arc<ViewerSample> {
         Arc::new(ViewerSample::new(sample, self.login.caller()))
-    }
-
-    /// Reads the form of a request, and checks its CSRF token.
-    pub(super) async fn form(&self, request: Request) -> Result<Bytes, Rejection> {
-        let form: Bytes =
-            request.extract().await.map_err(|error: axum::extract::rejection::BytesRejection| {
-                Rejection::Other(error.status(), error.body_text())
-            })?;
-        if self.dashboard.sign_ins.verify(
-            Purpose::Form,
-            &self.token_owner(),
-            Params::default().append(&form).get("token"),
-        ) {
-            return Ok(form);
-        }
-        Err(Rejection::Other(
-            StatusCode::FORBIDDEN,
-            "the form is out of date, so nothing was changed: go back and reload it".to_owned(),
-        ))
     }
 
     /// Renders a page, with the notice that the previous action has left.
@@ -155,18 +143,15 @@ impl User {
         response
     }
 
-    /// Fills this user's CSRF token into the forms of a page.
+    /// Fills a new token into the forms of a page.
     pub(super) fn add_token(&self, html: &str) -> String {
-        with_token(html, &self.dashboard.sign_ins.sign(Purpose::Form, &self.token_owner()))
+        with_token(html, &new_token(self))
     }
+}
 
-    /// The text that is signed to make the CSRF token. It ties the token to one session, or else to one user.
-    fn token_owner(&self) -> String {
-        match &self.session {
-            Some(id) => format!("session {id}"),
-            None => format!("user {}", self.login.user().unwrap_or_default()),
-        }
-    }
+/// `next` is the route and the query of the page to show afterwards.
+fn sign_in_url(dashboard: &Dashboard, next: &str) -> Url {
+    dashboard.root.url("/sign-in").with("next", if next == "/" { "" } else { next })
 }
 
 pub(super) fn with_token(html: &str, token: &str) -> String {
@@ -178,9 +163,9 @@ pub(super) fn query_of(uri: &Uri) -> Params {
 }
 
 impl Rejection {
-    fn of(refusal: Refusal, next: &str) -> Self {
+    fn of(refusal: Refusal, sign_in: &Url) -> Self {
         match refusal.reason {
-            Reason::Unauthenticated => Self::SignedOut(next.to_owned()),
+            Reason::Unauthenticated => Self::SignedOut(sign_in.clone()),
             _ => Self::Other(StatusCode::SERVICE_UNAVAILABLE, refusal.message),
         }
     }
@@ -189,11 +174,7 @@ impl Rejection {
 impl IntoResponse for Rejection {
     fn into_response(self) -> Response {
         match self {
-            Self::SignedOut(next) => {
-                let url = Url::new("/sign-in", Params::default())
-                    .with("next", if next == "/" { "" } else { &next });
-                Redirect::to(&url.to_string()).into_response()
-            }
+            Self::SignedOut(url) => Redirect::to(&url.to_string()).into_response(),
             Self::Other(status, text) => (status, format!("Quorate: {text}.\n")).into_response(),
         }
     }

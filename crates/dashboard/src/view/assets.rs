@@ -1,5 +1,6 @@
 //! The style sheet, scripts and icon. They are compiled into the program.
 
+use super::Root;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::LazyLock;
 
@@ -36,7 +37,7 @@ static CONTENT_HASH: LazyLock<u64> = LazyLock::new(|| {
 
 impl Asset {
     /// The URL changes with the content, so browsers can cache the file forever.
-    pub(crate) fn url(&self) -> String {
-        format!("{}?{:x}", self.path, *CONTENT_HASH)
+    pub(crate) fn url(&self, root: &Root) -> String {
+        format!("{root}{}?{:x}", self.path, *CONTENT_HASH)
     }
 }

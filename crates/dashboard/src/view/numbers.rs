@@ -57,6 +57,13 @@ impl Count for u64 {
     }
 }
 
+/// Turns a number as the pages print it, such as `5,000`, into `5000`. Any other text stays as it is.
+pub(crate) fn without_grouping(text: &str) -> String {
+    let digits = text.replace(',', "");
+
+    if digits.parse().is_ok_and(|number: u64| number.grouped() == text) { digits } else { text.to_owned() }
+}
+
 /// Formats a rate per second. A rate below 10 has one decimal place, and only a rate of 0 is shown as `0`.
 pub(crate) fn format_rate(rate: Option<f64>) -> String {
     match rate {
@@ -79,6 +86,12 @@ mod tests {
         assert_eq!(shortened, ["10,000,000", "12.4 m", "1 bn", "2.39 bn"]);
         assert_eq!([0, 612_300_000, 8_000_000_000].map(u64::size), ["0 B", "612 MB", "8 GB"]);
         assert_eq!([1_u64.counted("node"), 1_200_u64.counted("node")], ["1 node", "1,200 nodes"]);
+    }
+
+    #[test]
+    fn only_a_correctly_grouped_number_loses_its_commas() {
+        let texts = ["5,000", "1,000,005", "1,5", "50,00", "a,b", "7"];
+        assert_eq!(texts.map(without_grouping), ["5000", "1000005", "1,5", "50,00", "a,b", "7"]);
     }
 
     #[test]

@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn every_kind_of_span_is_escaped() {
-        let url = Url::new("/", Default::default()).with("name", "\"><i>");
+        let url = crate::view::Root::default().url("/").with("name", "\"><i>");
         let html = Sentence::from("<i>").name("<i>").code("<i>").link("<i>", url).to_string();
         assert!(!html.contains("<i>"), "{html}");
     }

@@ -1,7 +1,9 @@
 //! The parameters of requests, and URLs within the dashboard.
 
+use super::numbers::without_grouping;
 use std::fmt::{self, Display};
 use std::str::FromStr;
+use std::sync::Arc;
 
 /// Further parameters of a query string or a form are ignored. The largest form, a list of dead letters with one
 /// checkbox each, has far fewer.
@@ -16,6 +18,15 @@ impl Params {
     pub(crate) fn append(mut self, encoded: &[u8]) -> Self {
         self.0.extend(form_urlencoded::parse(encoded).into_owned().take(PARAMS_MAX));
         self
+    }
+
+    pub(crate) fn push(&mut self, name: &str, value: impl Display) {
+        self.0.push((name.to_owned(), value.to_string()));
+    }
+
+    /// The inverse of [`Params::append`].
+    pub(crate) fn encode(&self) -> String {
+        form_urlencoded::Serializer::new(String::new()).extend_pairs(&self.0).finish()
     }
 
     pub(crate) fn without(mut self, name: &str) -> Self {
@@ -45,25 +56,62 @@ impl Params {
 
     /// The value of a parameter as a number. `None` if it is absent or not a number.
     pub(crate) fn number<T: FromStr>(&self, name: &str) -> Option<T> {
-        self.get(name).trim().parse().ok()
+        without_grouping(self.get(name).trim()).parse().ok()
     }
 }
 
-/// A path with a query string. The names of topics and queues go into the query string, never into the path,
+/// The path below which browsers reach the dashboard, such as `/quorate`. Empty without a reverse proxy that adds one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Root(Arc<str>);
+
+impl Root {
+    pub(crate) fn new(path: &str) -> Self {
+        Self(path.into())
+    }
+
+    /// The URL of a route, such as `/queues`.
+    pub(crate) fn url(&self, path: &str) -> Url {
+        Url { root: self.clone(), path: path.to_owned(), params: Params::default() }
+    }
+}
+
+impl Display for Root {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// A route with a query string. The names of topics and queues go into the query string, never into the path,
 /// where a browser would interpret `/` and `..`.
 #[derive(Clone, Debug)]
 pub(crate) struct Url {
+    root: Root,
     path: String,
     params: Params,
 }
 
 impl Url {
-    pub(crate) fn new(path: &str, params: Params) -> Self {
-        Self { path: path.to_owned(), params }
+    pub(crate) fn root(&self) -> &Root {
+        &self.root
     }
 
+    /// The path of the route, without the root.
     pub(crate) fn path(&self) -> &str {
         &self.path
+    }
+
+    /// The URL without its parameters, for a form that supplies them.
+    pub(crate) fn without_params(&self) -> Self {
+        self.root.url(&self.path)
+    }
+
+    pub(crate) fn params(&self) -> &Params {
+        &self.params
+    }
+
+    /// Replaces all parameters.
+    pub(crate) fn with_params(self, params: Params) -> Self {
+        Self { params, ..self }
     }
 
     /// The parameters, for a form that sends them as hidden fields.
@@ -86,8 +134,8 @@ impl Url {
 
 impl Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(&self.params.0).finish();
-        write!(f, "{}{}{query}", self.path, if query.is_empty() { "" } else { "?" })
+        let query = self.params.encode();
+        write!(f, "{}{}{}{query}", self.root, self.path, if query.is_empty() { "" } else { "?" })
     }
 }
 
@@ -98,8 +146,8 @@ mod tests {
     #[test]
     fn any_name_survives_a_round_trip() {
         let name = "../a b&c=d#é\u{202e}";
-        let url = Url::new("/topic", Params::default()).with("name", name).with("after", "").to_string();
-        let params = Params::default().append(url.strip_prefix("/topic?").unwrap().as_bytes());
+        let url = Root::new("/ops").url("/topic").with("name", name).with("after", "").to_string();
+        let params = Params::default().append(url.strip_prefix("/ops/topic?").unwrap().as_bytes());
         assert_eq!((params.get("name"), params.find("after")), (name, None));
     }
 }

@@ -20,6 +20,9 @@ use quorate_client::{Client, Reason, Refusal, v1};
 use quorate_types::{Permission, VhostName};
 use std::sync::Arc;
 
+/// The parameters that confirm an action.
+const FORM_ONLY: [&str; 4] = ["confirm", "later", "shown-object", "shown-amount"];
+
 /// One request of a signed-in user, or one update of an open page.
 #[derive(Clone)]
 pub(crate) struct Visit {
@@ -36,9 +39,10 @@ pub(crate) struct Visit {
     pub(crate) is_submitted: bool,
 }
 
-/// The numbers of queues that drop messages, of queues that are behind, and of dead letters.
+/// The numbers of queues that drop messages, that have poison messages and that are behind, and the number of dead letters.
 pub(crate) struct ProblemCounts {
     pub(crate) dropping: u64,
+    pub(crate) poisoned: u64,
     pub(crate) behind: u64,
     pub(crate) dead_letters: u64,
 }
@@ -46,12 +50,7 @@ pub(crate) struct ProblemCounts {
 impl Visit {
     /// Without the parameter `vhost`, the visit shows one of the virtual hosts that the viewer may see. It prefers
     /// one with a queue that is behind, then one with messages, then one with topics, and then `/`.
-    pub(crate) fn new(
-        client: &Client,
-        mut viewer: Viewer,
-        sample: Arc<ViewerSample>,
-        (path, query): (&str, Params),
-    ) -> Self {
+    pub(crate) fn new(client: &Client, mut viewer: Viewer, sample: Arc<ViewerSample>, url: Url) -> Self {
         viewer.is_node_out_of_service = sample
             .status
             .nodes
@@ -59,7 +58,7 @@ impl Visit {
             .any(|node| node.id == sample.status.node && (node.draining || node.standby));
 
         // A confirmation counts only if the viewer has typed it into a form. Anybody can put one into a link.
-        let query = query.without("confirm");
+        let query = FORM_ONLY.into_iter().fold(url.params().clone(), Params::without);
         let visible = sample.vhosts.iter().filter(|(name, _)| viewer.sees_vhost(name));
         let first = visible.min_by_key(|(name, found)| {
             let is_behind = found.totals.behind > 0 && viewer.sees_all(name);
@@ -69,7 +68,7 @@ impl Visit {
             "" => first.map_or(VhostName::DEFAULT, |(name, _)| name.as_str()).to_owned(),
             named => named.to_owned(),
         };
-        let url = Url::new(path, query.clone()).with("vhost", &vhost);
+        let url = url.with_params(query.clone()).with("vhost", &vhost);
         Self { client: client.vhost(&vhost), viewer, sample, vhost, url, params: query, is_submitted: false }
     }
 
@@ -78,8 +77,12 @@ impl Visit {
         Self { client: self.client.vhost(vhost), vhost: vhost.to_owned(), ..self.clone() }
     }
 
+    /// Adds the fields of a form. Its hidden field `carried` holds further parameters, which its other fields override.
     pub(crate) fn with_form(self, form: &[u8]) -> Self {
-        Self { params: self.params.append(form), is_submitted: true, ..self }
+        let fields = Params::default().append(form);
+        let params = self.params.append(fields.get("carried").as_bytes()).append(form);
+
+        Self { params, is_submitted: true, ..self }
     }
 
     pub(crate) fn now(&self) -> Now {
@@ -178,16 +181,19 @@ impl Visit {
         let is_behind = |stats: &&v1::QueueStats| Backlog::is_behind_at(stats, self.sample.clock_ms);
         let behind = self.tracked(vhost).filter(is_behind).count() as u64;
         let dropping = self.dropping(vhost).count() as u64;
+        let poisoned = self.tracked(vhost).filter(|stats| Backlog::poison_messages(stats) > 0).count() as u64;
 
         match self.sample.vhosts.get(vhost).filter(|_| self.viewer.sees_all(vhost)) {
             // The totals also cover the queues that are not tracked.
             Some(found) => ProblemCounts {
                 dropping,
+                poisoned,
                 behind: behind.max(found.totals.behind),
                 dead_letters: found.totals.dead_letters,
             },
             None => ProblemCounts {
                 dropping,
+                poisoned,
                 behind,
                 dead_letters: self.tracked(vhost).map(Backlog::dead_letters).sum(),
             },
@@ -227,7 +233,7 @@ impl Visit {
 
     /// A link to a page or an action in the same virtual host.
     pub(crate) fn link(&self, path: &str) -> Url {
-        Url::new(path, Params::default()).with("vhost", &self.vhost)
+        self.url.root().url(path).with("vhost", &self.vhost)
     }
 
     /// A link to a page or an action, with the parameter `name` (see [`Visit::name`]).

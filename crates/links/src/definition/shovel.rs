@@ -52,6 +52,8 @@ pub(crate) struct Source {
     pub(crate) prefetch: Option<u16>,
     /// The link consumes only while its destination, a local queue, has consumers and few ready messages.
     pub(crate) on_demand: bool,
+    /// A move finishes at the first message that has this position or a later one.
+    pub(crate) end: Option<u64>,
 }
 
 #[derive(Clone, PartialEq)]
@@ -211,7 +213,13 @@ impl Source {
             consumer_name: None,
             prefetch: None,
             on_demand: false,
+            end: None,
         }
+    }
+
+    /// Whether a message at this position must stay in the source.
+    pub(crate) fn excludes(&self, position: u64) -> bool {
+        self.end.is_some_and(|end| position >= end)
     }
 
     fn parse(fields: &mut Fields) -> Result<Self, Refusal> {

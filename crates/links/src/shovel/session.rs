@@ -115,8 +115,9 @@ impl Runner<'_> {
 
         // After a failover, the source may still deliver messages that are stored. They must not stay there.
         let stored = &self.progress.stored;
-        if is_counted && source.held.front().map_or(stored.is_empty(), |held| !stored.contains(held.position))
-        {
+        let next = source.held.front().map(|held| held.position);
+        let has_moved_all = is_counted && next.map_or(stored.is_empty(), |next| !stored.contains(next));
+        if has_moved_all || next.is_some_and(|next| self.shovel.source.excludes(next)) {
             source.confirm_acks().await?;
             return Ok(true);
         }
@@ -203,7 +204,8 @@ impl Runner<'_> {
         for held in source.held.iter().take(self.batch_limit.messages().min(self.demand().room.max(1))) {
             let is_new = !self.progress.stored.contains(held.position);
             bytes += held.bytes();
-            if (is_new && remaining == 0) || (count > 0 && bytes > BATCH_BYTES_MAX) {
+            let is_excess = (is_new && remaining == 0) || self.shovel.source.excludes(held.position);
+            if is_excess || (count > 0 && bytes > BATCH_BYTES_MAX) {
                 break;
             }
             remaining -= u64::from(is_new);

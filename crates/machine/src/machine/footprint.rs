@@ -19,6 +19,8 @@ impl Machine {
     pub fn growth(&self, op: &Op) -> Growth {
         match op {
             Op::Vhost(op) => self.vhost().map_or(Growth::None, |vhost| vhost.growth(op)),
+            // An operator needs the forms of the dashboard to end a shortage.
+            Op::Session(SessionOp::OpenProducer { .. }) if self.system().is_some() => Growth::None,
             Op::Session(SessionOp::OpenProducer { .. }) => Growth::of_objects(Sessions::BYTES_EACH),
             Op::System(SystemOp::CreateVhost { vhost, .. }) => {
                 let is_new = self.system().is_some_and(|system| !system.names.contains_key(vhost));

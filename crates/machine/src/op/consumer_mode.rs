@@ -26,6 +26,10 @@ pub enum ConsumerMode {
 }
 
 impl ConsumerMode {
+    /// The priority of the link behind `quorate move`. That consumer precedes all others, and takes the oldest messages first, so
+    /// that it can stop at a position. The messages that it returns are as they were, because it has passed none of them on.
+    pub const MOVE_PRIORITY: i32 = i32::MAX;
+
     /// Whether the consumer only passes messages on. Its deliveries use up no attempt, and it deletes no message by leaving.
     pub fn only_forwards(self) -> bool {
         matches!(self, Self::Mover | Self::Link | Self::PassiveLink)

@@ -87,6 +87,7 @@ pub use queue::measure::Unmeasured;
 use queue::moves::MoveIndex;
 pub use queue::moves::{PendingDeadLetters, PendingRun, Stall};
 pub(crate) use queue::mqtt::{Absence, Session, SessionFilter};
+pub use queue::poison::Poison;
 use queue::purge::PurgeProgress;
 pub use queue::purpose::QueuePurpose;
 pub(crate) use queue::run::{DelayedRun, Lease, QueuedRun, ReadyRun};

@@ -156,6 +156,15 @@ impl QueueConfig {
         self
     }
 
+    /// The topic that receives the waiting messages which a change from `old` to this configuration removes. `None` if the change
+    /// can delete messages, as a shorter expiry of the queue or another limit on its dead letters does.
+    pub fn topic_for_removed_after(&self, old: &Self) -> Option<&TopicName> {
+        let expiry = |config: &Self| config.lifetime.expires_after.unwrap_or(Duration::MAX);
+        let can_delete = self.dead_letters != old.dead_letters || expiry(self) < expiry(old);
+
+        self.dead_letter_topic.as_ref().filter(|_| !can_delete)
+    }
+
     /// Whether `attempt` is the last delivery attempt that a message is allowed.
     #[inline]
     pub fn is_last_attempt(&self, attempt: u32) -> bool {

@@ -115,6 +115,7 @@ struct Survey {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     keeps_all: bool,
+    has_no_poison: bool,
     keeps_up: bool,
     behind_key: Millis,
     amounts: Reverse<[u64; 3]>,
@@ -138,6 +139,7 @@ impl Survey {
 
             ranks.push(Rank {
                 keeps_all: !queue.has_recent_drop(now),
+                has_no_poison: queue.health.poison.messages == 0,
                 keeps_up: !queue.is_behind(now),
                 behind_key: queue.behind_key(now),
                 amounts: Reverse([
@@ -228,6 +230,16 @@ mod tests {
                 Survey::new(v1::GroupTotals::default(), queues().into_iter().rev(), Millis::default());
             assert_eq!(survey.furthest_behind(limit), expected[..limit]);
         }
+    }
+
+    #[test]
+    fn queue_with_a_poison_message_is_kept_before_all_that_are_behind() {
+        let mut all = queues();
+        all[6].health.poison.messages = 1;
+
+        let survey = Survey::new(v1::GroupTotals::default(), all.into_iter(), Millis::new(100_000));
+
+        assert_eq!(survey.furthest_behind(1)[0].as_str(), "b");
     }
 
     #[test]

@@ -100,6 +100,8 @@ pub(crate) async fn policy_operations(catalog: &Catalog, settings: &HostSettings
 pub(crate) struct Preview {
     /// Number of waiting messages that the changes would remove.
     pub(crate) removed_messages: u64,
+    /// The queues and topics that would lose messages, with their numbers.
+    pub(crate) removals: Vec<(Entity, u64)>,
     /// The objects that cannot have their new settings, with the reasons.
     pub(crate) refused: Vec<(String, Refusal)>,
     /// The topics and queues that would change.
@@ -120,6 +122,9 @@ impl Preview {
             match reply {
                 Ok(Answer::Configured(deletion)) => {
                     preview.removed_messages += deletion.messages;
+                    preview
+                        .removals
+                        .extend((deletion.messages > 0).then(|| (object.clone(), deletion.messages)));
                     preview.accepted.push(name);
                 }
                 Err(refusal) if !matches!(refusal.reason, Reason::TopicNotFound | Reason::QueueNotFound) => {

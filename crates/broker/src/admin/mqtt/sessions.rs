@@ -9,7 +9,7 @@ use crate::auth::Requirement::AnyOnName;
 use crate::data::gateway::Gateway;
 use quorate_machine::{DeleteConditions, MqttSessionView, VhostOp};
 use quorate_types::mqtt::{ClientId, TOPIC};
-use quorate_types::{HIDDEN_NAME, NodeId, Reason, Refusal};
+use quorate_types::{HIDDEN_NAME, NodeId, Reason, Refusal, TextFilter};
 use quorate_wire::v1;
 use std::cmp::Reverse;
 
@@ -103,8 +103,9 @@ fn select(
     sessions: &[MqttSessionView],
     request: &v1::ListMqttSessionsRequest,
 ) -> v1::ListMqttSessionsResponse {
+    let filter = TextFilter::new(&request.client_id_contains, request.ignore_case);
     let is_selected = |session: &&MqttSessionView| {
-        session.client_id.as_str().contains(&request.client_id_contains)
+        filter.matches(session.client_id.as_str())
             && request.is_connected.is_none_or(|is_connected| is_connected == session.node.is_some())
     };
     let mut selected: Vec<&MqttSessionView> = sessions.iter().filter(is_selected).collect();

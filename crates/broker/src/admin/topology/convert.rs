@@ -73,6 +73,7 @@ pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView, declaration: &De
 
     v1::Topic {
         name: topic.name.to_string(),
+        id: topic.id.get(),
         declaration: Some(declaration.into()),
         first_offset: topic.first_offset,
         next_offset: topic.next_offset,
@@ -207,6 +208,8 @@ fn health_to_proto(health: &QueueHealth) -> v1::QueueHealth {
         failed: health.failed,
         next_release_ms: health.next_release.map(Millis::get),
         parked_from_ms: health.parked_from.map(Millis::get),
+        poison_messages: health.poison.messages,
+        poison_failures: health.poison.failures,
         // Only the leader knows the states of links: see `StoppedLinks`.
         ..v1::QueueHealth::default()
     }
@@ -245,6 +248,7 @@ fn activity_to_proto(activity: &QueueActivity, purpose: QueuePurpose) -> v1::Que
 /// Describes a queue as a listing shows it.
 pub(crate) fn queue_to_proto(group: GroupId, view: &QueueView) -> v1::Queue {
     v1::Queue {
+        id: view.id.get(),
         stats: Some(queue_stats_to_proto(&view.stats, &view.activity)),
         declaration: Some((&view.declaration).into()),
         policies: view.declaration.policies.names(),

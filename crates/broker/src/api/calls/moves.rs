@@ -1,4 +1,4 @@
-//! Starts a move: a local shovel that finishes after the messages that are ready now.
+//! Starts a move: a local shovel that finishes at a position of its source.
 //!
 //! The link runs with all permissions, because its owner may be the user of a token, and may not declare its checkpoint queue. So
 //! the checks here must cover all that the link does. For a stored user, the link checks [`requirements`] again while it runs.
@@ -8,20 +8,22 @@ use crate::admin::links::{self, Secrets};
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::auth::Requirement::{self, AllRoutingKeys, Impersonate, OnAllNames, OnName};
 use crate::net::audit_object;
-use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, OpError, QueueView, VhostOp};
-use quorate_topology::{QueueType, Route, stream_topic};
+use quorate_machine::{ConsumerMode, Link, LinkChange, LinkKey, LinkKind, OpError, QueueView, VhostOp};
+use quorate_topology::stream_topic;
 use quorate_types::Permission::{Administer, Consume, Publish};
-use quorate_types::{DEFAULT_EXCHANGE, QueueName, Refusal, TopicName};
+use quorate_types::{DEFAULT_EXCHANGE, QueueName, Reason, Refusal, TopicName};
 use quorate_wire::v1::start_move_request::Destination;
 use quorate_wire::{self as wire, v1};
 use serde_json::{Value as Json, json};
-use std::collections::BTreeSet;
 
 /// The number of messages in progress. A commit has at most 10,000.
 const CREDIT_DEFAULT: u32 = 1_000;
 const CREDIT_MAX: u32 = 10_000;
 
 const DELETE_AFTER: &str = "src-delete-after";
+
+/// The first version of the cluster in which a move can stop at a position.
+const POSITIONS_SINCE: u32 = 3;
 
 /// The validated destination of a move.
 enum Target {
@@ -72,13 +74,17 @@ pub(super) async fn start(
 
     let catalog = read_ends(admin, &host, &source, target.as_ref()).await?;
     let queue = check_source(&catalog, &source)?;
-    let ready = queue.stats.counters.ready;
     target.as_ref().map(|target| target.check(&catalog)).transpose()?;
-    if let Some(Target::Topic(topic)) = &target {
-        check_return(admin, &host, (&source, queue), topic).await?;
+
+    let has_positions = admin.gateway().cluster_version() >= POSITIONS_SINCE;
+    if !has_positions && needs_position(request, queue) {
+        let text = "this move needs a finished upgrade: upgrade all nodes, or move the messages to a queue with `quorate move`";
+        return Err(Refusal::new(Reason::Upgrading, text));
     }
 
-    let count = request.count.map_or(ready, |count| count.min(ready));
+    let end = request.before_position.unwrap_or(u64::MAX).min(queue.next_position);
+    let before_end = end.saturating_sub(queue.oldest_unsettled.unwrap_or(end));
+    let count = request.count.unwrap_or(u64::MAX).min(queue.stats.counters.ready).min(before_end);
     if request.dry_run || count == 0 {
         return Ok(v1::StartMoveResponse { count });
     }
@@ -88,6 +94,10 @@ pub(super) async fn start(
     definition[DELETE_AFTER] = count.into();
     definition["src-prefetch-count"] =
         if request.credit == 0 { CREDIT_DEFAULT } else { request.credit }.into();
+    if has_positions {
+        definition["src-before-position"] = end.into();
+        definition["src-consumer-args"] = json!({ "x-priority": ConsumerMode::MOVE_PRIORITY });
+    }
 
     let gateway = admin.gateway();
     let link = Link::new(key, gateway.links().new_id(), admin.user(), definition.to_string());
@@ -182,48 +192,11 @@ fn check_source<'a>(catalog: &'a Catalog, name: &QueueName) -> Result<&'a QueueV
     Err(Refusal::invalid(format_args!("cannot move the messages of {name}, because {problem}")))
 }
 
-/// A message that returns to a queue with priorities can overtake the others. It would then be moved again, in place of one of them.
-async fn check_return(
-    admin: &Admin,
-    host: &VirtualHost,
-    (name, queue): (&QueueName, &QueueView),
-    topic: &TopicName,
-) -> Result<(), Refusal> {
-    if queue.config.priority_max == 0 && queue.config.queue_type != QueueType::Quorum {
-        return Ok(());
-    }
+/// A count alone does not exclude later messages. Nor does it exclude a moved one that returns with a high priority.
+fn needs_position(request: &v1::StartMoveRequest, source: &QueueView) -> bool {
+    let may_return = matches!(request.destination, Some(Destination::ToTopic(_)));
 
-    let catalog = admin.catalog(host, Names::All, Names::NONE).await?;
-    if may_route(&catalog, topic, name) {
-        return Err(Refusal::invalid(format_args!(
-            "{topic} can route messages back to {name}, where one with a high priority would be moved twice: \
-             move them to another queue first"
-        )));
-    }
-    Ok(())
-}
-
-/// Whether bindings or alternate topics lead from a topic to a queue, whatever their conditions are.
-fn may_route(catalog: &Catalog, from: &TopicName, to: &QueueName) -> bool {
-    let mut seen = BTreeSet::new();
-    let mut pending = vec![from.clone()];
-
-    while let Some(name) = pending.pop() {
-        if name.as_str() == DEFAULT_EXCHANGE {
-            return true;
-        }
-        let Some(topic) = catalog.topics.get(&name).filter(|_| seen.insert(name.clone())) else { continue };
-
-        pending.extend(topic.config.alternate_topic.clone());
-        for route in &topic.routes {
-            match route {
-                Route::ToQueue(queue, _) if queue == to => return true,
-                Route::ToQueue(..) => {}
-                Route::ToTopic(next, _) => pending.push(next.clone()),
-            }
-        }
-    }
-    false
+    request.before_position.is_some() || (may_return && source.config.has_priorities())
 }
 
 fn is_stream(catalog: &Catalog, name: &QueueName) -> bool {

@@ -5,6 +5,7 @@ use crate::admin::backup::restore::abort_restore;
 use crate::admin::definitions::fields::{Fields, decode_json};
 use crate::admin::definitions::objects::metadata_changes;
 use crate::admin::definitions::policies::parse_single_policy;
+use crate::admin::policy_effects;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::listing::search;
 use crate::admin::topology::vhosts::close_and_delete_vhost;
@@ -81,6 +82,12 @@ async fn describe(
     let settings = admin.host_settings(&host).await?;
     let properties = settings.properties();
 
+    let mut policy_uses = Vec::new();
+    if request.with_policy_uses {
+        policy_uses =
+            policy_effects::uses(&admin.catalog(&host, Names::All, Names::All).await?, &settings).await;
+    }
+
     let policies = [PolicyKind::User, PolicyKind::Operator]
         .into_iter()
         .flat_map(|kind| settings.config().policies(kind));
@@ -92,6 +99,7 @@ async fn describe(
         policies: policies.map(|policy| policy_to_proto(policy)).collect(),
         may_change_policies: may_change(PolicyKind::User),
         may_change_operator_policies: may_change(PolicyKind::Operator),
+        policy_uses,
     })
 }
 
@@ -183,9 +191,10 @@ async fn change_policy(
         (false, true) => ConfigureMode::AllowDeletion,
         (false, false) => ConfigureMode::KeepMessages,
     };
-    let removed_messages = admin.change_policy(&host, kind, &given.name, policy.as_ref(), mode).await?;
+    let is_renamed = !request.delete && !request.former_name.is_empty();
+    let name = if is_renamed { &request.former_name } else { &given.name };
 
-    Ok(v1::ChangePolicyResponse { removed_messages })
+    admin.change_policy(&host, kind, name, policy.as_ref(), mode).await
 }
 
 fn parse_policy(kind: PolicyKind, policy: &v1::Policy) -> Result<Policy, Refusal> {

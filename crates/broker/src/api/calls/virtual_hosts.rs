@@ -9,7 +9,7 @@ use crate::admin::definitions::users::add_permissions;
 use crate::admin::topology::convert::vhost_to_proto;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::vhosts::{Creation, close_and_delete_vhost, create_and_open_vhost};
-use crate::admin::{outdated_links, read_system};
+use crate::admin::{outdated_links, policy_effects, read_system};
 use crate::auth::Requirement::{AnyInVhost, ChangePolicies, OnAllNames};
 use crate::auth::VisibleNames;
 use crate::vhost::host_settings::HostSettings;
@@ -245,8 +245,8 @@ impl Admin {
         }])
     }
 
-    /// Stores a policy, or deletes it with `None`, and waits until the queues and exchanges have their new settings.
-    /// Returns the number of waiting messages that the change removes.
+    /// Deletes the policy `name`, and stores `policy`, in one step. So a policy with another name renames it. Waits until the queues
+    /// and exchanges have their new settings, and returns the waiting messages that the change removes.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if an object cannot have the settings of the policy, or `WOULD_DELETE_MESSAGES`.
@@ -257,20 +257,22 @@ impl Admin {
         name: &str,
         policy: Option<&Policy>,
         mode: ConfigureMode,
-    ) -> Result<u64, Refusal> {
+    ) -> Result<v1::ChangePolicyResponse, Refusal> {
         self.check_may_change_policies(host.name.as_str(), kind)?;
         let chosen_by = match policy.and_then(|policy| Upstreams::of(&policy.definition)) {
             Some(upstreams) => self.check_may_use(host, upstreams).await?,
             None => None,
         };
 
-        let change = policy.map_or_else(
-            || VhostSetting::NoPolicy(kind, name.to_owned()),
-            |policy| VhostSetting::Policy(Policy { chosen_by, ..policy.clone() }.into()),
-        );
+        let is_replaced = policy.is_some_and(|policy| policy.name == name);
+        let deletion = (!is_replaced).then(|| VhostSetting::NoPolicy(kind, name.to_owned()));
+        let addition =
+            policy.map(|policy| VhostSetting::Policy(Policy { chosen_by, ..policy.clone() }.into()));
+        let changes = Vec::from_iter(deletion.into_iter().chain(addition));
+
         let catalog = self.catalog(host, Names::All, Names::All).await?;
         let old = self.host_settings(host).await?;
-        let new = old.with(std::slice::from_ref(&change));
+        let new = old.with(&changes);
 
         // An object that refuses an earlier policy must not block this change.
         let unfinished = policy_operations(&catalog, &old).await;
@@ -292,11 +294,13 @@ impl Admin {
         }
 
         if mode != ConfigureMode::DryRun {
-            self.store_settings(host, vec![change]).await?;
+            self.store_settings(host, changes).await?;
             preview.wait_until_applied(self.gateway(), host.name.as_str()).await?;
             outdated_links::wait_until_stopped(self.gateway(), host.name.as_str(), host.group).await;
         }
-        Ok(removed)
+
+        let removals = policy_effects::largest_removals(&preview.removals, &catalog, &new, &host.visible);
+        Ok(v1::ChangePolicyResponse { removed_messages: removed, removals })
     }
 
     async fn store_settings(&self, host: &VirtualHost, changes: Vec<VhostSetting>) -> Result<(), Refusal> {

@@ -137,6 +137,7 @@ impl Display for Step {
         }
 
         match &self.action {
+            Action::Wait(planned @ Pending::Stop(_)) => planned.fmt(f),
             Action::Wait(pending) => write!(f, "wait: {pending}"),
             Action::Start(nodes, Vacancy::Foreign) => write!(
                 f,
@@ -192,7 +193,7 @@ impl Display for Pending {
                 "a group is electing its leader. If that takes more than a few seconds, check the network between the nodes, and their logs",
             ),
             Self::Repair => f.write_str("the nodes are looking for intact copies of damaged entries. Then check the disk"),
-            Self::Stop(nodes) => write!(f, "a drain or a removal has planned the stop of {}", named(nodes)),
+            Self::Stop(nodes) => write!(f, "start {} again when your work there is done. The stop was planned, and a node that is being removed can stay stopped", named(nodes)),
             Self::Copy(nodes) => write!(f, "the groups are replacing their replicas on {}. If that does not end, the log there says why, such as too little disk space", named(nodes)),
             Self::Voters(nodes) => write!(
                 f,

@@ -76,6 +76,8 @@ fn queues(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     page.gauges("quorate_queue_messages", help, states.chain(unnamed_states))?;
     let help = "Deliveries of the queue that ended with a nack or without a settlement, causing a redelivery";
     page.counters("quorate_queue_redelivered", help, each(|s| Some(s.counters.redelivered)))?;
+    let help = "Messages of the work queue that have failed at least five times, and are still in it";
+    page.gauges("quorate_queue_poison_messages", help, each(|s| Some(s.health.poison.messages)))?;
     let help = "Consumers attached to the queue, on any node";
     page.gauges("quorate_queue_consumers", help, each(|s| Some(s.consumers.into())))?;
     let help = "Bytes of unsettled messages in the queue; reported only if it has a byte limit";

@@ -101,7 +101,9 @@ async fn serve(
     };
     // A node without a web port still serves the requests to the HTTP API that other nodes relay.
     let has_web_port = node.ports().iter().any(|port| port.protocol == Protocol::WEB);
-    let pages = has_web_port.then(|| quorate_dashboard::router(node.services(), node.sign_ins()));
+    let pages = has_web_port.then(|| {
+        quorate_dashboard::router(node.services(), node.sign_ins(), &settings.node.dashboard_path())
+    });
     node.serve_web(pages.unwrap_or_default());
 
     let ports = node

@@ -61,7 +61,8 @@ impl PolicyTarget {
     }
 
     /// `verb` says what has happened to the policy.
-    fn report(&self, verb: &str, removed: u64, output: Output) -> Result<(), Failure> {
+    fn report(&self, verb: &str, change: &v1::ChangePolicyResponse, output: Output) -> Result<(), Failure> {
+        let removed = change.removed_messages;
         let is_dry_run = matches!(self.confirmation.mode(), ConfigureMode::DryRun);
         let messages = counted(removed, "waiting message");
 
@@ -72,7 +73,7 @@ impl PolicyTarget {
         } else {
             format!("{verb} policy {}", self.policy)
         };
-        output.result(text, &v1::ChangePolicyResponse { removed_messages: removed })
+        output.result(text, change)
     }
 }
 
@@ -84,14 +85,18 @@ pub(crate) async fn run(command: PolicyCommand, args: ClientArgs, output: Output
             let definition =
                 parse_arguments(definition.iter().map(String::as_str)).map_err(Failure::Usage)?;
             let policy = v1::Policy { pattern, apply_to, priority, definition, ..target.to_proto() };
+            let request = v1::ChangePolicyRequest { policy: Some(policy), ..Default::default() };
 
-            let removed = client.put_policy(policy, target.confirmation.mode()).await;
-            target.report("saved", removed.map_err(suggest_yes)?, output)
+            let change = client.change_policy(request, target.confirmation.mode()).await;
+            target.report("saved", &change.map_err(suggest_yes)?, output)
         }
         PolicyCommand::List => output.list(&client.get_vhost_settings().await?.policies, COLUMNS),
         PolicyCommand::Delete(target) => {
-            let removed = client.delete_policy(target.to_proto(), target.confirmation.mode()).await;
-            target.report("deleted", removed.map_err(suggest_yes)?, output)
+            let policy = Some(target.to_proto());
+            let request = v1::ChangePolicyRequest { policy, delete: true, ..Default::default() };
+
+            let change = client.change_policy(request, target.confirmation.mode()).await;
+            target.report("deleted", &change.map_err(suggest_yes)?, output)
         }
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 const EXAMPLES: &str = "\
-The cluster moves the messages that are ready now, exactly once and in order, even if a node crashes. A message keeps its
+The cluster moves the messages that are ready now, exactly once and oldest first, even if a node crashes. A message keeps its
 payload, key, headers and AMQP properties. The move stops if the destination would not store a message.
 
 Ctrl-C stops the move. If this command is killed, the move continues as a link: see `quorate link list`.
@@ -29,7 +29,7 @@ To return dead letters to the queues in which they failed, use `quorate redrive`
 Examples:
   quorate move emails_error emails                   count the messages
   quorate move emails_error emails --yes             move all of them
-  quorate move emails_error emails --count 10        move the first 10
+  quorate move emails_error emails --count 10        move the oldest 10
   quorate move failed --topic orders --yes           republish them to all queues of orders";
 
 /// The arguments of `quorate move`.

@@ -59,7 +59,13 @@ impl VhostState {
             pending => pending?,
         };
         let admitted = self.admit_publishes(commit, fragment, ctx)?;
-        self.check_commit_backlogs(&pending, &commit.publishes, &admitted, ctx)?;
+        if let Err(refusal) = self.check_commit_backlogs(&pending, &commit.publishes, &admitted, ctx) {
+            // A link keeps its messages, and reports that it is blocked.
+            if !pending.iter().any(|one| self.is_link(one.consumer)) {
+                self.record_refusal(&refusal, commit.publishes.messages(), ctx);
+            }
+            return Err(refusal);
+        }
         self.report_acks(&pending, ctx);
         let (late, early): (Vec<_>, Vec<_>) = pending.into_iter().partition(|one| self.settles_last(one));
         self.apply_settlements(&early, ctx);
@@ -283,6 +289,10 @@ impl VhostState {
         let when_due = if is_delayed { self.routing_of(publish, fragment, None, true, ctx)? } else { None };
 
         self.router().check_stored(publish, when_due.as_ref().or(routing), &self.mqtt)
+    }
+
+    fn is_link(&self, id: ConsumerId) -> bool {
+        self.consumers.get(&id).is_some_and(|consumer| consumer.mode.only_forwards())
     }
 
     fn is_mover(&self, id: ConsumerId) -> bool {

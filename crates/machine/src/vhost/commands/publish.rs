@@ -7,14 +7,15 @@
 
 use crate::block;
 use crate::context::Context;
+use crate::message::cause::Cause;
 use crate::message::event::EventKind;
 use crate::message::options::KeyHash;
 use crate::op::applied::{Answer, Appended, Reply};
 use crate::op::publishes::{PublishView, Publishes, RunView, Runs};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::vhost::{
-    Admission, Block, ClaimedKeys, Content, MessageIdRecord, Messages, NewIds, NumberedRuns, Projection,
-    RoutingPlan, Source, Target, Topic, TopicRouting, VhostState,
+    Admission, Block, ClaimedKeys, Content, Loss, MessageIdRecord, Messages, NewIds, NumberedRuns,
+    Projection, RoutingPlan, Source, Target, Topic, TopicRouting, VhostState,
 };
 use quorate_types::{Limits, TopicId, simulation};
 use std::time::Duration;
@@ -62,12 +63,33 @@ impl VhostState {
             self.router().check_routable(publish, routing.as_ref())?;
         }
         if let Some(routing) = routing.as_ref().filter(|_| !publish.allow_partial) {
-            self.project_publish(publish, routing, &mut Projection::default(), ctx)?;
+            self.project_publish(publish, routing, &mut Projection::default(), ctx)
+                .inspect_err(|refusal| self.record_refusal(refusal, publish.count(), ctx))?;
         }
         self.check_key_limits(publish.runs, routing.as_ref(), &mut ClaimedKeys::new(), &ctx.limits)?;
 
         let id = self.get_or_create_topic(publish.topic, publish.create_topic, ctx)?;
         Ok(self.store(id, routing, publish, checked, fragment, ctx))
+    }
+
+    /// Lets a full queue report that it has refused a whole request of `count` messages. It records the messages of a partial publish
+    /// in the same way, when it drops them.
+    pub(super) fn record_refusal(&mut self, refusal: &OpError, count: u64, ctx: &mut Context) {
+        let (OpError::BacklogMessagesFull { queue, .. }
+        | OpError::BacklogBytesFull { queue, .. }
+        | OpError::DeadLettersFull(queue)) = refusal
+        else {
+            return;
+        };
+
+        if let Ok(queue) = self.named_queue_mut(queue)
+            && ctx.version >= 3
+        {
+            queue.record_loss(
+                Loss { cause: Cause::Refused, is_dead_letter: false, count, last_at: ctx.now },
+                ctx,
+            );
+        }
     }
 
     pub(super) fn check_accepts_publishes(&self, topic: &str) -> Result<(), OpError> {

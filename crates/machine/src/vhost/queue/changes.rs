@@ -55,6 +55,7 @@ impl Queue {
         if let Some((start, _)) = previous.filter(|(_, previous)| previous.is_continued_by(&run)) {
             self.ready.update(start, ctx, |previous| previous.append(&run));
             self.counters.ready += run.count;
+            self.redeliveries.count(QueuedRun::Ready(run), true);
             self.count_exempt(QueuedRun::Ready(run), true, ctx);
             return;
         }
@@ -158,6 +159,7 @@ impl Queue {
     fn account_for(&mut self, position: u64, queued: QueuedRun, is_added: bool) {
         let ReadyRun { count, attempts, label, .. } = queued.messages();
         let has_sticky_keys = self.config.kind.has_sticky_keys();
+        self.redeliveries.count(queued, is_added);
 
         let counter = match queued {
             QueuedRun::Ready(_) => {

@@ -39,6 +39,9 @@ impl Queue {
         self.check_consumer_modes(all_consumers, report);
         self.check_lifetime(report);
         self.check_backlog_bytes(report);
+        if self.redeliveries != self.count_redeliveries() {
+            report("the count of redelivered messages differs from the runs");
+        }
 
         let is_blocked = self.grants_are_blocked(now) || self.has_deferred_grants;
         if self.can_grant(all_consumers, limits) && !is_blocked {

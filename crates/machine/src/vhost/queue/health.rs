@@ -3,6 +3,7 @@
 //! All statistics, metrics and pages take the answer from here. It follows from the reasons of deaths, because a dead-letter
 //! topic also carries delayed and ordinary messages.
 
+use super::poison::Poison;
 use crate::Death;
 use crate::vhost::{Queue, QueuePurpose, Topics};
 use quorate_types::Millis;
@@ -27,6 +28,9 @@ pub struct QueueHealth {
     /// From this time on the queue is *parked*: it has never had a consumer, has stopped growing, and keeps its messages.
     /// A parked queue is not behind.
     pub parked_from: Option<Millis>,
+    /// The poison messages of a work queue. A node of release 0.1.0 leaves the field out of its catalog.
+    #[serde(default)]
+    pub poison: Poison,
 }
 
 impl QueueHealth {
@@ -63,8 +67,15 @@ impl Queue {
                 let has_no_others =
                     queued_dead_letters > 0 && queued_dead_letters == counters.ready + counters.delayed;
                 let purpose = if has_no_others { QueuePurpose::DeadLetters } else { purpose };
+                let poison = if has_no_others { Poison::default() } else { self.poison() };
 
-                QueueHealth { purpose, queued_dead_letters, parked_from: self.parked_from(), ..health }
+                QueueHealth {
+                    purpose,
+                    queued_dead_letters,
+                    parked_from: self.parked_from(),
+                    poison,
+                    ..health
+                }
             }
             QueuePurpose::Delay => {
                 QueueHealth { next_release: self.next_expiry().map(|expiry| expiry.at), ..health }

@@ -25,6 +25,7 @@ pub(super) mod mqtt;
 mod number_index;
 pub(super) mod packed_runs;
 mod peek;
+pub(super) mod poison;
 pub(super) mod purge;
 pub(super) mod purpose;
 mod quorum_priorities;
@@ -58,6 +59,7 @@ use activity::QueueActivity;
 use dead_letter_store::DeadLetters;
 use lifetime::Abandonment;
 use mqtt::Milestones;
+use poison::Redeliveries;
 use purpose::Usage;
 use quorate_topology::{QUORUM_HIGH_PRIORITY, QueueConfig, QueueType};
 use quorate_types::{ConsumerId, Millis, QueueId, QueueName, TopicId, UserName, simulation};
@@ -139,6 +141,9 @@ pub(crate) struct Queue {
     /// Delayed runs, by first position.
     #[serde(skip)]
     delayed: PagedMap<DelayedRun>,
+    /// The messages that were delivered often. Derived.
+    #[serde(skip)]
+    redeliveries: Redeliveries,
     /// Which consumer holds which key, in a key-ordered queue. Derived.
     #[serde(skip)]
     keys: KeyAffinity,
@@ -218,6 +223,7 @@ impl Queue {
             ready: PagedMap::new(id.get()),
             leases: BTreeMap::new(),
             delayed: PagedMap::new(id.get()),
+            redeliveries: Redeliveries::default(),
             keys: KeyAffinity::default(),
             lease_renewals: BTreeSet::new(),
             dead_letters: DeadLetters::default().owned_by(id),

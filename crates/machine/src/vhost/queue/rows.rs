@@ -164,6 +164,7 @@ impl Queue {
         refuse_if!(lacks_owner, LoadError::dangling(key));
 
         self.index_loaded_keys();
+        self.redeliveries = self.count_redeliveries();
 
         for (position, lease) in &self.leases {
             match consumers.get_mut(&lease.consumer) {

@@ -1,7 +1,7 @@
 //! Tests that an operator's move costs no message.
 
-use crate::common::{Driver, bind, create_queue, identity, queue_name, reason};
-use quorate_machine::{CommitSettle, ConsumerMode, Settlement, Verdict, VhostOp};
+use crate::common::{Driver, bind, create_queue, identity, positions, queue_name, reason};
+use quorate_machine::{CommitSettle, ConsumerMode, MessageOptions, Settlement, Verdict, VhostOp};
 use quorate_topology::{BacklogLimit, Lifetime, QueueConfig, WhenFull};
 use quorate_types::{ConsumerId, Reason};
 
@@ -64,4 +64,33 @@ fn mover_evicts_no_message_from_a_full_queue() {
         assert_eq!(reason(&driver.run_step(&step).0), expected);
     }
     assert_eq!(driver.queue("to").stats.counters.ready, 2);
+}
+
+#[test]
+fn move_takes_the_oldest_messages_first_and_returns_the_others_untouched() {
+    let (mut driver, session) = Driver::vhost();
+    driver.create_topic(session, "t");
+    driver.run_ok(session, create_queue("from", QueueConfig { priority_max: 9, ..Default::default() }));
+    driver.run_ok(session, bind("t", "from", "#"));
+    let runs = [0, 9].map(|priority| ("a", 1, MessageOptions { priority, ..Default::default() }));
+    let step = driver.publish_with_step(session, "t", &runs);
+    driver.run_step(&step).0.unwrap();
+
+    let consumer = ConsumerId { session, number: 1 };
+    let attach = VhostOp::Attach {
+        consumer,
+        queue: queue_name("from"),
+        credit: 2,
+        priority: ConsumerMode::MOVE_PRIORITY,
+        identity: None,
+        mode: ConsumerMode::Link,
+        held: Vec::new(),
+    };
+    assert_eq!(positions(&driver.run_ok(session, attach), consumer), [(0, 1), (1, 1)]);
+    driver.run_ok(session, VhostOp::Detach { consumer, written: 2, is_lost: false });
+
+    // The second number of each pair is the attempt.
+    let (worker, effects) = driver.attach(session, 2, "from", 2);
+    assert_eq!(positions(&effects, worker), [(1, 1), (0, 1)]);
+    driver.check();
 }

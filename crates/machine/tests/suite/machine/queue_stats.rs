@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::common::{Driver, bind, create_queue, delete_queue, discard_queued, queue_name, redrive, topic};
 use quorate_machine::{
-    ConsumerMode, DeadLetterRange, MessageOptions, QueuePurpose, QueueStats, Verdict, VhostOp,
+    ConsumerMode, DeadLetterRange, MessageOptions, Poison, QueuePurpose, QueueStats, Verdict, VhostOp,
 };
 use quorate_topology::{QueueConfig, QueueKind, QueueType};
 use quorate_types::{BEHIND_AFTER, ConsumerId, Millis, SessionId};
@@ -355,4 +355,25 @@ fn credit_of_standby_consumers_does_not_count() {
         driver.attach(session, number, name, credit);
     }
     assert_eq!(["s", "failover"].map(|name| driver.queue(name).stats.credit), [8, 3]);
+}
+
+#[test]
+fn message_is_poison_from_its_fifth_failure_until_it_leaves_the_queue() {
+    let (mut driver, session) = setup();
+    let poison = |driver: &Driver| stats(driver, "s").health.poison;
+    driver.publish(session, "t", &[("a", 2)]);
+    let (consumer, _) = driver.attach(session, 1, "s", 2);
+
+    for attempt in 1..=5 {
+        assert_eq!(poison(&driver), Poison::default());
+        driver.settle(consumer, 0, 1, attempt, Verdict::Nack);
+    }
+    assert_eq!(poison(&driver), Poison { messages: 2, failures: 5 });
+    assert_eq!(driver.reloaded().vhost().unwrap().queue_stats("s"), Some(stats(&driver, "s")));
+
+    driver.settle(consumer, 0, 0, 6, Verdict::Ack);
+    assert_eq!(poison(&driver), Poison { messages: 1, failures: 5 });
+    driver.settle(consumer, 1, 1, 6, Verdict::Reject);
+    assert_eq!(poison(&driver), Poison::default());
+    driver.check();
 }

@@ -6,7 +6,7 @@ use crate::admin::hidden_keys::may_read_address;
 use crate::admin::millis;
 use crate::auth::Caller;
 use crate::net::{ConnectionDetails, ConnectionTable, ConsumerDetails};
-use quorate_types::{ConsumerId, GroupId, Millis, NodeId, QueueName, Reason, Refusal, VhostName};
+use quorate_types::{ConsumerId, GroupId, Millis, NodeId, QueueName, Reason, Refusal, TextFilter, VhostName};
 use quorate_wire::v1::ConnectionRanking;
 use quorate_wire::{self as wire, v1};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +32,7 @@ pub(super) struct Query {
     limit: u32,
     with_channels: bool,
     /// Empty if the list is not filtered by text.
-    contains: String,
+    contains: Option<TextFilter>,
     /// The text is searched only in the routing keys that this caller may read. It could otherwise guess them letter by letter.
     pub(super) caller: Caller,
     pub(super) ranking: ConnectionRanking,
@@ -50,7 +50,8 @@ impl Query {
 
         // Channels name other queues, which the caller may not be allowed to see.
         let with_channels = request.with_channels && queue.is_none();
-        let contains = if queue.is_none() { request.contains.clone() } else { String::new() };
+        let has_text = queue.is_none() && !request.contains.is_empty();
+        let contains = has_text.then(|| TextFilter::new(&request.contains, request.ignore_case));
 
         Ok(Self {
             contains,
@@ -91,9 +92,7 @@ impl Query {
     }
 
     fn has_text(&self, connection: &ConnectionDetails, consumers: &[Arc<ConsumerDetails>]) -> bool {
-        if self.contains.is_empty() {
-            return true;
-        }
+        let Some(filter) = &self.contains else { return true };
 
         let host = connection.opened_host();
         let address = connection.origin.remote.to_string();
@@ -111,10 +110,10 @@ impl Query {
         let queues = consumers.iter().map(|consumer| consumer.queue.as_str());
         let topics = published.iter().map(|address| address.topic.as_str());
         let has_key = |address: &v1::PublishAddress| {
-            address.routing_key.contains(&self.contains) && may_read_address(&self.caller, address)
+            filter.matches(&address.routing_key) && may_read_address(&self.caller, address)
         };
 
-        texts.into_iter().chain(queues).chain(topics).any(|text| text.contains(&self.contains))
+        texts.into_iter().chain(queues).chain(topics).any(|text| filter.matches(text))
             || published.iter().any(has_key)
     }
 }

@@ -65,7 +65,9 @@ pub(crate) fn fetch_topics<'a>(
         let kind =
             if request.dead_letter_topics_only { Kind::DeadLetterTopicNames } else { Kind::TopicNames };
 
-        let mut names = source.ask(gateway, query(kind, &request.name_contains, Vec::new())).await?.names;
+        let query =
+            ListQuery { ignore_case: request.ignore_case, ..query(kind, &request.name_contains, Vec::new()) };
+        let mut names = source.ask(gateway, query).await?.names;
         names.retain(|name| visible.contains(name));
         let page = selection::topics(names, request);
 

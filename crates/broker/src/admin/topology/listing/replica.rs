@@ -9,7 +9,7 @@ use crate::admin::topology::paging::page;
 use quorate_consensus::{Group, run_blocking};
 use quorate_machine::{Machine, QueueStats, QueueView, TopicView, VhostState, delay_queue};
 use quorate_topology::{Declaration, Settings};
-use quorate_types::{ClusterId, GroupId, QueueName, Reason, Refusal, TopicName};
+use quorate_types::{ClusterId, GroupId, QueueName, Reason, Refusal, TextFilter, TopicName};
 use quorate_wire::peer::list_query::Kind;
 use quorate_wire::peer::{ListQuery, ListResponse};
 use quorate_wire::{self as wire, v1};
@@ -31,13 +31,9 @@ pub(crate) fn answer(
 
 fn build_response(cluster: ClusterId, replica: &Group, query: &ListQuery) -> Result<ListResponse, Refusal> {
     let names = || query.names.iter().map(String::as_str);
+    let filter = filter_of(query);
     let matching = |topics: Vec<TopicName>| {
-        topics
-            .iter()
-            .map(TopicName::as_str)
-            .filter(|name| name.contains(&query.name_contains))
-            .map(str::to_owned)
-            .collect()
+        topics.iter().map(TopicName::as_str).filter(|name| filter.matches(name)).map(str::to_owned).collect()
     };
 
     let group = replica.id();
@@ -103,8 +99,13 @@ fn build_response(cluster: ClusterId, replica: &Group, query: &ListQuery) -> Res
 fn selected(state: &VhostState, query: &ListQuery) -> impl Iterator<Item = QueueStats> {
     let all = query.names.is_empty().then(|| state.all_queue_stats()).into_iter().flatten();
     let named = query.names.iter().filter_map(|name| state.queue_stats(name));
+    let filter = filter_of(query);
 
-    all.chain(named).filter(|queue| queue.name.as_str().contains(&query.name_contains))
+    all.chain(named).filter(move |queue| filter.matches(queue.name.as_str()))
+}
+
+fn filter_of(query: &ListQuery) -> TextFilter {
+    TextFilter::new(&query.name_contains, query.ignore_case)
 }
 
 fn unsettled(replica: &Group, query: &ListQuery) -> BTreeMap<String, u64> {

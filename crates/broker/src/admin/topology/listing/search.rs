@@ -14,7 +14,7 @@ use futures::stream::{self, BoxStream, StreamExt};
 use quorate_machine::{System, VhostView};
 use quorate_topology::{is_stream_reader, stream_name};
 use quorate_types::mqtt::ClientId;
-use quorate_types::{GroupId, Refusal};
+use quorate_types::{GroupId, Refusal, TextFilter};
 use quorate_wire::peer::list_query::Kind;
 use quorate_wire::peer::{ListQuery, ListResponse};
 use quorate_wire::v1::{self, ObjectKind};
@@ -122,15 +122,15 @@ async fn find(
     text: &str,
 ) -> Result<Objects, Refusal> {
     let mut objects = Objects::new();
+    let filter = TextFilter::in_any_case(text);
+    let query = |kind| ListQuery { ignore_case: true, ..query(kind, text, Vec::new()) };
 
     let virtual_host = view.name.as_str();
-    if virtual_host.contains(text) {
+    if filter.matches(virtual_host) {
         objects.insert((ObjectKind::VirtualHost, virtual_host.to_owned()), None);
     }
 
-    for (name, messages) in
-        ask(gateway, view.group, query(Kind::Unsettled, text, Vec::new())).await?.unsettled
-    {
+    for (name, messages) in ask(gateway, view.group, query(Kind::Unsettled)).await?.unsettled {
         if !visible.contains(&name) || is_stream_reader(&name) {
             continue;
         }
@@ -138,18 +138,18 @@ async fn find(
         if !is_mqtt_session(&name) {
             objects.insert((ObjectKind::Queue, name), Some(messages));
         } else if let Some(client) =
-            ClientId::of_queue(&name).filter(|id| !text.is_empty() && id.as_str().contains(text))
+            ClientId::of_queue(&name).filter(|id| !text.is_empty() && filter.matches(id.as_str()))
         {
             objects.insert((ObjectKind::MqttSession, client.to_string()), Some(messages));
         }
     }
 
-    for topic in ask(gateway, view.group, query(Kind::TopicNames, text, Vec::new())).await?.names {
+    for topic in ask(gateway, view.group, query(Kind::TopicNames)).await?.names {
         let (kind, name) = match stream_name(&topic) {
             Some(stream) => (ObjectKind::Stream, stream),
             None => (ObjectKind::Exchange, topic.as_str()),
         };
-        if visible.contains(&topic) && name.contains(text) {
+        if visible.contains(&topic) && filter.matches(name) {
             objects.insert((kind, name.to_owned()), None);
         }
     }

@@ -63,6 +63,7 @@ pub(super) fn queue_query(
         after: if may_continue { request.after.clone() } else { String::new() },
         order: request.order,
         state: request.state,
+        ignore_case: request.ignore_case,
         ..query(Kind::QueueNames, &request.name_contains, names)
     })
 }

@@ -57,6 +57,9 @@ fn state_text(link: &v1::Link) -> String {
 
     match reason(link) {
         Some(reason) => format!("{}: {reason}", state.label()),
+        None if link.discarded > 0 => {
+            format!("{}: {} message(s) discarded, because no binding matched", state.label(), link.discarded)
+        }
         None if link.collected > 0 => format!("{}: {} message(s) wait", state.label(), link.collected),
         None if state == v1::LinkState::Unspecified => "-".to_owned(),
         None => state.label().to_owned(),

@@ -68,13 +68,16 @@ impl Queue {
             queue: self.id,
             credit,
             send_window: SendWindow::first(&ctx.limits, ctx.version),
-            priority: if ignores_priority { 0 } else { priority },
+            priority,
             attach_order: former_order.unwrap_or(self.attach_count),
             identity,
             mode,
             suspended_after,
             ..Consumer::default()
         };
+        if ignores_priority && !consumer.is_move(ctx.version) {
+            consumer.priority = 0;
+        }
         kept.give_to(&mut consumer, self, ctx);
 
         self.add_consumer(&consumer);

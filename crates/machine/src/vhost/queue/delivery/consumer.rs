@@ -80,6 +80,11 @@ impl Consumer {
         self.mode.is_passive()
     }
 
+    /// See [`ConsumerMode::MOVE_PRIORITY`].
+    pub(super) fn is_move(&self, version: u32) -> bool {
+        self.priority == ConsumerMode::MOVE_PRIORITY && self.mode.only_forwards() && version >= 3
+    }
+
     /// Whether the consumer cannot attach again to keep its leases.
     pub(crate) fn ends_with_connection(&self) -> bool {
         self.identity.is_none() || self.has_unanswered_acks()

@@ -157,9 +157,12 @@ fn grant_share(
 
     let mut remaining = queue.counters.ready.div_ceil(turns).min(consumer.available_credit());
     while remaining > 0 && consumer.available_credit() > 0 {
-        let Some(front) = queue.front() else {
+        let Some(mut front) = queue.front() else {
             return false;
         };
+        if consumer.is_move(ctx.version) {
+            front = queue.ready.first_key().unwrap_or(front);
+        }
 
         let granted = lease_run(queue, consumer, topics, front, remaining, ctx);
         if granted == 0 {

@@ -86,7 +86,8 @@ impl Queue {
         let is_free = consumer.is_some_and(|c| c.mode.only_forwards() || reason.is_lost_with_node(lease, c));
         let reason = if is_free { LeaseEndReason::Revoked } else { reason };
 
-        let sent_count = sent_count.min(lease.count);
+        let is_move = consumer.is_some_and(|c| c.is_move(ctx.version));
+        let sent_count = if is_move { 0 } else { sent_count.min(lease.count) };
         let failed = lease.part(0, sent_count);
         let unsent = lease.part(sent_count, lease.count - sent_count);
 
