@@ -377,9 +377,11 @@ impl ConnectionTask {
         let client = self.client.clone();
         self.events.push(Box::pin(async move {
             match server.broker.open(&client, &virtual_host, options, handover).await {
-                Ok(Opened::Local(vhost)) => Event::Opened(
-                    VirtualHost::new(virtual_host, vhost, Arc::clone(&server.settings.entropy)).await,
-                ),
+                Ok(Opened::Local(vhost)) => Event::Opened(Ok(VirtualHost::new(
+                    virtual_host,
+                    vhost,
+                    Arc::clone(&server.settings.entropy),
+                ))),
                 Ok(Opened::Relayed(relay)) => Event::HandedOver(relay),
                 Err(refusal) => Event::Opened(Err(open_exception(&virtual_host, &client.caller, &refusal))),
             }

@@ -30,8 +30,8 @@ pub use admin::topology::listing::catalog::{Catalog, Names, TopicEntry};
 pub use admin::topology::typed_binding::{exchange_kind, typed_binding};
 pub use admin::{Responses, definitions};
 pub use api::{
-    Admin, Broker, Handover, HostReplicas, Opened, PeerPortError, Proxy, Relay, VirtualHost, connect_as_node,
-    connect_as_node_over, definitions_requirements,
+    Admin, Broker, Handover, HostReplicas, HostSummary, Opened, PeerPortError, Proxy, Relay, VirtualHost,
+    connect_as_node, connect_as_node_over, definitions_requirements,
 };
 pub use auth::tags::{KNOWN as KNOWN_TAGS, opens_management, shown_tags};
 pub use auth::{

@@ -46,10 +46,6 @@ pub(crate) async fn run(node: Arc<Node>, term: LinkTerm) {
         if let Some((links, objects)) = current
             && (!Arc::ptr_eq(&links, &known) || objects != known_objects || tasks.values().any(has_retired))
         {
-            if !known.iter().any(|row| is_upstream(row)) && links.iter().any(|row| is_upstream(row)) {
-                term.spawn(federation::create_standard_exchanges(Arc::clone(&node), term.clone()));
-            }
-
             let known_deleted: BTreeSet<_> = known.deleted().map(|row| row.id).collect();
             let (mut records, mut deleted): (Vec<_>, Vec<_>) =
                 links.deleted().partition(|row| retirement::names_in(row).is_some());

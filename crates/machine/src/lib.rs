@@ -95,7 +95,7 @@ pub use vhost::mqtt::{
 pub use vhost::{
     BackfillView, Backlog, BindingView, CompactableBlock, ConsumerView, DeadLettersView, EventCounts,
     Footprint, Growth, Loss, Pause, PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters,
-    PendingRun, Poison, QueueActivity, QueueBytes, QueueHealth, QueueLength, QueuePurpose, QueueStats,
-    QueueView, Scan, SparseSearch, Stall, TopicBindingView, TopicStats, TopicView, TraceRoute, Unmeasured,
-    UnroutedKey, VhostState, VhostStats, Violation, entries_in_row,
+    PendingRun, Poison, QueueActivity, QueueBytes, QueueFigures, QueueHealth, QueueLength, QueuePurpose,
+    QueueStats, QueueView, Scan, SparseSearch, Stall, TopicBindingView, TopicStats, TopicView, TraceRoute,
+    Unmeasured, UnroutedKey, VhostState, VhostStats, VhostTotals, Violation, entries_in_row, figures_of,
 };

@@ -2,7 +2,7 @@
 
 use crate::channel;
 use crate::error::{ApiError, Reply, no_content, ok};
-use crate::exchanges::is_visible_exchange;
+use crate::exchanges::{NO_ROUTES, is_visible_exchange};
 use crate::list::List;
 use crate::queues::visible_queues;
 use crate::request::ApiRequest;
@@ -109,7 +109,7 @@ pub(crate) async fn list(request: &ApiRequest<'_>, host: Option<&str>) -> Reply 
     let mut list = List::new(request).await?;
 
     for host in request.hosts(host).await? {
-        let catalog = request.catalog(&host, Names::All, Names::All).await?;
+        let catalog = request.catalog(&host, Names::All, Names::All, None).await?;
         for binding in visible_bindings(&host, &catalog) {
             list.push(binding).await;
         }
@@ -121,9 +121,9 @@ pub(crate) async fn list(request: &ApiRequest<'_>, host: Option<&str>) -> Reply 
 pub(crate) async fn list_of(request: &ApiRequest<'_>, host: &str, side: Side, name: &str) -> Reply {
     let host = request.host(host).await?;
     let catalog = match side {
-        Side::Source if name == DEFAULT_EXCHANGE => request.catalog(&host, Names::All, Names::All),
-        Side::Source => request.catalog(&host, Names::of([name]), Names::NONE),
-        Side::Queue | Side::Exchange => request.catalog(&host, Names::All, Names::of([name])),
+        Side::Source if name == DEFAULT_EXCHANGE => request.catalog(&host, Names::All, Names::All, NO_ROUTES),
+        Side::Source => request.catalog(&host, Names::of([name]), Names::NONE, None),
+        Side::Queue | Side::Exchange => request.catalog(&host, Names::All, Names::of([name]), Some(name)),
     };
     let catalog = catalog.await?;
 
@@ -159,7 +159,7 @@ pub(crate) async fn create(request: &ApiRequest<'_>, ends: Ends<'_>) -> Reply {
     channel::call(request, &host, ends.method(true, key, arguments.table())?).await?;
 
     // The type of the source decides which arguments were stored.
-    let catalog = request.catalog(&host, Names::of([ends.source]), Names::NONE).await?;
+    let catalog = request.catalog(&host, Names::of([ends.source]), Names::NONE, NO_ROUTES).await?;
     let source = catalog.topics.get(ends.source).ok_or(ApiError::NotFound)?;
     let destination = wire::queue(ends.destination)?;
     let binding = Binding::new(
@@ -219,7 +219,9 @@ async fn between(
     host: &VirtualHost,
     ends: Ends<'_>,
 ) -> Result<Vec<Json>, ApiError> {
-    let catalog = request.catalog(host, Names::of([ends.source]), Names::of([ends.destination])).await?;
+    let Ends { source, destination, .. } = ends;
+    let catalog =
+        request.catalog(host, Names::of([source]), Names::of([destination]), Some(destination)).await?;
     let connects = |binding: &Json| {
         Side::Source.matches(binding, ends.source) && ends.side.matches(binding, ends.destination)
     };

@@ -2,12 +2,10 @@
 
 use crate::connections::{self, Selection};
 use crate::error::{ApiError, Reply, no_content, ok};
-use crate::exchanges::is_visible_exchange;
+use crate::figures::{QueueTotals, summaries_with_rates};
 use crate::list::List;
-use crate::queues::{QueueTotals, visible_queues, wait_for_rates};
 use crate::request::ApiRequest;
 use quorate_amqp::topology::node_name;
-use quorate_broker::Names;
 use quorate_broker::definitions::objects::RABBITMQ_VERSION;
 use quorate_types::Permission::{Administer, Observe};
 use quorate_types::Refusal;
@@ -34,19 +32,14 @@ const CHURN_COUNTERS: [&str; 7] = [
 /// Reported as the limit on Erlang's processes. Monitoring agents divide by it, so it is not 0.
 const NOMINAL_LIMIT: u64 = 1 << 20;
 
-/// The totals cover the objects that the user may see.
+/// The totals cover the objects that the user may see, except those in `unavailable_vhosts`.
 pub(crate) async fn overview(request: &ApiRequest<'_>) -> Reply {
-    let hosts = request.hosts(None).await?;
-    wait_for_rates(request, &hosts, None).await?;
-
-    let mut stats = QueueTotals::default();
-    let mut exchanges = 0;
-    for host in hosts {
-        let catalog = request.catalog(&host, Names::All, Names::All).await?;
-
-        visible_queues(&host, &catalog).iter().for_each(|queue| stats.add(request, &host, queue));
-        exchanges += catalog.topics.keys().filter(|topic| is_visible_exchange(&host, topic.as_str())).count();
-    }
+    let summaries = summaries_with_rates(request).await?;
+    let stats = QueueTotals::of_hosts(request, &summaries);
+    let exchanges: u64 =
+        summaries.iter().flat_map(|one| &one.contents).map(|(_, totals)| totals.exchanges).sum();
+    let unavailable = summaries.iter().filter(|one| one.contents.is_none()).map(|one| one.host.name.as_str());
+    let unavailable = Json::from_iter(unavailable);
 
     let connections = connections::select(request, Selection::All).await?;
     let channels: usize = connections.iter().map(|connection| connection.channels.len()).sum();
@@ -91,6 +84,7 @@ pub(crate) async fn overview(request: &ApiRequest<'_>) -> Reply {
             "consumers": stats.consumers,
         },
         "listeners": Json::from_iter(listeners),
+        "unavailable_vhosts": unavailable,
     }))
 }
 

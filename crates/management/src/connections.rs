@@ -125,7 +125,7 @@ async fn read_queues(
     let mut catalogs = BTreeMap::new();
     for host in request.hosts(None).await? {
         if let Some(queues) = names.remove(host.name.as_str()) {
-            let catalog = request.stored_catalog(&host, Names::NONE, Names::of(queues)).await?;
+            let catalog = request.catalog(&host, Names::NONE, Names::of(queues), None).await?;
             catalogs.insert(host.name.to_string(), catalog);
         }
     }

@@ -14,6 +14,9 @@ use quorate_topology::{Family, exchange_name, is_stream_topic};
 use quorate_types::{DEFAULT_EXCHANGE, Refusal};
 use serde_json::Value as Json;
 
+/// No binding has a destination without a name.
+pub(crate) const NO_ROUTES: Option<&str> = Some("");
+
 /// Whether the user sees the topic as an exchange.
 pub(crate) fn is_visible_exchange(host: &VirtualHost, topic: &str) -> bool {
     !is_stream_topic(topic) && host.visible.contains(topic)
@@ -23,7 +26,8 @@ pub(crate) async fn list(request: &ApiRequest<'_>, host: Option<&str>) -> Reply 
     let mut list = List::new(request).await?;
 
     for host in request.hosts(host).await? {
-        let mut topics = Vec::from_iter(request.catalog(&host, Names::All, Names::NONE).await?.topics);
+        let mut topics =
+            Vec::from_iter(request.catalog(&host, Names::All, Names::NONE, NO_ROUTES).await?.topics);
         topics.retain(|(name, _)| is_visible_exchange(&host, name.as_str()));
         topics.sort_by_key(|(name, _)| name.as_str() != DEFAULT_EXCHANGE);
 
@@ -67,7 +71,7 @@ pub(crate) async fn delete(request: &ApiRequest<'_>, host: &str, name: &str) -> 
 }
 
 async fn find(request: &ApiRequest<'_>, host: &VirtualHost, name: &str) -> Result<Option<Json>, ApiError> {
-    let catalog = request.catalog(host, Names::of([name]), Names::NONE).await?;
+    let catalog = request.catalog(host, Names::of([name]), Names::NONE, NO_ROUTES).await?;
     let topic = catalog.topics.get(name).filter(|_| is_visible_exchange(host, name));
 
     Ok(topic.map(|topic| describe(request, host, name, topic)))

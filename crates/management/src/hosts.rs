@@ -1,30 +1,36 @@
 //! `/api/vhosts` and `/api/vhost-limits`.
 
 use crate::error::{ApiError, Reply, no_content, ok, stored};
+use crate::figures::QueueTotals;
 use crate::list::{List, with_fields};
-use crate::queues::{QueueTotals, visible_queues};
 use crate::request::ApiRequest;
 use quorate_amqp::topology::node_name;
-use quorate_broker::VirtualHost;
-use quorate_machine::VhostSetting;
-
-use quorate_broker::Names;
 use quorate_broker::definitions::fields::Fields;
 use quorate_broker::definitions::objects::{host_json, limit_change, limits_json, metadata_changes};
+use quorate_broker::{HostSummary, VirtualHost};
+use quorate_machine::VhostSetting;
 use quorate_types::{Reason, Refusal, VhostName};
 use serde_json::{Value as Json, json};
 
 pub(crate) async fn list(request: &ApiRequest<'_>) -> Reply {
     let mut list = List::new(request).await?;
-    for host in request.hosts(None).await? {
-        list.push(describe(request, &host).await?).await;
+    for summary in request.admin.summaries(request.hosts(None).await?).await {
+        list.push(describe(request, &summary)).await;
     }
 
     list.finish()
 }
 
 pub(crate) async fn get(request: &ApiRequest<'_>, name: &str) -> Reply {
-    ok(&describe(request, &request.host(name).await?).await?)
+    let mut summaries = request.admin.summaries(vec![request.host(name).await?]).await;
+
+    // A tool would take the missing settings for a change.
+    match summaries.pop().ok_or(ApiError::NotFound)? {
+        HostSummary { contents: None, .. } => {
+            Err(Refusal::new(Reason::NoQuorum, format!("virtual host {name} does not answer")).into())
+        }
+        summary => ok(&describe(request, &summary)),
+    }
 }
 
 pub(crate) async fn put(request: &ApiRequest<'_>, name: &str) -> Reply {
@@ -101,18 +107,18 @@ async fn administered_host(request: &ApiRequest<'_>, name: &str) -> Result<Virtu
     request.host(name).await
 }
 
-async fn describe(request: &ApiRequest<'_>, host: &VirtualHost) -> Result<Json, Refusal> {
-    let catalog = request.catalog(host, Names::All, Names::All).await?;
+/// As in RabbitMQ, an unavailable virtual host is `stopped`.
+fn describe(request: &ApiRequest<'_>, summary: &HostSummary) -> Json {
+    let name = summary.host.name.as_str();
+    let (mut json, state) = match &summary.contents {
+        Some((settings, _)) => {
+            let totals = QueueTotals::of_hosts(request, std::slice::from_ref(summary));
+            (with_fields(host_json(name, settings), totals.to_json()), "running")
+        }
+        None => (json!({ "name": name }), "stopped"),
+    };
 
-    let mut stats = QueueTotals::default();
-    visible_queues(host, &catalog).iter().for_each(|queue| stats.add(request, host, queue));
-
-    let mut json = with_fields(
-        host_json(host.name.as_str(), &request.admin.host_settings(host).await?),
-        stats.to_json(),
-    );
     json["tracing"] = false.into();
-    json["cluster_state"][node_name(request.me())] = "running".into();
-
-    Ok(json)
+    json["cluster_state"][node_name(request.me())] = state.into();
+    json
 }

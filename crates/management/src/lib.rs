@@ -11,6 +11,7 @@ mod connections;
 mod definitions;
 mod error;
 mod exchanges;
+mod figures;
 mod health;
 mod hosts;
 mod links;

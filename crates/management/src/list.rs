@@ -17,14 +17,16 @@ const COLUMNS_MAX: usize = 200;
 pub(crate) struct List<'a, 'api> {
     request: &'a ApiRequest<'api>,
     names: NameFilter,
-    items: Vec<Item>,
+    /// Each item with its sort key.
+    items: Vec<(Json, String)>,
     /// Number of items before filtering.
     total: usize,
 }
 
-struct Item {
-    sort_key: Json,
-    text: String,
+/// The items of a response, and the counts that it has if the request names a page.
+pub(crate) struct Page<T> {
+    pub(crate) items: Vec<T>,
+    pub(crate) counts: Option<Json>,
 }
 
 impl<'a, 'api> List<'a, 'api> {
@@ -56,34 +58,53 @@ impl<'a, 'api> List<'a, 'api> {
     pub(crate) async fn push(&mut self, item: Json) {
         tokio::task::consume_budget().await;
 
-        self.total += 1;
-        if !self.names.matches(item["name"].as_str().unwrap_or_default()).await {
-            return;
+        if self.admits(item["name"].as_str().unwrap_or_default()).await {
+            self.items.push((self.sort_key(&item), self.text_of(&item)));
         }
-
-        let sort_key =
-            self.request.parameter("sort").and_then(|path| field(&item, path)).cloned().unwrap_or_default();
-        let text = match self.request.parameter("columns") {
-            Some(columns) => select_columns(&item, columns).to_string(),
-            None => item.to_string(),
-        };
-        self.items.push(Item { sort_key, text });
     }
 
     pub(crate) fn finish(mut self) -> Reply {
+        let items = std::mem::take(&mut self.items);
+
+        self.select_page(items)?.into_reply()
+    }
+
+    /// Counts an item, and returns whether it passes the filter.
+    pub(crate) async fn admits(&mut self, name: &str) -> bool {
+        self.total += 1;
+        self.names.matches(name).await
+    }
+
+    pub(crate) fn sort_key(&self, item: &Json) -> Json {
+        self.request.parameter("sort").and_then(|path| field(item, path)).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn text_of(&self, item: &Json) -> String {
+        match self.request.parameter("columns") {
+            Some(columns) => select_columns(item, columns).to_string(),
+            None => item.to_string(),
+        }
+    }
+
+    /// Sorts the admitted items by their keys, and cuts out the page.
+    pub(crate) fn select_page<T>(&self, mut items: Vec<(Json, T)>) -> Result<Page<T>, ApiError> {
         self.names.check_complete()?;
 
-        self.items.sort_by(|a, b| compare(&a.sort_key, &b.sort_key));
+        if self.request.parameter("sort").is_some() {
+            items.sort_by(|(a, _), (b, _)| compare(a, b));
+        }
         if self.request.flag("sort_reverse") {
-            self.items.reverse();
+            items.reverse();
         }
 
-        let Some(page) = self.number("page")? else { return Ok(json_text(array_of(self.items).into())) };
+        let filtered_count = items.len();
+        let items = items.into_iter().map(|(_, item)| item);
+        let Some(page) = self.number("page")? else {
+            return Ok(Page { items: items.collect(), counts: None });
+        };
         let page_size = self.number("page_size")?.unwrap_or(PAGE_SIZE_DEFAULT).min(PAGE_SIZE_MAX);
 
-        let filtered_count = self.items.len();
-        let items: Vec<Item> =
-            self.items.into_iter().skip((page - 1).saturating_mul(page_size)).take(page_size).collect();
+        let items = Vec::from_iter(items.skip((page - 1).saturating_mul(page_size)).take(page_size));
         if items.is_empty() && page > 1 {
             return Err(ApiError::invalid("page_out_of_range"));
         }
@@ -92,13 +113,10 @@ impl<'a, 'api> List<'a, 'api> {
             "page": page,
             "page_size": page_size,
             "page_count": filtered_count.div_ceil(page_size),
-            "item_count": items.len(),
             "filtered_count": filtered_count,
             "total_count": self.total,
         });
-
-        let text = format!("{},\"items\":{}}}", counts.to_string().trim_end_matches('}'), array_of(items));
-        Ok(json_text(text.into()))
+        Ok(Page { items, counts: Some(counts) })
     }
 
     fn number(&self, name: &str) -> Result<Option<usize>, ApiError> {
@@ -107,6 +125,17 @@ impl<'a, 'api> List<'a, 'api> {
             Some(Ok(number @ 1..)) => Ok(Some(number)),
             Some(_) => Err(ApiError::invalid(format_args!("{name} must be a positive integer"))),
         }
+    }
+}
+
+impl Page<String> {
+    pub(crate) fn into_reply(self) -> Reply {
+        let Some(mut counts) = self.counts else { return Ok(json_text(array_of(self.items).into())) };
+        counts["item_count"] = self.items.len().into();
+
+        let text =
+            format!("{},\"items\":{}}}", counts.to_string().trim_end_matches('}'), array_of(self.items));
+        Ok(json_text(text.into()))
     }
 }
 
@@ -120,15 +149,15 @@ pub(crate) fn with_fields(mut object: Json, more: Json) -> Json {
 }
 
 /// Frees each item when it is copied, so that a large list is never in memory twice.
-fn array_of(items: Vec<Item>) -> String {
-    let mut array = String::with_capacity(2 + items.iter().map(|item| item.text.len() + 1).sum::<usize>());
+fn array_of(items: Vec<String>) -> String {
+    let mut array = String::with_capacity(2 + items.iter().map(|item| item.len() + 1).sum::<usize>());
 
     array.push('[');
     for (index, item) in items.into_iter().enumerate() {
         if index > 0 {
             array.push(',');
         }
-        array.push_str(&item.text);
+        array.push_str(&item);
     }
     array.push(']');
     array

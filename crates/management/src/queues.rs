@@ -2,8 +2,8 @@
 
 use crate::connections::{self, Selection};
 use crate::error::{ApiError, Reply, no_content, ok, stored};
-use crate::list::{List, with_fields};
-use crate::rates::{Counted, Counter, counters_json};
+use crate::figures::{QueueTotals, wait_for_rates};
+use crate::list::{List, Page, with_fields};
 use crate::request::ApiRequest;
 use crate::{channel, policies};
 use quorate_amqp::codec::TableBuilder;
@@ -12,69 +12,21 @@ use quorate_amqp::topology::node_name;
 use quorate_broker::definitions::fields::Fields;
 use quorate_broker::definitions::objects::{arguments_of, object_json, short_string};
 use quorate_broker::{Catalog, HideNames, Names, TopicEntry, VirtualHost};
-use quorate_machine::{MessageCounters, QueueBytes, QueueView};
+use quorate_machine::{QueueBytes, QueueFigures, QueueView};
 use quorate_topology::{Declaration, Family, stream_name, stream_topic};
 use quorate_types::{QueueName, Refusal};
 use serde_json::{Value as Json, json};
-use tokio::time::{Instant, sleep_until};
-
-/// RabbitMQ's names for the counters of [`QueueTotals`].
-const GAUGES: [&str; 3] = ["messages", "messages_ready", "messages_unacknowledged"];
-const EVENTS: [&str; 5] = ["publish", "deliver_get", "deliver", "ack", "redeliver"];
+use std::collections::BTreeMap;
+use std::convert::identity;
 
 /// A queue or a stream that the user may see.
 pub(crate) struct Queue<'a> {
     pub(crate) name: &'a str,
     declaration: &'a Declaration,
-    counters: MessageCounters,
+    figures: QueueFigures,
     bytes: QueueBytes,
-    consumers: u64,
     /// `None` for a stream.
     view: Option<&'a QueueView>,
-}
-
-/// The numbers of one queue, or their sums.
-#[derive(Default)]
-pub(crate) struct QueueTotals {
-    pub(crate) queues: u64,
-    pub(crate) consumers: u64,
-    counters: [Counter; GAUGES.len() + EVENTS.len()],
-}
-
-impl QueueTotals {
-    pub(crate) fn add(&mut self, request: &ApiRequest<'_>, host: &VirtualHost, queue: &Queue<'_>) {
-        let MessageCounters { routed, ready, leased, acked, delivered, redelivered, .. } = queue.counters;
-        // The unacked messages of a stream are among its ready ones.
-        let held = if queue.view.is_some() { queue.counters.messages(queue.unmoved()) } else { ready };
-        let totals = [held, ready, leased, routed, delivered, delivered, acked, redelivered];
-
-        let mut counters =
-            request.api.rates.observe(Counted::Queue(host.group, queue.name.to_owned()), totals);
-        for event in &mut counters[GAUGES.len()..] {
-            // A total falls when a queue is created again.
-            event.rate = event.rate.max(0.0);
-        }
-
-        self.queues += 1;
-        self.consumers += queue.consumers;
-        self.counters.iter_mut().zip(counters).for_each(|(sum, counter)| sum.add(counter));
-    }
-
-    pub(crate) fn gauges_json(&self) -> Json {
-        counters_json(&GAUGES, &self.counters)
-    }
-
-    pub(crate) fn events_json(&self) -> Json {
-        counters_json(&EVENTS, &self.counters[GAUGES.len()..])
-    }
-
-    /// The gauges, and the events as `message_stats`.
-    pub(crate) fn to_json(&self) -> Json {
-        let mut json = self.gauges_json();
-        json["message_stats"] = self.events_json();
-
-        json
-    }
 }
 
 /// The queues and streams of a catalog, sorted by name.
@@ -85,9 +37,12 @@ pub(crate) fn visible_queues<'a>(host: &VirtualHost, catalog: &'a Catalog) -> Ve
         queues.push(Queue {
             name: name.as_str(),
             declaration: &view.declaration,
-            counters: view.stats.counters,
+            figures: QueueFigures::of_queue(
+                view.stats.counters,
+                view.stats.dead_letters.unmoved,
+                view.stats.consumers.into(),
+            ),
             bytes: catalog.queue_bytes.get(name).copied().unwrap_or_default(),
-            consumers: view.stats.consumers.into(),
             view: Some(view),
         });
     }
@@ -108,14 +63,13 @@ impl<'a> Queue<'a> {
         Self {
             name,
             declaration: &topic.declaration,
-            counters: MessageCounters {
-                routed: topic.received,
-                ready: topic.messages,
-                leased: topic.unacked,
-                ..MessageCounters::default()
-            },
+            figures: QueueFigures::of_stream(
+                topic.received,
+                topic.messages,
+                topic.unacked,
+                topic.routes.len() as u64,
+            ),
             bytes: QueueBytes { ready: topic.bytes, leased: 0, total: topic.bytes },
-            consumers: topic.routes.len() as u64,
             view: None,
         }
     }
@@ -133,17 +87,17 @@ impl<'a> Queue<'a> {
     fn to_json(&self, request: &ApiRequest<'_>, host: &VirtualHost, placement: &Json) -> Json {
         let config = self.view.map(|view| &view.config);
         let lifetime = config.map(|config| config.lifetime).unwrap_or_default();
-        let mut stats = QueueTotals::default();
-        stats.add(request, host, self);
+        let stats = QueueTotals::of_queue(request, host, self.name, self.figures);
+        let dead = self.view.map_or(0, |view| view.stats.counters.dead);
 
         let mut json = object_json(host.name.as_str(), self.name, Family::Queue, self.declaration);
         json["type"] = self.declaration.type_name(Family::Queue).into();
         json["arguments"]["x-queue-type"] = json["type"].clone();
         json["state"] = if self.is_paused() { "paused" } else { "running" }.into();
         json["messages_dlx"] = self.unmoved().into();
-        json["messages_dead"] = (self.counters.dead - self.unmoved()).into();
+        json["messages_dead"] = (dead - self.unmoved()).into();
         json["exclusive"] = lifetime.owner.is_some().into();
-        json["consumers"] = self.consumers.into();
+        json["consumers"] = self.figures.consumers.into();
         if let Some(attempts) = config.and_then(|config| config.max_attempts) {
             json["delivery_limit"] = (attempts - 1).into();
         }
@@ -157,8 +111,8 @@ impl<'a> Queue<'a> {
     fn backlog_json(&self) -> Json {
         let oldest_stored = self.view.and_then(|view| view.oldest_stored);
         let can_deliver = match self.view {
-            Some(view) => view.stats.credit > self.counters.leased && !self.is_paused(),
-            None => self.consumers > 0,
+            Some(view) => view.stats.credit > view.stats.counters.leased && !self.is_paused(),
+            None => self.figures.consumers > 0,
         };
 
         json!({
@@ -184,58 +138,64 @@ fn placement_json(request: &ApiRequest<'_>, host: &VirtualHost) -> Json {
     })
 }
 
-/// Waits until this node knows the rates of one queue, or of all queues of `hosts`. A rate needs two samples, and an autoscaler
-/// would act on the rate 0 of a first answer.
-pub(crate) async fn wait_for_rates(
-    request: &ApiRequest<'_>,
-    hosts: &[VirtualHost],
-    name: Option<&str>,
-) -> Result<(), Refusal> {
-    let has_rate_column = |columns: &str| columns.contains("message_stats") || columns.contains("_details");
-    if request.flag("disable_stats") || !request.parameter("columns").is_none_or(has_rate_column) {
-        return Ok(());
-    }
-
-    let rates = &request.api.rates;
-    let mut ready_at = Instant::now();
-    for host in hosts {
-        let object =
-            name.map_or(Counted::AllQueues(host.group), |name| Counted::Queue(host.group, name.to_owned()));
-
-        let mut stats = QueueTotals::default();
-        if rates.ready_at(&object).is_none() {
-            let catalog = read_catalog(request, host, name).await?;
-            visible_queues(host, &catalog).iter().for_each(|queue| stats.add(request, host, queue));
-        }
-        if name.is_none() {
-            rates.observe(object.clone(), stats.counters.map(|counter| counter.total));
-        }
-
-        ready_at = ready_at.max(rates.ready_at(&object).unwrap_or(ready_at));
-    }
-
-    if ready_at > Instant::now() {
-        sleep_until(ready_at).await;
-    }
-    Ok(())
-}
-
+/// Selects the page from the names, and reads only its queues in full.
 pub(crate) async fn list(request: &ApiRequest<'_>, host: Option<&str>) -> Reply {
     let mut list = List::new(request).await?;
-
     let hosts = request.hosts(host).await?;
     wait_for_rates(request, &hosts, None).await?;
-
-    for host in hosts {
-        let catalog = read_catalog(request, &host, None).await?;
-        let placement = placement_json(request, &host);
-
-        for queue in visible_queues(&host, &catalog) {
-            list.push(queue.to_json(request, &host, &placement)).await;
-        }
+    if request.parameter("page").is_none() {
+        request.wait_for_large_read().await;
     }
 
-    list.finish()
+    let mut entries = Vec::new();
+    for (index, host) in hosts.iter().enumerate() {
+        let mut names = Vec::new();
+        for name in request.admin.queue_names(host).await? {
+            if list.admits(&name).await {
+                names.push(name);
+            }
+        }
+        let keys = sort_keys(request, &list, host, names).await?;
+        entries.extend(keys.into_iter().map(|(name, key)| (key, (index, name))));
+    }
+
+    let Page { items, counts } = list.select_page(entries)?;
+    let mut names_by_host = BTreeMap::<usize, Vec<String>>::new();
+    items.iter().for_each(|(index, name)| names_by_host.entry(*index).or_default().push(name.clone()));
+
+    let mut texts = BTreeMap::new();
+    for (index, names) in names_by_host {
+        let found = describe(request, &hosts[index], &names, |queue| list.text_of(&queue)).await?;
+        texts.extend(found.into_iter().map(|(name, text)| ((index, name), text)));
+    }
+    Page { items: items.iter().filter_map(|item| texts.remove(item)).collect(), counts }.into_reply()
+}
+
+/// Reads no more of each queue than the requested order needs.
+async fn sort_keys(
+    request: &ApiRequest<'_>,
+    list: &List<'_, '_>,
+    host: &VirtualHost,
+    names: Vec<String>,
+) -> Result<Vec<(String, Json)>, Refusal> {
+    match request.parameter("sort") {
+        None | Some("vhost") => Ok(names.into_iter().map(|name| (name, Json::Null)).collect()),
+        Some("name") => Ok(names.into_iter().map(|name| (name.clone(), name.into())).collect()),
+        Some(path) if QueueTotals::has_field(path) => {
+            let mut keys = Vec::new();
+            for (name, figures) in request.admin.figures(host, &names).await? {
+                let mut numbers = QueueTotals::of_queue(request, host, &name, figures).to_json();
+                numbers["consumers"] = figures.consumers.into();
+                keys.push((name, list.sort_key(&numbers)));
+                tokio::task::consume_budget().await;
+            }
+            Ok(keys)
+        }
+        Some(_) => {
+            request.wait_for_large_read().await;
+            describe(request, host, &names, |queue| list.sort_key(&queue)).await
+        }
+    }
 }
 
 pub(crate) async fn get(request: &ApiRequest<'_>, host: &str, name: &str) -> Reply {
@@ -289,23 +249,28 @@ pub(crate) async fn purge(request: &ApiRequest<'_>, host: &str, name: &str) -> R
 }
 
 async fn find(request: &ApiRequest<'_>, host: &VirtualHost, name: &str) -> Result<Option<Json>, ApiError> {
-    let catalog = read_catalog(request, host, Some(name)).await?;
-    let placement = placement_json(request, host);
-
-    Ok(visible_queues(host, &catalog).first().map(|queue| queue.to_json(request, host, &placement)))
+    Ok(describe(request, host, &[name.to_owned()], identity).await?.pop().map(|(_, queue)| queue))
 }
 
-/// Reads one queue or stream, or all of them.
-async fn read_catalog(
+/// Describes those queues and streams that exist and are visible, and keeps what `reduce` makes of each.
+async fn describe<T>(
     request: &ApiRequest<'_>,
     host: &VirtualHost,
-    name: Option<&str>,
-) -> Result<Catalog, Refusal> {
-    let Some(name) = name else { return request.catalog(host, Names::All, Names::All).await };
+    names: &[String],
+    reduce: impl Fn(Json) -> T,
+) -> Result<Vec<(String, T)>, Refusal> {
+    let streams =
+        names.iter().filter_map(|name| Some(stream_topic(&QueueName::parse(name).ok()?)?.to_string()));
+    let topics = Names::Only(streams.collect());
+    let catalog = request.catalog(host, topics, Names::Only(names.to_vec()), None).await?;
+    let placement = placement_json(request, host);
 
-    let stream = QueueName::parse(name).ok().and_then(|name| stream_topic(&name));
-    let topics = Names::of(stream.iter().map(|topic| topic.as_str()));
-    request.catalog(host, topics, Names::of([name])).await
+    let mut described = Vec::new();
+    for queue in visible_queues(host, &catalog) {
+        described.push((queue.name.to_owned(), reduce(queue.to_json(request, host, &placement))));
+        tokio::task::consume_budget().await;
+    }
+    Ok(described)
 }
 
 /// The `queue.declare` that creates the queue with these fields.

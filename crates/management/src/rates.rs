@@ -19,6 +19,8 @@ pub(crate) enum Counted {
     Queue(GroupId, String),
     /// All queues of a virtual host. Its sample only shows that each queue has one.
     AllQueues(GroupId),
+    /// The sum of the queues that a user sees in a virtual host.
+    Totals(GroupId, String),
     Exchange(GroupId, String),
 }
 

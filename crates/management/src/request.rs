@@ -6,10 +6,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_broker::definitions::fields::decode_json;
-use quorate_broker::{
-    Admin, Caller, Catalog, Charge, Names, RequestBody, Requirement, TopicEntry, VirtualHost,
-};
-use quorate_topology::{Declaration, STANDARD_EXCHANGES};
+use quorate_broker::{Admin, Caller, Catalog, Charge, Names, RequestBody, Requirement, VirtualHost};
 use quorate_types::{NodeId, Permission, Refusal, VhostName};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -109,36 +106,20 @@ impl<'a> ApiRequest<'a> {
     }
 
     /// Reads objects of a virtual host as they are stored. The result is not filtered by permissions.
-    pub(crate) async fn stored_catalog(
-        &self,
-        host: &VirtualHost,
-        topics: Names,
-        queues: Names,
-    ) -> Result<Catalog, Refusal> {
-        if matches!((&topics, &queues), (Names::All, _) | (_, Names::All)) {
-            self.wait_for_large_read().await;
-        }
-
-        self.admin.catalog(host, topics, queues).await
-    }
-
-    /// Like [`Self::stored_catalog`], with the standard exchanges, which only the first connection creates.
+    ///
+    /// With a `destination`, the topics need not have their other bindings.
     pub(crate) async fn catalog(
         &self,
         host: &VirtualHost,
         topics: Names,
         queues: Names,
+        destination: Option<&str>,
     ) -> Result<Catalog, Refusal> {
-        let mut catalog = self.stored_catalog(host, topics, queues).await?;
-
-        for (name, _) in STANDARD_EXCHANGES {
-            let declaration = Declaration::of_standard_exchange(name).unwrap_or_default();
-            let entry =
-                TopicEntry { config: declaration.topic_config(), declaration, ..TopicEntry::default() };
-            catalog.topics.entry(quorate_wire::topic(name)?).or_insert(entry);
+        if matches!((&topics, &queues), (Names::All, _) | (_, Names::All)) {
+            self.wait_for_large_read().await;
         }
 
-        Ok(catalog)
+        self.admin.catalog_with_routes_to(host, topics, queues, destination).await
     }
 
     /// Waits until this request may hold a whole catalog in memory. It keeps that right until it ends.

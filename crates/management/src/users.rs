@@ -5,7 +5,8 @@ use crate::list::List;
 use crate::request::ApiRequest;
 use quorate_broker::definitions::fields::Fields;
 use quorate_broker::definitions::users::{
-    add_permissions, add_topic_permission, permissions_json, topic_permissions_json, user_json,
+    add_permissions, add_topic_permission, parse_patterns, permissions_json, topic_permissions_json,
+    user_json,
 };
 use quorate_broker::shown_tags;
 use quorate_machine::{AccessChange, TopicPermissionChange, UserChange, UserRecord};
@@ -95,7 +96,8 @@ pub(crate) async fn put_permission(request: &ApiRequest<'_>, host: &str, name: &
     };
 
     let mut change = UserChange::default();
-    add_permissions(&mut change, &request.host(host).await?.name, Fields(&request.json().await?))?;
+    let host = request.host(host).await?;
+    add_permissions(&mut change, &host.name, parse_patterns(Fields(&request.json().await?))?)?;
 
     change_user(request, name, change).await?;
     stored(is_new)

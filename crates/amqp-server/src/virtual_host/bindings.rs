@@ -6,8 +6,8 @@ use super::{VirtualHost, refused};
 use quorate_amqp::topology::BindingId;
 use quorate_amqp::{Exception, ReplyCode};
 use quorate_machine::{Start, VhostOp};
-use quorate_topology::{Binding, Destination, ExchangeKind, Route};
-use quorate_types::{Filter, Reason, Refusal, Selector};
+use quorate_topology::{Binding, Destination, Route};
+use quorate_types::{Reason, Refusal, Selector};
 
 impl VirtualHost {
     pub(crate) async fn bind(&self, binding: &Binding) -> Result<(), Exception> {
@@ -97,7 +97,7 @@ impl VirtualHost {
         // The selector depends on the type of the exchange, so only the grants can be checked before that is looked up.
         let source = binding.source.clone();
         let selectors = Vec::new();
-        let (mut op, destination) = match &binding.destination {
+        let (op, destination) = match &binding.destination {
             Destination::Queue(queue) => (
                 VhostOp::Bind {
                     topic: source,
@@ -117,14 +117,6 @@ impl VirtualHost {
         let kind = self
             .look_up(|vhost| self.find_exchange(vhost, &binding.source).map(|config| config.kind))
             .await?;
-
-        // The key of such a binding is a weight, so it receives messages with any routing key.
-        if kind == ExchangeKind::ConsistentHash
-            && let VhostOp::Bind { selectors, .. } | VhostOp::BindTopic { selectors, .. } = &mut op
-        {
-            selectors.push(Filter::match_all().into());
-            self.check_operation(act, &op, destination)?;
-        }
 
         let selector = binding.selector(kind).map_err(|refusal| refused(&refusal));
         let topic = match &binding.destination {

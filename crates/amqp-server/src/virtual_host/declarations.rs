@@ -2,12 +2,11 @@
 
 use super::queues::ExistingQueue;
 use super::{VirtualHost, refused};
-use futures::future::try_join_all;
 use quorate_amqp::topology::{QueueDeclaration, Resource};
 use quorate_amqp::{Exception, QueueStatus, ReplyCode};
 use quorate_broker::Holders;
 use quorate_machine::{Answer, Declare, Entity, Limit, OpError, VhostState};
-use quorate_topology::{Declaration, STANDARD_EXCHANGES, is_reserved, is_standard_exchange};
+use quorate_topology::{Declaration, is_reserved, is_standard_exchange};
 use quorate_types::{DEFAULT_EXCHANGE, Reason, Refusal, TopicName};
 
 impl VirtualHost {
@@ -40,17 +39,6 @@ impl VirtualHost {
         } else {
             Err(self.queue(&queue.name).locked())
         }
-    }
-
-    /// The local replica has caught up, because the virtual host was just opened.
-    pub(super) async fn create_standard_exchanges(&self) -> Result<(), Exception> {
-        let missing: Vec<Declare> = self.read(|vhost| {
-            let missing = STANDARD_EXCHANGES.iter().filter(|(name, _)| vhost.topic_config(name).is_none());
-            Ok(missing.filter_map(|(name, _)| Declare::standard_exchange(name)).collect())
-        })?;
-
-        let created = try_join_all(missing.iter().map(|declare| self.create(declare))).await;
-        created.map(drop).map_err(|exception| Exception { code: ReplyCode::ConnectionForced, ..exception })
     }
 
     fn operation_for(&self, queue: &QueueDeclaration) -> Declare {

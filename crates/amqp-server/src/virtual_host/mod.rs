@@ -45,22 +45,14 @@ pub(crate) struct VirtualHost {
 }
 
 impl VirtualHost {
-    /// Creates the standard exchanges if they are missing.
-    pub(crate) async fn new(
-        name: String,
-        handle: Arc<VhostClient>,
-        entropy: Arc<dyn Entropy>,
-    ) -> Result<Arc<Self>, Exception> {
-        let virtual_host = Self {
+    pub(crate) fn new(name: String, handle: Arc<VhostClient>, entropy: Arc<dyn Entropy>) -> Arc<Self> {
+        Arc::new(Self {
             name,
             handle,
             entropy,
             created_queues: Mutex::default(),
             creating_exclusive_queue: tokio::sync::Mutex::default(),
-        };
-
-        virtual_host.create_standard_exchanges().await?;
-        Ok(Arc::new(virtual_host))
+        })
     }
 
     /// Queues a publish, commit or settle, and returns a future for its final outcome. Waits for the rate quotas and for room.

@@ -155,10 +155,7 @@ impl VirtualHost {
     ) -> Result<&'s QueueConfig, Exception> {
         let config = vhost.config_of_queue(name.as_str()).ok_or_else(|| self.queue(name).not_found())?;
 
-        match config.lifetime.owner {
-            Some(owner) if Some(owner) != self.handle.owner() => Err(self.queue(name).locked()),
-            _ => Ok(config),
-        }
+        vhost.check_owner(name, self.handle.owner()).map(|()| config).map_err(|_| self.queue(name).locked())
     }
 
     /// The exception for the virtual host's final refusal of an operation on a queue.

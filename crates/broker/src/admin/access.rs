@@ -14,7 +14,7 @@ use quorate_types::{
     GroupId, NamePattern, Permission, Reason, Refusal, RoleName, TextFilter, UserName, VhostName,
 };
 use quorate_wire::{self as wire, v1};
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -118,8 +118,7 @@ impl AccessService {
 
         if let Some(v1::Permissions { vhost, configure, write, read }) = &request.permissions {
             let vhost = self.gateway.vhost(vhost).await?.name;
-            let patterns = json!({ "configure": configure, "write": write, "read": read });
-            add_permissions(&mut change, &vhost, Fields(&patterns))?;
+            add_permissions(&mut change, &vhost, [configure, write, read])?;
         }
 
         if let Some(v1::TopicPermission { vhost, topic, .. }) = &request.remove_topic_permission {

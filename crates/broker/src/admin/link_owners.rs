@@ -2,10 +2,11 @@
 
 use crate::admin::definitions::call_all;
 use crate::admin::read_system;
+use crate::admin::topology::listing::source::unless_deleted;
 use crate::data::gateway::Gateway;
 use futures::{FutureExt, StreamExt, stream};
 use quorate_machine::{Link, LinkChange, LinkKind, System, VhostOp};
-use quorate_types::{GroupId, Reason, Refusal, UserName};
+use quorate_types::{GroupId, Refusal, UserName};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -34,7 +35,8 @@ pub(crate) async fn disown(gateway: &Gateway, users: &BTreeSet<UserName>) -> Res
     let changes: Vec<_> = vhosts
         .iter()
         .map(|vhost| {
-            let change = disown_in(gateway, vhost.group, users);
+            let change =
+                unless_deleted(gateway, vhost.name.as_str(), || disown_in(gateway, vhost.group, users));
             change.map(move |result| (vhost, result)).boxed()
         })
         .collect();
@@ -42,7 +44,7 @@ pub(crate) async fn disown(gateway: &Gateway, users: &BTreeSet<UserName>) -> Res
 
     let mut outcome = Ok(());
     while let Some((vhost, result)) = results.next().await {
-        if let Some(refusal) = result.err().filter(|refusal| refusal.reason != Reason::VhostNotFound) {
+        if let Err(refusal) = result {
             let text = format!(
                 "the user is deleted, but may still own links in virtual host {}: {}; delete the user again",
                 vhost.name, refusal.message

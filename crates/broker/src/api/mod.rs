@@ -11,6 +11,6 @@ mod replies;
 pub use as_node::{PeerPortError, connect_as_node, connect_as_node_over};
 pub use broker::Broker;
 pub(crate) use broker::Services;
-pub use calls::{Admin, HostReplicas, VirtualHost, definitions_requirements};
+pub use calls::{Admin, HostReplicas, HostSummary, VirtualHost, definitions_requirements};
 pub use proxy::Proxy;
 pub use relay::{Handover, Opened, Relay};

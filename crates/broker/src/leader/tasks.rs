@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::data::gateway::Gateway;
 use futures::future::{join, join5};
 use quorate_consensus::{Group, TickSchedule};
-use quorate_machine::{NodeRecord, Op, SystemOp};
+use quorate_machine::{NodeRecord, Op, System, SystemOp};
 use quorate_types::{GroupId, simulation};
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,7 +74,7 @@ impl LeaderTasks {
                 join(machine_version::run(&term, self.tick_schedule), backfill::run(&term)),
                 join(dead_letters::run(&term), wills::run(&term)),
                 join(policies::run(&term), links::run(&term, &self.run_links)),
-                rewrite::run(&term, &self.config),
+                join(rewrite::run(&term, &self.config), create_standard_exchanges(&term)),
             );
             // `background` never finishes. It is dropped when `lead` returns at the end of the term.
             tokio::select! {
@@ -172,5 +172,24 @@ impl LeaderTasks {
         if is_draining && self.handover.state.is_draining(self.handover.me) {
             self.handover.to_any(group).await;
         }
+    }
+}
+
+/// Gives `/` its standard exchanges, and every virtual host from the data or the backup of release 0.1.0.
+async fn create_standard_exchanges(term: &LeaderTerm) {
+    let group = term.group.id();
+    let is_usable =
+        |system: &System| system.vhost_of(group).is_some_and(|view| !system.is_restoring(view.id));
+
+    while group != GroupId::SYSTEM {
+        // A restore needs an empty virtual host.
+        let system = term.gateway.local_group(GroupId::SYSTEM);
+        if system.is_ok_and(|local| local.group.read(|machine| machine.system().is_some_and(is_usable))) {
+            let created = term.gateway.create_standard_exchanges(group).await;
+            if !created.is_err_and(|refusal| refusal.is_retryable()) {
+                return;
+            }
+        }
+        sleep(TIMER_CHECK_INTERVAL).await;
     }
 }

@@ -1,7 +1,6 @@
 //! Creates the first user of a cluster. Only an administrator can create users, so the node creates the first one itself.
 
 use crate::admin::access::AccessService;
-use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::importable_users;
 use crate::admin::definitions::users::add_permissions;
 use crate::admin::read_system;
@@ -11,7 +10,6 @@ use crate::config::auth::{AuthConfig, DefaultUser};
 use quorate_machine::{AccessChange, System, UserChange, UserRecord};
 use quorate_types::{Reason, Refusal, RoleName, UserName, VhostName};
 use quorate_wire::text_file;
-use serde_json::json;
 use std::path::Path;
 
 /// Creates the user that `config` describes, if any, unless the cluster already has users. If several nodes try, only one succeeds.
@@ -92,7 +90,7 @@ async fn prepare_default_user(service: &AccessService, user: &DefaultUser) -> Re
     }
 
     let mut change = UserChange { tags: Some(vec![tags::ADMINISTRATOR.to_owned()]), ..UserChange::default() };
-    add_permissions(&mut change, &vhost, Fields(&json!({ "configure": ".*", "write": ".*", "read": ".*" })))?;
+    add_permissions(&mut change, &vhost, [".*"; 3])?;
 
     Ok(UserRecord::new(name, Some(password), Vec::new()).with(&change))
 }

@@ -1,13 +1,13 @@
 //! Changes the topics, queues and bindings of a virtual host for a client.
 
 use super::VhostClient;
-use crate::auth::hide_in_refusal;
-use crate::data::forwarder::Operation;
+use super::change_checks::Author;
+use crate::auth::{Dialect, hide_in_refusal};
 use crate::limits::pressure::BudgetReservation;
 use crate::net::audit_object;
 use futures::future::BoxFuture;
-use quorate_machine::{Answer, DeviceUsage, Entity, Op, VhostOp, VhostState};
-use quorate_types::{Refusal, Rope};
+use quorate_machine::{Answer, DeviceUsage, Entity, Envelope, Op, Origin, VhostOp, VhostState};
+use quorate_types::Refusal;
 
 impl VhostClient {
     /// Applies an operation that neither publishes nor settles, within the limits of the virtual host, and writes it to the audit
@@ -16,29 +16,63 @@ impl VhostClient {
     /// # Errors
     /// `PERMISSION_DENIED`. The outcome is unknown unless the refusal is [final](Refusal::is_final).
     pub fn change(&self, op: VhostOp) -> BoxFuture<'_, Result<Answer, Refusal>> {
-        let act = audited_act(&op).map_or("change", |(act, _)| act);
-
-        match self.authorize(act, |rules| rules.operation(&op)) {
-            Ok(()) => self.change_as_broker(op),
-            Err(denial) => Box::pin(std::future::ready(Err(denial.into()))),
-        }
+        self.audited(op, |envelope| self.check_and_apply(envelope, Dialect::RabbitMq))
     }
 
-    /// Like [`Self::change`], without a check of permissions. Use it only for an operation that the broker has chosen, such as the
-    /// creation of a standard exchange or the deletion of a closed connection's queue.
+    /// Like [`Self::change`], without any check. Use it only for an operation that the broker has chosen, such as the deletion of a
+    /// closed connection's queue.
     pub fn change_as_broker(&self, op: VhostOp) -> BoxFuture<'_, Result<Answer, Refusal>> {
+        self.audited(op, |envelope| Box::pin(self.apply(envelope)))
+    }
+
+    /// The one path of the changes that clients ask for. The caller writes the audit log.
+    pub(crate) fn check_and_apply(
+        &self,
+        envelope: Envelope,
+        dialect: Dialect,
+    ) -> BoxFuture<'_, Result<Answer, Refusal>> {
+        Box::pin(async move {
+            let caller = &self.client.caller;
+            let author = Author { caller, vhost: self.name.as_str(), dialect, owner: self.owner() };
+            let reply = async {
+                if let Op::Vhost(op) = &envelope.op {
+                    self.evaluate(dialect, |rules| rules.operation(op))?;
+                    self.look_up(|state| author.check(state, op)).await?;
+                }
+                self.apply(envelope).await
+            };
+
+            reply.await.map_err(|mut refusal| {
+                hide_in_refusal(&mut refusal, caller, self.name.as_str());
+                refusal
+            })
+        })
+    }
+
+    /// Checks the local replica, which may lag. So a failed check is repeated once the replica has caught up.
+    async fn look_up(&self, check: impl Fn(&VhostState) -> Result<(), Refusal>) -> Result<(), Refusal> {
+        if self.read(&check)?.is_ok() {
+            return Ok(());
+        }
+
+        self.catch_up().await?;
+        self.read(check)?
+    }
+
+    fn audited<'a>(
+        &'a self,
+        op: VhostOp,
+        change: impl FnOnce(Envelope) -> BoxFuture<'a, Result<Answer, Refusal>>,
+    ) -> BoxFuture<'a, Result<Answer, Refusal>> {
         debug_assert!(!matches!(
             op,
             VhostOp::Publish(_) | VhostOp::Commit(_) | VhostOp::Settle { .. } | VhostOp::SettleAndPublish(_)
         ));
         let audited = audited_act(&op).map(|(act, name)| (act, audit_object(self.name.as_str(), name)));
+        let change = change(Envelope { origin: Origin::Unnumbered, op: op.into() });
 
         Box::pin(async move {
-            let mut reply = self.apply(op).await;
-
-            if let Err(refusal) = &mut reply {
-                hide_in_refusal(refusal, &self.client.caller, self.name.as_str());
-            }
+            let reply = change.await;
             if let Some((act, on)) = audited {
                 self.client.audit(act, &on, reply.as_ref().err());
             }
@@ -64,17 +98,14 @@ impl VhostClient {
         self.gateway.pressure().admit_for_devices(self.group, self.client.caller.user(), self.read(demand)?)
     }
 
-    async fn apply(&self, mut op: VhostOp) -> Result<Answer, Refusal> {
-        if let VhostOp::Declare(declare) = &mut op {
+    async fn apply(&self, mut envelope: Envelope) -> Result<Answer, Refusal> {
+        if let Op::Vhost(VhostOp::Declare(declare)) = &mut envelope.op {
             self.client.caller.mark_if_untrusted(self.name.as_str(), declare);
-            self.settings().complete(declare);
         }
 
-        let op = Op::from(op);
-        self.gateway.pressure().admit(&self.local_group.group, &op)?;
-
-        self.gateway.wait_for_moves(self.group, &op, self.gateway.deadline()).await;
-        let answer = self.submit(Operation::new(self.numbering(), op, Rope::new())).await?;
+        let prepared =
+            self.gateway.prepare(&self.local_group, envelope, self.numbering(), self.gateway.deadline());
+        let answer = self.submit(prepared.await?).await?;
 
         self.wait_for_answer(answer, self.gateway.deadline()).await.reply
     }

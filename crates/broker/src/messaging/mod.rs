@@ -3,6 +3,7 @@
 //! A protocol finds a [`Vhost`], and opens a [`VhostClient`] for it. The methods of that client apply permissions, quotas
 //! and shortages, and record metrics, spans and the audit log. [`OpenOptions`] names each way in which protocols differ.
 
+mod change_checks;
 mod changes;
 mod consumer;
 mod holders;
@@ -14,7 +15,6 @@ mod publish;
 pub(crate) mod session_ids;
 pub(crate) mod sessions;
 mod settle;
-mod standard_topics;
 mod vhost;
 mod vhost_client;
 

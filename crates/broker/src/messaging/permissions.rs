@@ -60,12 +60,14 @@ impl VhostClient {
         act: &str,
         action: impl FnOnce(&Rules<'_, Denial>) -> Result<(), Denial>,
     ) -> Result<(), Denial> {
-        self.evaluate(action).inspect_err(|denial| self.audit_denial(act, &denial.object, &denial.refusal))
+        self.evaluate(Dialect::RabbitMq, action)
+            .inspect_err(|denial| self.audit_denial(act, &denial.object, &denial.refusal))
     }
 
     /// Like [`Self::authorize`], without the audit log.
     pub(super) fn evaluate(
         &self,
+        dialect: Dialect,
         action: impl FnOnce(&Rules<'_, Denial>) -> Result<(), Denial>,
     ) -> Result<(), Denial> {
         if matches!(self.client.caller, Caller::Unrestricted) {
@@ -77,7 +79,7 @@ impl VhostClient {
         };
         action(&Rules {
             vhost: self.name.as_str(),
-            dialect: Dialect::RabbitMq,
+            dialect,
             client_id: self.client_id.as_ref(),
             check: &check,
         })
@@ -208,7 +210,7 @@ impl VhostClient {
 
     /// Checks the topics, routing keys and queues of a publish or commit.
     pub(super) fn check_operation(&self, op: &VhostOp) -> Result<(), Refusal> {
-        let checked = self.evaluate(|rules| match op {
+        let checked = self.evaluate(Dialect::RabbitMq, |rules| match op {
             VhostOp::Commit(commit) => {
                 rules.operation(&VhostOp::Commit(self.with_permission_names(commit).into()))
             }

@@ -90,8 +90,7 @@ impl VhostClient {
     ) -> PendingPublish {
         let mut spans = Spans::default();
         let mut demand = Demand::OF_REFUSED_REQUEST;
-        let mut missing_topic = None;
-        let mut permitted = request.and_then(|mut request| {
+        let permitted = request.and_then(|mut request| {
             if let VhostOp::Commit(commit) = &mut request.op {
                 commit.settles.iter_mut().for_each(|settle| settle.token = self.token_of_user(settle.token));
             }
@@ -104,7 +103,6 @@ impl VhostClient {
             spans.set_str("quorate.vhost", self.name.as_str());
 
             self.check_operation(&request.op)?;
-            missing_topic = self.missing_standard_topic(publishes);
             demand = Demand {
                 messages: publishes.messages(),
                 bytes: publishes.fragment_bytes(),
@@ -114,12 +112,6 @@ impl VhostClient {
             self.client.admission.details().record_published(&self.name, publishes, demand.messages);
             Ok(request)
         });
-
-        if let Some(topic) = missing_topic
-            && let Err(refusal) = Box::pin(self.create_standard_topic(&topic)).await
-        {
-            permitted = Err(refusal);
-        }
 
         let mut retry_after = None;
         let submission = match permitted {

@@ -13,7 +13,7 @@ pub struct Vhost {
     pub(crate) gateway: Gateway,
     pub(crate) client: Client,
     pub(crate) name: VhostName,
-    group: GroupId,
+    pub(crate) group: GroupId,
 }
 
 impl Vhost {

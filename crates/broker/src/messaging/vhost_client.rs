@@ -89,6 +89,9 @@ impl VhostClient {
                 vhost.owner().map(|owner| vhost.local_group.register_owner(owner.connection));
         }
 
+        // The leader has usually done this, unless it has just started or runs release 0.1.0.
+        vhost.gateway.create_standard_exchanges(group).await?;
+
         // An operator can use the dashboard while applications hold all connections.
         if options.is_long_lived && vhost.client.protocol != Protocol::WEB {
             *vhost.connection.get_mut() = Some(vhost.local_group.admit_connection(vhost.client.remote)?);

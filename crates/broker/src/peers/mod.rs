@@ -355,8 +355,7 @@ impl Peers for PeersService {
         let (local, _) = self.admit(request.link.as_ref())?;
         let unknown = || refuse(Reason::Upgrading, "this node does not support the query");
         let target = request.target.ok_or_else(unknown)?;
-        let gateway = &local.gateway;
-        let response = gateway.query_local(GroupId::new(request.group), &target, gateway.deadline()).await;
+        let response = local.gateway.links_for_peer(GroupId::new(request.group), target).await;
         response.map(Response::new).map_err(|r| status_of(&r))
     }
 
@@ -365,8 +364,7 @@ impl Peers for PeersService {
         let (local, _) = self.admit(link.as_ref())?;
         let replica = local.gateway.caught_up_replica(GroupId::new(group), local.gateway.deadline()).await;
         let query = query.unwrap_or_default();
-        let response =
-            replica.and_then(|replica| listing::replica::answer(local.gateway.cluster(), &replica, &query));
+        let response = replica.and_then(|replica| listing::source::answer(&replica, &query));
         response.map(Response::new).map_err(|r| status_of(&r))
     }
 

@@ -10,7 +10,7 @@ use crate::visit::{Failure, Visit};
 use quorate_broker::{exchange_kind, typed_binding};
 use quorate_client::Start;
 use quorate_client::syntax::{parse_arguments, parse_start};
-use quorate_topology::{Declaration, ExchangeKind, Family, is_standard_exchange};
+use quorate_topology::{Declaration, ExchangeKind, Family};
 use quorate_types::Permission::Configure;
 
 const FILTER_HINT: &str = "Words are separated by dots. * matches one word, and # any number of words.";
@@ -83,10 +83,9 @@ pub(super) async fn queue(visit: &Visit) -> Result<Done, Failure> {
 
     if let Some(topic) = visit.params.given("topic").map(str::trim) {
         // Otherwise a mistyped topic could be created automatically.
-        let source =
-            if is_standard_exchange(topic) { None } else { visit.client.describe_topic(topic).await?.topic };
+        let source = visit.client.describe_topic(topic).await?.topic;
         let filter = visit.params.given("filter").map(str::trim);
-        let binding = typed_binding(exchange_kind(topic, source.as_ref()), topic, name, filter, "")
+        let binding = typed_binding(exchange_kind(source.as_ref()), topic, name, filter, "")
             .map_err(Failure::Refused)?;
         command = command.argument(topic).argument(&binding.filter).option("start", start);
         bindings.push(binding);
@@ -123,7 +122,7 @@ fn describe_result(noun: &str, name: &str, has_existed: bool) -> String {
 
 pub(super) async fn bind_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     require_some_name(visit)?;
-    let kind = exchange_kind(visit.name(), visit.client.find_topic(visit.name()).await?.as_ref());
+    let kind = exchange_kind(visit.client.find_topic(visit.name()).await?.as_ref());
 
     let key = |label, default| Field::new(visit, "filter", label, default);
     let condition = match kind {
@@ -161,7 +160,7 @@ pub(super) async fn bind(visit: &Visit) -> Result<Done, Failure> {
     let arguments = visit.params.given("arguments").map(|lines| parse_arguments(lines.lines()));
     let arguments = arguments.transpose().map_err(Failure::invalid)?;
 
-    let kind = exchange_kind(topic, visit.client.find_topic(topic).await?.as_ref());
+    let kind = exchange_kind(visit.client.find_topic(topic).await?.as_ref());
     let binding = typed_binding(kind, topic, target, key, arguments.as_deref().unwrap_or_default())
         .map_err(Failure::Refused)?;
     let filter = binding.filter.clone();

@@ -3,7 +3,6 @@
 use crate::view::shorten;
 use crate::visit::{Failure, Visit};
 use quorate_client::{CallError, Reason, v1};
-use quorate_topology::is_standard_exchange;
 use quorate_types::DEFAULT_EXCHANGE;
 
 /// Where the dead letters of a queue end up.
@@ -83,8 +82,6 @@ impl Fate {
         let place = format!("the dead-letter exchange {}", shorten(name));
 
         Ok(match unless_hidden(visit.client.find_topic(name).await)? {
-            // A standard exchange is created when it is first used.
-            Some(None) if is_standard_exchange(name) => Self::Unbound(place),
             Some(None) => Self::Missing(place),
             Some(Some(topic)) if discards_all(&topic) => Self::Unbound(place),
             _ => Self::Moved(place),

@@ -25,7 +25,6 @@ pub(super) fn parser_for(path: &str) -> Option<TargetParser> {
         ("Consumer", "Consume") => Some(parse_consume),
         // These use the system group, of which every node has a replica.
         ("Admin", "CreateVhost" | "DeleteVhost" | "ListVhosts" | "DescribeVhost") => None,
-        ("Backup", "BeginRestore") => None,
         ("Publisher" | "Reader" | "Admin" | "Backup" | "Mqtt", _) => Some(parse_common),
         _ => None,
     }

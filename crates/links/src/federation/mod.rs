@@ -13,7 +13,7 @@ mod tests;
 mod upstream;
 
 pub(crate) use exchange::FederatedExchange;
-pub(crate) use objects::{FederatedObject, create_standard_exchanges};
+pub(crate) use objects::FederatedObject;
 pub(crate) use plans::{plans, retiring_plan};
 pub(crate) use upstream::{OWN_HOST, parse_queue_arguments, summarize_set, summarize_upstream};
 

@@ -1,13 +1,9 @@
 //! Finds the queues and exchanges that a policy federates.
 
 use super::NAME_PREFIX;
-use crate::context::Node;
-use quorate_amqp::client::{Client, ConnectOptions};
-use quorate_broker::LinkTerm;
 use quorate_machine::{LinkKind, VhostState};
 use quorate_topology::{Arguments, Declaration, Family, QueueType, Upstreams, is_reserved};
 use quorate_types::{QueueId, QueueName, TopicName, UserName};
-use std::sync::Arc;
 
 /// A federated queue or exchange.
 #[derive(Clone, Debug, PartialEq)]
@@ -113,16 +109,5 @@ impl Target {
             Self::Queue(name, _) => name.as_str(),
             Self::Exchange(name, _) => name.as_str(),
         }
-    }
-}
-
-/// Opens the virtual host once, which creates exchanges such as `amq.topic`. A policy can federate them before the first client
-/// connects. If this fails, that client creates them before it binds a queue, so no message is missed.
-pub(crate) async fn create_standard_exchanges(node: Arc<Node>, term: LinkTerm) {
-    let socket = Arc::clone(&node.amqp).connect_as(term.client_of(None));
-    let options = ConnectOptions { virtual_host: term.vhost().as_str(), ..Default::default() };
-
-    if let Ok(client) = Client::connect(socket, options).await {
-        client.close().await.ok();
     }
 }

@@ -10,7 +10,7 @@ use crate::rows::dirty::DirtyRows;
 use crate::rows::{self, LoadError, RowKey, group::Meta};
 use crate::sessions::producers::Producers;
 use crate::sessions::reply_cache::ReplyPage;
-use crate::vhost::VhostState;
+use crate::vhost::{RunningSum, VhostState};
 use bytes::Bytes;
 use quorate_types::{GroupId, SessionId, simulation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +27,10 @@ impl Machine {
     /// Values normally stay within 64 KiB. A page of a reply cache can be larger, if it holds the reply to an operation
     /// with thousands of settlements or publishes.
     pub fn take_changes(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+        if let GroupState::Vhost(vhost) = &self.state {
+            self.queue_sum.update(vhost, self.dirty.queues());
+        }
+
         let keys = std::mem::take(&mut self.dirty).into_keys();
         if let Some(vhost) = self.vhost_mut() {
             keys.iter().for_each(|key| _ = vhost.pack(*key));
@@ -109,6 +113,8 @@ impl Machine {
             }
             vhost.finish_loading(|session| machine.sessions.node(session).is_some())?;
         }
+        machine.queue_sum = machine.vhost().map(RunningSum::of).unwrap_or_default();
+
         // Without rows the state machine is new, and its first checkpoint must write the initial rows.
         if !sorted.is_empty() {
             machine.dirty = DirtyRows::default();

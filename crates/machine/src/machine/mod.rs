@@ -19,7 +19,7 @@ use crate::sessions::reply_cache::EncodedReply;
 use crate::sessions::{NodeSession, Sessions};
 use crate::system::System;
 use crate::vhost::Departure;
-use crate::vhost::{VhostState, Violation};
+use crate::vhost::{RunningSum, VhostState, VhostTotals, Violation};
 use hash_chain::AppliedBatch;
 use quorate_types::{GroupId, Limits, LogId, Millis, ProducerName, SessionId, simulation};
 
@@ -51,6 +51,8 @@ pub struct Machine {
     limits: Limits,
     /// Rows that changed since the last [`Self::take_changes`].
     pub(crate) dirty: DirtyRows,
+    /// Derived.
+    queue_sum: RunningSum,
 }
 
 impl Machine {
@@ -86,6 +88,7 @@ impl Machine {
             state,
             limits,
             dirty,
+            queue_sum: RunningSum::default(),
         }
     }
 
@@ -160,6 +163,11 @@ impl Machine {
     /// The version of the state machine that the group has agreed on.
     pub fn version(&self) -> u32 {
         self.version
+    }
+
+    /// The sums of the virtual host. It takes time only for the streams, and for the queues that were in use since the last checkpoint.
+    pub fn totals(&self) -> Option<VhostTotals> {
+        Some(self.queue_sum.totals(self.vhost()?, self.dirty.queues()))
     }
 
     /// The limits that this group enforces.
@@ -255,7 +263,12 @@ impl Machine {
         let producers = self.sessions.inconsistent_producers();
         let producers =
             producers.map(|id| Violation(format!("the producer index does not match session {id}")));
+        let recounted = self.vhost().map(|vhost| RunningSum::of(vhost).totals(vhost, std::iter::empty()));
         producers
+            .chain(
+                (self.totals() != recounted)
+                    .then(|| Violation("the totals do not match the queues".to_owned())),
+            )
             .chain(self.vhost().map(|vhost| vhost.check(self.now(), &self.limits)).unwrap_or_default())
             .collect()
     }

@@ -38,11 +38,15 @@ impl DirtyRows {
         self.others.iter().copied()
     }
 
+    pub(crate) fn queues(&self) -> impl Iterator<Item = QueueId> {
+        self.queues.ids().map(QueueId::new)
+    }
+
     /// Returns all keys in ascending order.
     pub(crate) fn into_keys(self) -> BTreeSet<RowKey> {
         let mut keys = self.others;
-        keys.extend(self.topics.into_ids().map(|id| RowKey::Topic(TopicId::new(id))));
-        keys.extend(self.queues.into_ids().map(|id| RowKey::Queue(QueueId::new(id))));
+        keys.extend(self.topics.ids().map(|id| RowKey::Topic(TopicId::new(id))));
+        keys.extend(self.queues.ids().map(|id| RowKey::Queue(QueueId::new(id))));
         keys
     }
 }
@@ -67,8 +71,8 @@ impl Bitmap {
         *word != old_word
     }
 
-    fn into_ids(self) -> impl Iterator<Item = u64> {
-        self.0.into_iter().flat_map(|(number, word)| {
+    fn ids(&self) -> impl Iterator<Item = u64> {
+        self.0.iter().flat_map(|(number, word)| {
             (0..IDS_PER_WORD)
                 .filter(move |bit| word >> bit & 1 == 1)
                 .map(move |bit| number * IDS_PER_WORD + bit)

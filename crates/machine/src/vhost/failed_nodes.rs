@@ -7,6 +7,7 @@ use crate::context::Context;
 use crate::expected::Expected;
 use crate::op::applied::Effect;
 use crate::op_error::OpError;
+use crate::rows::RowKey;
 use quorate_types::{ConsumerId, QueueId, SessionId};
 use std::ops::RangeInclusive;
 
@@ -42,6 +43,7 @@ impl VhostState {
 
             if let Some(queue) = self.queues.get_mut(&consumer.queue) {
                 queue.close_consumer(consumer, ctx.now);
+                ctx.touch(RowKey::Queue(consumer.queue));
                 if departure == Departure::Lost {
                     queue.await_consumer(
                         self.declarations.get(ObjectId::Queue(queue.id())).is_durable(),

@@ -63,6 +63,8 @@ use mqtt::MqttState;
 pub(crate) use mqtt::RetainedMessage;
 #[cfg(test)]
 pub(crate) use mqtt::StoredWill;
+pub(crate) use query::figures::RunningSum;
+pub use query::figures::{QueueFigures, VhostTotals, figures_of};
 pub use query::peek::{PeekPage, PeekStates, PeekedRun, PeekedState, TraceRoute};
 pub use query::queue_stats::QueueStats;
 pub use query::size::{QueueBytes, QueueLength};

@@ -10,11 +10,11 @@ use crate::admin::{links, read_system};
 use crate::auth::Caller;
 use crate::data::forwarder::{Numbering, Operation};
 use crate::data::gateway::{Gateway, unexpected_answer};
+use bytes::Bytes;
 use quorate_machine::{
     Answer, Op, Restore, RestoreStep, RestoreToken, SystemOp, VhostOp, VhostRestore, VhostView,
 };
 use quorate_types::{GroupId, Reason, Refusal, VhostName};
-use quorate_wire::peer::query_request::Target;
 use quorate_wire::v1::backup_part::Part;
 use quorate_wire::{self as wire, v1};
 
@@ -112,8 +112,7 @@ pub(crate) async fn end_restore(
     let (view, is_restoring) = gateway.vhost_including_restoring(&request.vhost).await?;
     let VhostView { id, group, .. } = view;
 
-    let response = gateway.query(group, Target::Restore(request.token.clone()), gateway.deadline()).await?;
-    let content_hash = response.content_hash.ok_or_else(|| {
+    let content_hash = restored_hash(gateway, group, token).await?.ok_or_else(|| {
         Refusal::invalid(format!(
             "virtual host {} is incomplete or belongs to another restore: send all of its parts first",
             view.name
@@ -137,9 +136,18 @@ async fn was_opened_by(gateway: &Gateway, vhost: &VhostName, token: RestoreToken
     });
     let Some(view) = open.await? else { return Ok(false) };
 
-    let restored =
-        gateway.query(view.group, Target::Restore(token.to_vec().into()), gateway.deadline()).await?;
-    Ok(restored.content_hash.is_some())
+    Ok(restored_hash(gateway, view.group, token).await?.is_some())
+}
+
+/// The hash of the content, once the restore with this token has written all of its parts.
+async fn restored_hash(
+    gateway: &Gateway,
+    group: GroupId,
+    token: RestoreToken,
+) -> Result<Option<Bytes>, Refusal> {
+    let replica = gateway.caught_up_replica(group, gateway.deadline()).await?;
+
+    Ok(replica.read(|machine| machine.vhost()?.restored_hash(&token)).map(hash_to_proto))
 }
 
 /// Deletes the virtual host if another restore has left it unfinished, and returns it. Only that restore has written to it.

@@ -7,7 +7,7 @@ use super::native::parse_quota;
 use super::restored_user::{KEPT, plan_restore};
 use super::steps::{Report, Step, final_outcome};
 use super::users::{
-    add_permissions, add_topic_permission, parse_user, permissions_json, problem_with_hash,
+    add_permissions, add_topic_permission, parse_patterns, parse_user, permissions_json, problem_with_hash,
     topic_permissions_json,
 };
 use crate::admin::access::{AccessService, parse_role, roles};
@@ -252,8 +252,9 @@ impl Planner<'_> {
     }
 
     fn add_permission(&mut self, fields: Fields<'_>) {
-        let added =
-            self.change_for(fields).and_then(|(change, vhost)| add_permissions(change, &vhost, fields));
+        let added = self
+            .change_for(fields)
+            .and_then(|(change, vhost)| add_permissions(change, &vhost, parse_patterns(fields)?));
 
         if let Err(refusal) = added {
             self.skip_permission(Object::of("permissions", "", fields), fields, &refusal);

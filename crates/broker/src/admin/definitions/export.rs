@@ -15,9 +15,10 @@ use super::policies::policy_json;
 use super::users::{permissions_json, topic_permissions_json, user_json};
 use super::wanted::parse_binding;
 use crate::admin::access::role_to_proto;
-use crate::admin::links::{self, Secrets};
+use crate::admin::links::{self, LinkList, Secrets};
 use crate::admin::read_system;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
+use crate::admin::topology::listing::source::unless_deleted;
 use crate::data::gateway::Gateway;
 use crate::vhost::host_settings::HostSettings;
 use quorate_machine::{System, VhostView};
@@ -44,7 +45,8 @@ pub(super) async fn build(
     let mut export = Export::new(request.virtual_host.is_some());
 
     if let Some(virtual_host) = &request.virtual_host {
-        export.add_vhost(gateway, &gateway.vhost(virtual_host).await?).await?;
+        let view = gateway.vhost(virtual_host).await?;
+        export.add_vhost(view.name.as_str(), read_vhost(gateway, &view).await?).await;
         return Ok(export.into_response());
     }
 
@@ -63,12 +65,24 @@ pub(super) async fn build(
     export.add_roles_and_quotas(&access);
 
     if !request.access_only {
-        for vhost in read_system(gateway, System::usable_vhosts).await? {
-            export.add_vhost(gateway, &vhost).await?;
+        for view in read_system(gateway, System::usable_vhosts).await? {
+            let vhost = view.name.as_str();
+            if let Some(contents) = unless_deleted(gateway, vhost, || read_vhost(gateway, &view)).await? {
+                export.add_vhost(vhost, contents).await;
+            }
         }
     }
 
     Ok(export.into_response())
+}
+
+type Contents = (Catalog, HostSettings, LinkList);
+
+async fn read_vhost(gateway: &Gateway, view: &VhostView) -> Result<Contents, Refusal> {
+    let catalog = Catalog::fetch(gateway, view.name.as_str(), Names::All, Names::All).await?;
+    let settings = Catalog::fetch_settings(gateway, view.name.as_str()).await?;
+
+    Ok((catalog, settings, links::fetch(gateway, view.group, Secrets::Shown).await?))
 }
 
 struct Export {
@@ -134,11 +148,7 @@ impl Export {
         }
     }
 
-    async fn add_vhost(&mut self, gateway: &Gateway, view: &VhostView) -> Result<(), Refusal> {
-        let vhost = view.name.as_str();
-
-        let mut catalog = Catalog::fetch(gateway, vhost, Names::All, Names::All).await?;
-
+    async fn add_vhost(&mut self, vhost: &str, (mut catalog, settings, list): Contents) {
         // No client could use an exclusive or server-named queue after an import. An imported link declares its own queue.
         catalog.queues.retain(|name, queue| {
             queue.config.lifetime.owner.is_none()
@@ -147,18 +157,14 @@ impl Export {
                 && !is_collecting_queue(name.as_str())
         });
 
-        let settings = Catalog::fetch_settings(gateway, vhost).await?;
         self.add_host(vhost, &settings);
 
-        let links = links::fetch(gateway, view.group, Secrets::Shown).await?.links;
-        for parameter in links.iter().filter_map(|link| exported_json(vhost, link)) {
+        for parameter in list.links.iter().filter_map(|link| exported_json(vhost, link)) {
             self.push("parameters", parameter);
         }
 
         self.add_objects(vhost, &catalog).await;
         self.add_bindings(vhost, &catalog).await;
-
-        Ok(())
     }
 
     fn add_host(&mut self, virtual_host: &str, settings: &HostSettings) {

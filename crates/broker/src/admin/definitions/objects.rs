@@ -142,17 +142,22 @@ pub fn metadata_changes(fields: Fields<'_>) -> Result<Vec<VhostSetting>, Refusal
                 fields.words(name)?.into_iter().flatten().map(|tag| tag.to_string()).collect(),
             ),
             IS_PROTECTED => VhostSetting::Protected(fields.flag(name)?.unwrap_or(false)),
-            DEFAULT_QUEUE_TYPE => VhostSetting::DefaultQueueType(match fields.text(name)? {
-                "" | "undefined" => None,
-                "classic" => Some(QueueType::Classic),
-                "quorum" => Some(QueueType::Quorum),
-                _ => return Err(Refusal::invalid("default_queue_type must be classic or quorum")),
-            }),
+            DEFAULT_QUEUE_TYPE => default_queue_type(fields.text(name)?)?,
             _ => VhostSetting::Description(fields.text(name)?.to_owned()),
         });
     }
 
     Ok(changes)
+}
+
+/// The change that sets the type of the queues that are declared without one.
+pub(crate) fn default_queue_type(name: &str) -> Result<VhostSetting, Refusal> {
+    Ok(VhostSetting::DefaultQueueType(match name {
+        "" | "undefined" => None,
+        "classic" => Some(QueueType::Classic),
+        "quorum" => Some(QueueType::Quorum),
+        _ => return Err(Refusal::invalid("default_queue_type must be classic or quorum")),
+    }))
 }
 
 /// The change that sets a limit of a virtual host, or that removes it with `None`.

@@ -8,7 +8,7 @@ use crate::auth::NameMatcher;
 use crate::data::gateway::Gateway;
 use crate::vhost::host_settings::HostSettings;
 use quorate_machine::{Answer, ConfigureMode, Entity, Op, VhostOp};
-use quorate_topology::{Policy, PolicyKind, SettingValue};
+use quorate_topology::{Policy, PolicyKind, SettingValue, Settings};
 use quorate_types::{GroupId, Reason, Refusal};
 use serde_json::{Value as Json, json};
 use std::time::Duration;
@@ -19,40 +19,46 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Parses a policy. The caller must check its keys.
 pub(super) fn parse_policy(kind: PolicyKind, name: &str, fields: Fields<'_>) -> Result<Policy, Refusal> {
-    let policy = Policy {
+    checked(Policy {
         kind,
         name: name.to_owned(),
         pattern: fields.text("pattern")?.to_owned(),
-        apply_to: fields
-            .optional_text("apply-to")?
-            .filter(|text| !text.is_empty())
-            .unwrap_or("all")
-            .to_owned(),
+        apply_to: fields.optional_text("apply-to")?.unwrap_or_default().to_owned(),
         priority: fields.integer("priority")?.unwrap_or(0),
-        definition: fields
-            .map("definition")?
-            .into_iter()
-            .map(|(key, value)| (key, parse_value(&value)))
-            .collect(),
+        definition: parse_definition(fields.map("definition")?),
         chosen_by: None,
-    };
+    })
+}
 
-    short_string(name)?;
+pub(crate) fn parse_definition(keys: impl IntoIterator<Item = (String, Json)>) -> Settings {
+    keys.into_iter().map(|(key, value)| (key, parse_value(&value))).collect()
+}
+
+/// Checks the name, the pattern and the values. An empty `apply_to` means all objects.
+pub(crate) fn checked(mut policy: Policy) -> Result<Policy, Refusal> {
+    if policy.apply_to.is_empty() {
+        "all".clone_into(&mut policy.apply_to);
+    }
+
+    short_string(&policy.name)?;
     NameMatcher::of_regex(&policy.pattern)?;
     policy.check_values()?;
-
     Ok(policy)
 }
 
-/// Parses a policy that is set on its own. Unlike an import, this refuses a key that would have no effect.
+/// Parses a policy that is set on its own.
 pub fn parse_single_policy(kind: PolicyKind, name: &str, fields: Fields<'_>) -> Result<Policy, Refusal> {
-    let policy = parse_policy(kind, name, fields)?;
+    check_single_policy(parse_policy(kind, name, fields)?)
+}
+
+/// Unlike an import, this refuses a key that would have no effect.
+pub(crate) fn check_single_policy(policy: Policy) -> Result<Policy, Refusal> {
     if policy.definition.is_empty() {
         return Err(Refusal::invalid("the definition of a policy must have at least one key"));
     }
 
     for (key, _) in policy.definition.iter() {
-        if let Some(problem) = kind.problem_with_key(key) {
+        if let Some(problem) = policy.kind.problem_with_key(key) {
             return Err(Refusal::invalid(format_args!("invalid key {key}: {problem}")));
         }
     }

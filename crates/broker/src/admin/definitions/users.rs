@@ -43,15 +43,21 @@ pub fn permissions_json(user: &UserRecord) -> Vec<Json> {
     permissions
 }
 
-/// Adds the permissions for one virtual host to a change, in place of the previous ones.
+/// Reads the patterns for [`add_permissions`].
+pub fn parse_patterns(fields: Fields<'_>) -> Result<[&str; 3], Refusal> {
+    let [configure, write, read] = PATTERN_FIELDS.map(|(field, _)| fields.text(field));
+
+    Ok([configure?, write?, read?])
+}
+
+/// Adds the patterns for configure, write and read in one virtual host to a change, in place of the previous ones.
 pub fn add_permissions(
     change: &mut UserChange,
     vhost: &VhostName,
-    fields: Fields<'_>,
+    patterns: [&str; 3],
 ) -> Result<(), Refusal> {
     let mut grants = Vec::new();
-    for (field, permission) in PATTERN_FIELDS {
-        let regex = fields.text(field)?;
+    for ((_, permission), regex) in PATTERN_FIELDS.into_iter().zip(patterns) {
         NameMatcher::check_regex(regex)?;
 
         let names = NamePattern::Regex(regex.to_owned());

@@ -71,9 +71,11 @@ impl VhostPlan {
             view => Some(view?.group),
         };
 
-        let mut catalog = Catalog::default();
+        let mut catalog = Catalog::of_new_vhost();
         let mut current = HostSettings::default();
-        if group.is_some() {
+        if let Some(group) = group {
+            // The file of a new cluster can be faster than the first leader.
+            gateway.create_standard_exchanges(group).await?;
             catalog = Catalog::fetch(gateway, vhost.as_str(), Names::All, Names::All).await?;
             current = Catalog::fetch_settings(gateway, vhost.as_str()).await?;
         }
@@ -83,11 +85,6 @@ impl VhostPlan {
         let settings = current.with(&changes.settings);
 
         let mut wanted = Wanted::new(virtual_host, &catalog, &settings);
-        if !changes.settings.is_empty()
-            || ["exchanges", "queues", "bindings"].iter().any(|list| !part.list(list).is_empty())
-        {
-            wanted.add_standard_exchanges();
-        }
         wanted.add_all(part, report).await;
 
         let mut contents = ContentPlan::new(&wanted, &catalog);

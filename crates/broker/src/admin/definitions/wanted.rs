@@ -12,8 +12,8 @@ use crate::vhost::host_settings::HostSettings;
 use quorate_machine::Declare;
 use quorate_machine::Entity;
 use quorate_topology::{
-    Binding, Declaration, Destination, Family, ObjectType, Owner, Route, STANDARD_EXCHANGES, Settings,
-    TopicConfig, is_reserved, is_standard_exchange, is_stream_topic, stream_name, stream_topic, table,
+    Binding, Declaration, Destination, Family, ObjectType, Owner, Route, Settings, TopicConfig, is_reserved,
+    is_standard_exchange, is_stream_topic, stream_name, stream_topic, table,
 };
 use quorate_types::mqtt::is_reserved_queue;
 use quorate_types::{DEFAULT_EXCHANGE, QueueName, Refusal, TopicName};
@@ -51,12 +51,6 @@ pub(super) struct Wanted<'a> {
 impl<'a> Wanted<'a> {
     pub(super) fn new(virtual_host: &'a str, catalog: &'a Catalog, settings: &'a HostSettings) -> Self {
         Self { virtual_host, catalog, settings, objects: BTreeMap::new(), routes: BTreeMap::new() }
-    }
-
-    pub(super) fn add_standard_exchanges(&mut self) {
-        for declare in STANDARD_EXCHANGES.iter().filter_map(|(name, _)| Declare::standard_exchange(name)) {
-            self.insert(WantedObject { object: None, declare, has_settings: false });
-        }
     }
 
     /// Adds the valid objects, and reports the others.

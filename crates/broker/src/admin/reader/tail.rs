@@ -13,7 +13,6 @@ use crate::message::amqp_properties::{routing_key_list, without_bcc};
 use crate::net::Client;
 use futures::stream::try_unfold;
 use quorate_machine::{BlockSlice, MessageEvent, MessageRef, Place, TopicView};
-use quorate_topology::is_standard_exchange;
 use quorate_types::{Filter, Reason, Refusal, TopicId, TopicName, routing_keys};
 use quorate_wire::{self as wire, MessageView, v1};
 use std::collections::VecDeque;
@@ -74,14 +73,8 @@ pub(crate) async fn tail(
         .cursor
         .map(|cursor| MessageRef { topic: TopicId::new(cursor.topic_id), offset: cursor.offset });
     let is_ahead = |view: &TopicView| resumed.is_some_and(|next| next > end_of(view));
-    let end = match Box::pin(find_topic(gateway, &request.vhost, &request.topic, false, is_ahead)).await {
-        Ok((_, view)) => end_of(&view),
-        // The first client that uses such a topic creates it.
-        Err(refusal) if refusal.reason == Reason::TopicNotFound && is_standard_exchange(topic.as_str()) => {
-            MessageRef { topic: TopicId::default(), offset: 0 }
-        }
-        Err(refusal) => return Err(refusal),
-    };
+    let end =
+        end_of(&Box::pin(find_topic(gateway, &request.vhost, &request.topic, false, is_ahead)).await?.1);
 
     let mut tail = Tail {
         gateway: gateway.clone(),

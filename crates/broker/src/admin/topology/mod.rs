@@ -1,5 +1,5 @@
-//! `quorate.v1.Admin`: manages virtual hosts, topics, queues, bindings and producers. Any node accepts these calls,
-//! and sends each change to the leader of the affected group.
+//! `quorate.v1.Admin`: manages virtual hosts, topics, queues, bindings and producers. A call for one virtual host
+//! uses the replica on this node: the proxy has taken it to a node that has one.
 
 pub(crate) mod changes;
 pub(crate) mod convert;

@@ -2,19 +2,14 @@
 
 use super::convert::selector_to_proto;
 use crate::admin::definitions::objects::parse_arguments;
-use quorate_topology::{Binding, Declaration, Destination, ExchangeKind};
+use quorate_topology::{Binding, Destination, ExchangeKind};
 use quorate_types::message::TableBuilder;
 use quorate_types::{Filter, Refusal};
 use quorate_wire::{self as wire, v1};
 
-/// The kind that the topic `name` has, or gets when a binding creates it.
-pub fn exchange_kind(name: &str, topic: Option<&v1::Topic>) -> ExchangeKind {
-    topic
-        .map(v1::Topic::settings)
-        .or_else(|| Declaration::of_standard_exchange(name))
-        .unwrap_or_default()
-        .topic_config()
-        .kind
+/// The kind that a topic has, or gets when a binding creates it.
+pub fn exchange_kind(topic: Option<&v1::Topic>) -> ExchangeKind {
+    topic.map(v1::Topic::settings).unwrap_or_default().topic_config().kind
 }
 
 /// The binding that AMQP's `queue.bind` creates from an exchange of this [kind](exchange_kind).

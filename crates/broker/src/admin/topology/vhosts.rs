@@ -81,7 +81,8 @@ impl Creation {
                 // A concurrent delete closed the virtual host after this creation. Creating it again raises its
                 // revision, which aborts the delete.
                 Err(refusal) if refusal.reason == Reason::VhostChanged && Instant::now() < deadline => {}
-                result => return result.map(|()| created),
+                Err(refusal) => return Err(refusal),
+                Ok(()) => return gateway.create_standard_exchanges(created.group).await.map(|()| created),
             }
         }
     }

@@ -59,7 +59,7 @@ impl Admin {
             Secrets::Hidden => (!self.client.caller.sees_all_names(vhost)).then_some(ChangePolicies(vhost)),
         })?;
 
-        let mut list = links::fetch(self.gateway(), host.group, secrets).await?;
+        let mut list = self.read_host(host, || links::fetch(self.gateway(), host.group, secrets)).await?;
         hide_in_links(&mut list, &self.client.caller, vhost);
         Ok(list)
     }

@@ -4,11 +4,10 @@ use super::stream::while_permitted;
 use super::{Admin, calls};
 use crate::admin::Responses;
 use crate::admin::reader::{self, inspect, tail, trace};
-use crate::admin::topology::changes::check_unowned;
 use crate::auth::Caller;
-use crate::auth::Requirement::{self, AnyInVhost, MessagingIn, OnName, OnSomeName};
+use crate::auth::Requirement::{self, AnyInVhost, MessagingIn, OnAllNames, OnName, OnSomeName};
 use crate::messaging::sessions;
-use quorate_types::Permission::{Consume, Publish};
+use quorate_types::Permission::{Administer, Consume, Publish};
 use quorate_types::{Filter, Refusal, Selector};
 use quorate_wire::v1;
 
@@ -98,7 +97,11 @@ async fn tail_while_permitted(
 }
 
 async fn peek_unless_owned(admin: &Admin, request: &v1::PeekRequest) -> Result<v1::PeekResponse, Refusal> {
-    check_unowned(admin.gateway(), &admin.client.caller, &request.vhost, &request.queue).await?;
+    if !admin.client.caller.may(OnAllNames(Administer, &request.vhost)) {
+        let name = quorate_wire::queue(&request.queue)?;
+        let replica = admin.gateway().replica_of(&request.vhost).await?;
+        replica.read(|machine| machine.vhost().map_or(Ok(()), |state| state.check_owner(&name, None)))?;
+    }
 
     inspect::peek(admin.gateway(), request, admin.admission()).await
 }

@@ -5,6 +5,7 @@
 mod access;
 mod backup;
 mod cluster;
+mod contents;
 mod definitions;
 mod link_service;
 mod links;
@@ -18,6 +19,7 @@ mod topology;
 mod virtual_host_service;
 mod virtual_hosts;
 
+pub use contents::HostSummary;
 pub use definitions::definitions_requirements;
 pub use virtual_hosts::{HostReplicas, VirtualHost};
 

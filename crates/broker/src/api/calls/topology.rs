@@ -25,24 +25,6 @@ calls! {
         handler: vhosts::fetch_vhost(admin.gateway(), request),
     }
 
-    create_topic(v1::CreateTopicRequest) -> v1::CreateTopicResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.topic),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
-
-    configure_topic(v1::ConfigureTopicRequest) -> v1::ConfigureTopicResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.topic).filter(|_| !request.dry_run),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
-
-    delete_topic(v1::DeleteTopicRequest) -> v1::DeleteTopicResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.topic),
-        handler: changes::delete_topic(admin.gateway(), request, admin.caller()),
-    }
-
     describe_topic(v1::DescribeTopicRequest) -> v1::DescribeTopicResponse {
         needs: [AnyOnName(&request.vhost, &request.topic)],
         audit: None,
@@ -55,24 +37,6 @@ calls! {
         handler: listing::fetch_topics(admin.gateway(), request, admin.caller()),
     }
 
-    create_queue(v1::CreateQueueRequest) -> v1::CreateQueueResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.queue),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
-
-    configure_queue(v1::ConfigureQueueRequest) -> v1::ConfigureQueueResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.queue).filter(|_| !request.dry_run),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
-
-    delete_queue(v1::DeleteQueueRequest) -> v1::DeleteQueueResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.queue),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
-
     describe_queue(v1::DescribeQueueRequest) -> v1::Queue {
         needs: [AnyOnName(&request.vhost, &request.queue)],
         audit: None,
@@ -82,49 +46,7 @@ calls! {
     list_queues(v1::ListQueuesRequest) -> v1::ListQueuesResponse {
         needs: [AnyInVhost(&request.vhost)],
         audit: None,
-        handler: listing::fetch_queues(admin.gateway(), request, admin.caller()),
-    }
-
-    purge_queue(v1::PurgeQueueRequest) -> v1::PurgeQueueResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.queue),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
-
-    pause_queue(v1::PauseQueueRequest) -> v1::PauseQueueResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.queue),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
-
-    resume_queue(v1::ResumeQueueRequest) -> v1::ResumeQueueResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.queue),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
-
-    redrive_dead_letters(v1::RedriveDeadLettersRequest) -> v1::RedriveDeadLettersResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.queue),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
-
-    discard_dead_letters(v1::DiscardDeadLettersRequest) -> v1::DiscardDeadLettersResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.queue),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
-
-    cancel_scheduled(v1::CancelScheduledRequest) -> v1::CancelScheduledResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.topic),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
-
-    seek_queue(v1::SeekQueueRequest) -> v1::SeekQueueResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, &request.queue),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
+        handler: listing::fetch_queues(admin.gateway(), request, admin.caller(), admin.cluster().local.wall_clock()),
     }
 
     list_producers(v1::ListProducersRequest) -> v1::ListProducersResponse {
@@ -142,32 +64,43 @@ calls! {
     delete_producer(v1::DeleteProducerRequest) -> v1::DeleteProducerResponse {
         needs: [OnName(Configure, &request.vhost, &request.producer)],
         audit: audit_name(&request.vhost, &request.producer),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
+        handler: changes::change(admin.gateway(), &admin.client, request),
     }
+}
 
-    bind(v1::BindRequest) -> v1::BindResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, binding_names(request.binding.as_ref()).1),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
+/// Defines calls that become one operation. Each names its object in the audit log, which leaves out a dry run.
+macro_rules! changes {
+    (|$request:ident| $($method:ident($message:ty) -> $response:ty: $object:expr $(, unless $is_dry_run:expr)?;)*) => {
+        calls! {
+            |admin, $request|
+            $($method($message) -> $response {
+                needs: [AnyInVhost(&$request.vhost)],
+                audit: audit_name(&$request.vhost, $object)$(.filter(|_| !$is_dry_run))?,
+                handler: changes::change(admin.gateway(), &admin.client, $request),
+            })*
+        }
+    };
+}
 
-    unbind(v1::UnbindRequest) -> v1::UnbindResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, binding_names(request.binding.as_ref()).1),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
-
-    bind_topic(v1::BindTopicRequest) -> v1::BindTopicResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, topic_binding_names(request.binding.as_ref()).0),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
-
-    unbind_topic(v1::UnbindTopicRequest) -> v1::UnbindTopicResponse {
-        needs: [AnyInVhost(&request.vhost)],
-        audit: audit_name(&request.vhost, topic_binding_names(request.binding.as_ref()).0),
-        handler: changes::change(admin.gateway(), request, admin.caller()),
-    }
+changes! {
+    |request|
+    create_topic(v1::CreateTopicRequest) -> v1::CreateTopicResponse: &request.topic;
+    configure_topic(v1::ConfigureTopicRequest) -> v1::ConfigureTopicResponse: &request.topic, unless request.dry_run;
+    delete_topic(v1::DeleteTopicRequest) -> v1::DeleteTopicResponse: &request.topic;
+    create_queue(v1::CreateQueueRequest) -> v1::CreateQueueResponse: &request.queue;
+    configure_queue(v1::ConfigureQueueRequest) -> v1::ConfigureQueueResponse: &request.queue, unless request.dry_run;
+    delete_queue(v1::DeleteQueueRequest) -> v1::DeleteQueueResponse: &request.queue;
+    purge_queue(v1::PurgeQueueRequest) -> v1::PurgeQueueResponse: &request.queue;
+    pause_queue(v1::PauseQueueRequest) -> v1::PauseQueueResponse: &request.queue;
+    resume_queue(v1::ResumeQueueRequest) -> v1::ResumeQueueResponse: &request.queue;
+    redrive_dead_letters(v1::RedriveDeadLettersRequest) -> v1::RedriveDeadLettersResponse: &request.queue;
+    discard_dead_letters(v1::DiscardDeadLettersRequest) -> v1::DiscardDeadLettersResponse: &request.queue;
+    cancel_scheduled(v1::CancelScheduledRequest) -> v1::CancelScheduledResponse: &request.topic;
+    seek_queue(v1::SeekQueueRequest) -> v1::SeekQueueResponse: &request.queue;
+    bind(v1::BindRequest) -> v1::BindResponse: binding_names(request.binding.as_ref()).1;
+    unbind(v1::UnbindRequest) -> v1::UnbindResponse: binding_names(request.binding.as_ref()).1;
+    bind_topic(v1::BindTopicRequest) -> v1::BindTopicResponse: topic_binding_names(request.binding.as_ref()).0;
+    unbind_topic(v1::UnbindTopicRequest) -> v1::UnbindTopicResponse: topic_binding_names(request.binding.as_ref()).0;
 }
 
 fn binding_names(binding: Option<&v1::Binding>) -> (&str, &str) {

@@ -2,21 +2,21 @@
 
 use super::{Admin, calls};
 use crate::admin::backup::restore::abort_restore;
-use crate::admin::definitions::fields::{Fields, decode_json};
-use crate::admin::definitions::objects::metadata_changes;
-use crate::admin::definitions::policies::parse_single_policy;
+use crate::admin::definitions::fields::decode_json;
+use crate::admin::definitions::objects::default_queue_type;
+use crate::admin::definitions::policies::{check_single_policy, checked, parse_definition};
 use crate::admin::policy_effects;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::listing::search;
 use crate::admin::topology::vhosts::close_and_delete_vhost;
 use crate::auth::Requirement::{AnyInVhost, OnAllNames};
 use crate::net::audit_object;
-use quorate_machine::ConfigureMode;
+use quorate_machine::{ConfigureMode, VhostSetting};
 use quorate_topology::{Policy, PolicyKind, QueueType, is_reserved, is_stream_reader, is_stream_topic};
 use quorate_types::Permission::{Administer, Observe};
 use quorate_types::Refusal;
 use quorate_wire::{self as wire, v1};
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 
 /// A definition has a few short values. The limit bounds the memory of the parsed text.
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
@@ -67,9 +67,9 @@ calls! {
 }
 
 async fn put(admin: &Admin, request: &v1::CreateVhostRequest) -> Result<v1::CreateVhostResponse, Refusal> {
-    let metadata =
-        json!({ "description": request.description, "default_queue_type": request.default_queue_type });
-    let changes = metadata_changes(Fields(&metadata))?;
+    let description = request.description.clone().map(VhostSetting::Description);
+    let queue_type = request.default_queue_type.as_deref().map(default_queue_type).transpose()?;
+    let changes = description.into_iter().chain(queue_type).collect();
 
     admin.put_virtual_host(wire::vhost(&request.vhost)?, changes).await
 }
@@ -84,8 +84,11 @@ async fn describe(
 
     let mut policy_uses = Vec::new();
     if request.with_policy_uses {
-        policy_uses =
-            policy_effects::uses(&admin.catalog(&host, Names::All, Names::All).await?, &settings).await;
+        policy_uses = policy_effects::uses(
+            &admin.catalog_with_routes_to(&host, Names::All, Names::All, Some("")).await?,
+            &settings,
+        )
+        .await;
     }
 
     let policies = [PolicyKind::User, PolicyKind::Operator]
@@ -136,7 +139,8 @@ async fn delete(admin: &Admin, request: &v1::DeleteVhostRequest) -> Result<v1::D
     let host = admin.virtual_host(&request.vhost).await?;
     admin.check_may_delete(&host).await?;
 
-    let contents = count_contents(&admin.catalog(&host, Names::All, Names::All).await?);
+    let contents =
+        count_contents(&admin.catalog_with_routes_to(&host, Names::All, Names::All, Some("")).await?);
     if !request.dry_run {
         admin.delete_virtual_host(&host).await?;
     }
@@ -207,11 +211,17 @@ fn parse_policy(kind: PolicyKind, policy: &v1::Policy) -> Result<Policy, Refusal
         )));
     }
 
-    let fields = json!({
-        "pattern": policy.pattern,
-        "apply-to": policy.apply_to,
-        "priority": policy.priority,
-        "definition": decode_json(policy.definition.as_bytes())?,
-    });
-    parse_single_policy(kind, &policy.name, Fields(&fields))
+    let Json::Object(keys) = decode_json(policy.definition.as_bytes())? else {
+        return Err(Refusal::invalid("the definition of a policy must be a JSON object"));
+    };
+    let v1::Policy { name, pattern, apply_to, priority, .. } = policy.clone();
+    check_single_policy(checked(Policy {
+        kind,
+        name,
+        pattern,
+        apply_to,
+        priority,
+        definition: parse_definition(keys),
+        chosen_by: None,
+    })?)
 }

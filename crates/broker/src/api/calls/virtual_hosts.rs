@@ -3,7 +3,6 @@
 
 use super::Admin;
 use crate::admin::definitions::call_all;
-use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::policies::{Preview, policy_operations};
 use crate::admin::definitions::users::add_permissions;
 use crate::admin::topology::convert::vhost_to_proto;
@@ -12,7 +11,6 @@ use crate::admin::topology::vhosts::{Creation, close_and_delete_vhost, create_an
 use crate::admin::{outdated_links, policy_effects, read_system};
 use crate::auth::Requirement::{AnyInVhost, ChangePolicies, OnAllNames};
 use crate::auth::VisibleNames;
-use crate::vhost::host_settings::HostSettings;
 use quorate_machine::{
     AccessChange, ConfigureMode, DeleteConditions, LinkChange, Op, OpError, System, SystemOp,
     TopicPermissionChange, UserChange, VhostOp, VhostSetting, VhostView,
@@ -21,7 +19,6 @@ use quorate_topology::{Policy, PolicyKind, Upstreams};
 use quorate_types::Permission::Administer;
 use quorate_types::{GroupId, NodeId, QueueName, Reason, Refusal, VhostName};
 use quorate_wire::v1;
-use serde_json::json;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -76,16 +73,6 @@ impl Admin {
         Ok(hosts)
     }
 
-    /// Reads objects as they are stored. Show the client only the objects that are [visible](VirtualHost::visible).
-    pub async fn catalog(
-        &self,
-        host: &VirtualHost,
-        topics: Names,
-        queues: Names,
-    ) -> Result<Catalog, Refusal> {
-        Catalog::fetch(self.gateway(), host.name.as_str(), topics, queues).await
-    }
-
     /// The replicas of a virtual host. This asks no other node, so a failed one does not delay it.
     pub fn replicas(&self, host: &VirtualHost) -> HostReplicas {
         let node = &self.cluster().local;
@@ -117,14 +104,9 @@ impl Admin {
         replica.read(|machine| Some(machine.vhost()?.declared_queue_names().cloned().collect()))
     }
 
-    /// Reads the policies, limits and description of a virtual host.
-    pub async fn host_settings(&self, host: &VirtualHost) -> Result<HostSettings, Refusal> {
-        Catalog::fetch_settings(self.gateway(), host.name.as_str()).await
-    }
-
     /// Checks that a majority of the replicas answers, and accepts publishes.
     pub async fn check_aliveness(&self, host: &VirtualHost) -> Result<(), Refusal> {
-        self.host_settings(host).await?;
+        Catalog::fetch_settings(self.gateway(), host.name.as_str()).await?;
         self.gateway().pressure().check(host.group)
     }
 
@@ -155,8 +137,7 @@ impl Admin {
         let owner = self.user().filter(|_| is_new && self.client.caller.owns_new_virtual_hosts());
         if let Some(user) = owner.clone() {
             let mut change = UserChange::default();
-            let everything = json!({ "configure": ".*", "write": ".*", "read": ".*" });
-            add_permissions(&mut change, vhost, Fields(&everything))?;
+            add_permissions(&mut change, vhost, [".*"; 3])?;
             self.access().change::<()>(AccessChange::ChangeUser { user, change }).await?;
         }
 

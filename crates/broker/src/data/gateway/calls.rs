@@ -4,12 +4,13 @@
 //! group, it passes the call once to a node that has one. A *proposal* is for the leader's own background tasks, and
 //! fails if this node does not lead the group.
 
-use super::Gateway;
+use super::{Gateway, LocalGroup};
 use crate::data::batcher::{Outcome, ReplyTo, Submission};
 use crate::data::forwarder::{Numbering, Operation};
 use crate::data::group_version::check_supported;
-use futures::future::BoxFuture;
-use quorate_machine::{Answer, Envelope, Machine, Op, Origin, VhostOp};
+use futures::future::{BoxFuture, join_all};
+use quorate_machine::{Answer, Declare, Envelope, Machine, Op, Origin, VhostOp};
+use quorate_topology::STANDARD_EXCHANGES;
 use quorate_types::{GroupId, Reason, Refusal, Rope};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -28,21 +29,9 @@ impl Gateway {
         group: GroupId,
         op: impl Into<Op>,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Answer, Refusal>> {
-        self.call_with_origin(group, Envelope { origin: Origin::Unnumbered, op: op.into() }, deadline)
-    }
-
-    /// Like [`Self::call`], but the envelope may name a client's session and sequence number. The operation is then
-    /// applied once, even if the client retries through other nodes.
-    ///
-    /// # Errors
-    /// `SESSION_NOT_FOUND` if no client has this session; otherwise as [`Self::call`].
-    pub(crate) fn call_with_origin(
-        &self,
-        group: GroupId,
-        envelope: Envelope,
-        deadline: Instant,
     ) -> BoxFuture<'_, Result<Answer, Refusal>> {
+        let envelope = Envelope { origin: Origin::Unnumbered, op: op.into() };
+
         Box::pin(async move {
             self.check_serving()?;
             match self.remote_node(group) {
@@ -65,21 +54,39 @@ impl Gateway {
     pub(super) fn call_local(
         &self,
         group: GroupId,
-        Envelope { origin, mut op }: Envelope,
+        envelope: Envelope,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Answer, Refusal>> {
         Box::pin(async move {
             let local_group = self.local_group(group)?;
+            let operation = self.prepare(&local_group, envelope, Numbering::Gateway, deadline).await?;
+
+            local_group.forwarder.call(operation, deadline).await?.reply
+        })
+    }
+
+    /// Completes and admits an operation without payloads, and waits until it may be submitted.
+    ///
+    /// With a client's session and sequence number, it is applied once, even if the client retries through other nodes. Otherwise it
+    /// has the node's `own` numbering.
+    pub(crate) fn prepare<'a>(
+        &'a self,
+        local_group: &'a LocalGroup,
+        Envelope { origin, mut op }: Envelope,
+        own: Numbering,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Operation, Refusal>> {
+        Box::pin(async move {
             let numbering = match origin {
                 Origin::Session { session, sequence } => {
                     // Boxed, because this future is large and most calls do not need it.
-                    Box::pin(self.check_client_session(&local_group, session, None, deadline)).await?;
+                    Box::pin(self.check_client_session(local_group, session, None, deadline)).await?;
                     Numbering::Client { session, sequence }
                 }
                 // Operations that open or close sessions are not numbered. Otherwise their refusal could be mistaken for
                 // the loss of this node's session.
                 Origin::Unnumbered if op.opens_or_closes_session() => Numbering::None,
-                Origin::Unnumbered => Numbering::Gateway,
+                Origin::Unnumbered => own,
             };
 
             if let Op::Vhost(VhostOp::ConfigureVhost(changes)) = &op {
@@ -90,14 +97,37 @@ impl Gateway {
             }
             self.pressure().admit(&local_group.group, &op)?;
 
-            self.wait_for_raise(&op, &local_group, deadline).await?;
-            self.wait_for_moves(group, &op, Instant::now() + (deadline - Instant::now()) / 2).await;
-            local_group.forwarder.call(Operation::new(numbering, op, Rope::new()), deadline).await?.reply
+            self.wait_for_raise(&op, local_group, deadline).await?;
+            self.wait_for_moves(
+                local_group.group.id(),
+                &op,
+                Instant::now() + (deadline - Instant::now()) / 2,
+            )
+            .await;
+            Ok(Operation::new(numbering, op, Rope::new()))
+        })
+    }
+
+    /// Creates the exchanges, such as `amq.topic`, that every virtual host has. Without a local replica, it tries all of them.
+    pub(crate) fn create_standard_exchanges(&self, group: GroupId) -> BoxFuture<'_, Result<(), Refusal>> {
+        let mut missing = Vec::from(STANDARD_EXCHANGES.map(|(name, _)| name));
+        if let Ok(local) = self.local_group(group) {
+            local.group.read(|machine| {
+                missing
+                    .retain(|name| machine.vhost().is_some_and(|vhost| vhost.topic_config(name).is_none()));
+            });
+        }
+
+        let declares = missing.into_iter().filter_map(Declare::standard_exchange);
+        let replies = join_all(declares.map(|declare| self.call(group, declare, self.deadline())));
+        Box::pin(async move {
+            let mut refusals = replies.await.into_iter().filter_map(Result::err);
+            refusals.find(|refusal| refusal.reason != Reason::TopicExists).map_or(Ok(()), Err)
         })
     }
 
     /// Lets earlier dead letters pass a route before `op` removes it. They have left their queue, so a client takes them for moved.
-    pub(crate) async fn wait_for_moves(&self, group: GroupId, op: &Op, deadline: Instant) {
+    async fn wait_for_moves(&self, group: GroupId, op: &Op, deadline: Instant) {
         let Op::Vhost(
             VhostOp::DeleteTopic { topic, .. }
             | VhostOp::Unbind { topic, .. }

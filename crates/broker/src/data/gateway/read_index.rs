@@ -42,6 +42,11 @@ impl Gateway {
         })
     }
 
+    /// Like [`Self::caught_up_replica`], for the group of a virtual host.
+    pub(crate) async fn replica_of(&self, vhost: &str) -> Result<Group, Refusal> {
+        self.caught_up_replica(Box::pin(self.group_of(vhost)).await?, self.deadline()).await
+    }
+
     /// Requests a read index from the current leader, and retries until one answers.
     pub(crate) async fn read_index(&self, replica: &Group) -> u64 {
         let mut leadership = replica.leadership();

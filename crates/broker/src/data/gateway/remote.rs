@@ -5,15 +5,11 @@ use super::Gateway;
 use crate::data::forwarder::reply_from_peer;
 use crate::data::group_version::check_supported;
 use crate::vhost::links::{LinkReport, VhostLinks};
-use bytes::Bytes;
-use futures::future::BoxFuture;
 use quorate_consensus::Group;
-use quorate_machine::{
-    Answer, Envelope, NodeRecord, Op, RenderedReply, RestoreToken, SessionOp, System, VhostState, entry,
-};
-use quorate_types::{GroupId, NodeId, Reason, Refusal};
-use quorate_wire::peer::query_request::{StoredMessage, Target};
-use quorate_wire::{self as wire, peer, refusal_of};
+use quorate_machine::{Answer, Envelope, NodeRecord, Op, RenderedReply, SessionOp, System, entry};
+use quorate_types::{GroupId, NodeId, Reason, Refusal, Voter};
+use quorate_wire::peer::query_request::Target;
+use quorate_wire::{peer, refusal_of};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -118,27 +114,6 @@ impl Gateway {
         }
     }
 
-    /// Queries a virtual host on this or another node. The result reflects every operation that was confirmed before the call.
-    ///
-    /// # Errors
-    /// As [`Self::query_local`]; `UPGRADING` if the remote node's version does not support the query.
-    pub(crate) fn query(
-        &self,
-        group: GroupId,
-        target: Target,
-        deadline: Instant,
-    ) -> BoxFuture<'_, Result<peer::QueryResponse, Refusal>> {
-        Box::pin(async move {
-            let Some(remote) = self.remote_node(group) else {
-                return self.query_local(group, &target, deadline).await;
-            };
-            let link = Some(self.link(remote.voter()));
-            let request = peer::QueryRequest { link, group: group.get(), target: Some(target) };
-            let mut client = self.peer(remote.node);
-            await_remote(remote.node, group, deadline, client.query(request)).await
-        })
-    }
-
     /// Reads topics or queues for a listing from `remote`, a node that has a replica of the group.
     ///
     /// # Errors
@@ -155,44 +130,42 @@ impl Gateway {
         await_remote(remote.node, group, self.deadline(), client.list(request)).await
     }
 
-    /// Like [`Self::query`], for a virtual host that has a replica on this node.
-    ///
-    /// # Errors
-    /// `INVALID_ARGUMENT` for a malformed name or token; otherwise as [`Self::caught_up_replica`].
-    pub(crate) async fn query_local(
-        &self,
-        group: GroupId,
-        target: &Target,
-        deadline: Instant,
-    ) -> Result<peer::QueryResponse, Refusal> {
-        if let Target::LinkStatuses(_) = target {
-            return Ok(links_response(&VhostLinks {
-                reports: self.links().reports_of(group),
-                ..VhostLinks::default()
-            }));
+    /// Reads the links of a virtual host, on this node or on another. The rows reflect every change that was confirmed before the
+    /// call. They have no statuses if the leader does not answer.
+    pub(crate) async fn query_links(&self, group: GroupId) -> Result<VhostLinks, Refusal> {
+        match self.remote_node(group) {
+            Some(remote) => {
+                self.ask_for_links(remote.voter(), group, Target::Links(true), self.deadline()).await
+            }
+            None => self.local_links(group).await,
         }
-
-        let replica = self.caught_up_replica(group, deadline).await?;
-        if let Target::Links(_) = target {
-            let links = replica.read(|machine| machine.vhost().map(|vhost| Arc::clone(vhost.links())));
-            let rows = links.unwrap_or_default().iter().cloned().collect();
-            let reports = self.link_reports(&replica).await.unwrap_or_default();
-
-            let is_cleaning_up = replica.read(|machine| {
-                machine.vhost().is_some_and(|vhost| vhost.links().deleted().next().is_some())
-            });
-            return Ok(links_response(&VhostLinks { rows, reports, is_cleaning_up }));
-        }
-
-        replica.read(|machine| match machine.vhost() {
-            Some(vhost) => answer_query(vhost, target),
-            None => Ok(peer::QueryResponse::default()),
-        })
     }
 
-    /// Reads the links of a virtual host, as [`Self::query`] does. They have no statuses if the leader does not answer.
-    pub(crate) async fn query_links(&self, group: GroupId) -> Result<VhostLinks, Refusal> {
-        links_of(&self.query(group, Target::Links(true), self.deadline()).await?)
+    /// Answers the query of another node.
+    pub(crate) async fn links_for_peer(
+        &self,
+        group: GroupId,
+        target: Target,
+    ) -> Result<peer::QueryResponse, Refusal> {
+        let links = match target {
+            Target::Links(_) => self.local_links(group).await?,
+            Target::LinkStatuses(_) => {
+                VhostLinks { reports: self.links().reports_of(group), ..VhostLinks::default() }
+            }
+        };
+
+        Ok(peer::QueryResponse { links: serde_json::to_vec(&links).map_err(Refusal::invalid)?.into() })
+    }
+
+    async fn local_links(&self, group: GroupId) -> Result<VhostLinks, Refusal> {
+        let replica = self.caught_up_replica(group, self.deadline()).await?;
+        let links = replica
+            .read(|machine| machine.vhost().map(|vhost| Arc::clone(vhost.links())))
+            .unwrap_or_default();
+        let is_cleaning_up = links.deleted().next().is_some();
+
+        let reports = self.link_reports(&replica).await.unwrap_or_default();
+        Ok(VhostLinks { rows: links.iter().cloned().collect(), reports, is_cleaning_up })
     }
 
     /// The statuses of a virtual host's links. Empty if its leader does not answer. If the local replica has no link, this
@@ -216,15 +189,24 @@ impl Gateway {
             return Some(self.links().reports_of(group));
         }
 
-        let leader = leadership.leader?;
-        let link = Some(self.link(leader));
-        let request =
-            peer::QueryRequest { link, group: group.get(), target: Some(Target::LinkStatuses(true)) };
-        let mut client = self.peer(leader.node);
+        let deadline = Instant::now() + STATUS_TIMEOUT;
+        let links = self.ask_for_links(leadership.leader?, group, Target::LinkStatuses(true), deadline).await;
+        Some(links.ok()?.reports)
+    }
 
-        let response =
-            await_remote(leader.node, group, Instant::now() + STATUS_TIMEOUT, client.query(request));
-        Some(links_of(&response.await.ok()?).ok()?.reports)
+    async fn ask_for_links(
+        &self,
+        node: Voter,
+        group: GroupId,
+        target: Target,
+        deadline: Instant,
+    ) -> Result<VhostLinks, Refusal> {
+        let request =
+            peer::QueryRequest { link: Some(self.link(node)), group: group.get(), target: Some(target) };
+        let response = await_remote(node.node, group, deadline, self.peer(node.node).query(request)).await?;
+
+        serde_json::from_slice(&response.links)
+            .map_err(|_| Refusal::new(Reason::Upgrading, "cannot read the links of another node"))
     }
 }
 
@@ -237,40 +219,6 @@ fn best_first<Rank: Ord + Copy, T>(mut ranked: Vec<(Rank, T)>, turn: u64) -> Vec
         best.rotate_left(usize::try_from(first).unwrap_or_default());
     }
     ranked.into_iter().map(|(_, item)| item).collect()
-}
-
-fn links_response(links: &VhostLinks) -> peer::QueryResponse {
-    peer::QueryResponse { links: serde_json::to_vec(links).unwrap_or_default().into(), ..Default::default() }
-}
-
-fn links_of(response: &peer::QueryResponse) -> Result<VhostLinks, Refusal> {
-    serde_json::from_slice(&response.links)
-        .map_err(|_| Refusal::new(Reason::Upgrading, "cannot read the links of another node"))
-}
-
-fn answer_query(vhost: &VhostState, target: &Target) -> Result<peer::QueryResponse, Refusal> {
-    let mut response = peer::QueryResponse::default();
-    match target {
-        Target::Topic(name) => {
-            let topic = wire::topic(name)?;
-            response.topic_exists = vhost.has_topic(&topic);
-            response.in_use_reason = vhost.check_unreferenced(&topic).err().map(|error| error.to_string());
-        }
-        Target::Message(StoredMessage { topic, offset }) => {
-            let check = vhost.check_backfills_passed(&wire::topic(topic)?, *offset);
-            response.not_ready_reason = check.err().map(|error| error.to_string());
-        }
-        Target::Restore(token) => {
-            let token: Result<RestoreToken, _> = token[..].try_into();
-            let token = token.map_err(|_| Refusal::invalid("invalid restore token"))?;
-            let hash = vhost.restored_hash(&token);
-            response.content_hash = hash.map(|hash| Bytes::copy_from_slice(&hash.to_bytes()));
-        }
-        Target::Links(_) | Target::LinkStatuses(_) => {
-            debug_assert!(false, "links are not read from the state alone")
-        }
-    }
-    Ok(response)
 }
 
 /// Waits until the deadline for another node's answer.

@@ -13,7 +13,6 @@ use quorate_machine::{
     Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, Entity, Invalid, LeaseRange, Op, OpError, VhostOp,
     VhostState,
 };
-use quorate_topology::Owner;
 use quorate_types::mqtt::is_reserved_queue;
 use quorate_types::{ConsumerId, QueueName, Reason, Refusal, SessionId};
 use std::sync::Arc;
@@ -87,19 +86,13 @@ impl VhostClient {
 
     /// Refuses a queue that is exclusive to another connection.
     pub(super) async fn check_owner(&self, name: &QueueName) -> Result<(), Refusal> {
-        let owner_in =
-            |vhost: &VhostState| vhost.config_of_queue(name.as_str()).map(|config| config.lifetime.owner);
-        let is_open = |owner: Option<Owner>| owner.is_none() || owner == self.owner();
-        if self.read(owner_in)?.is_some_and(is_open) {
-            return Ok(());
-        }
+        let check = |state: &VhostState| state.check_owner(name, self.owner());
 
-        self.catch_up().await?;
-        if self.read(owner_in)?.is_none_or(is_open) {
-            Ok(())
-        } else {
-            Err(OpError::WrongOwner(name.clone()).into())
+        if !self.read(|state| state.id_of_queue(name.as_str()).is_some() && check(state).is_ok())? {
+            self.catch_up().await?;
+            self.read(check)??;
         }
+        Ok(())
     }
 
     /// Returns the part of an increase of credit for whose leases there is memory. Later messages are limited by their publishes.

@@ -3,12 +3,13 @@
 use super::in_flight::InFlight;
 use super::session::{Answered, MqttSession, Source};
 use super::stored;
+use crate::auth::Dialect;
 
 use crate::data::gateway::unexpected_answer;
 use crate::messaging::VhostClient;
 use futures::future::{BoxFuture, ready};
 use quorate_machine::{Answer, Machine, MqttConnect, MqttOp, MqttUser, MqttWill, session_packet_id};
-use quorate_types::mqtt::{AckReply, ClientId, Connect, Disconnect, Event, TOPIC, Will};
+use quorate_types::mqtt::{AckReply, ClientId, Connect, Disconnect, Event, Will};
 use quorate_types::{ConsumerId, Reason, Refusal, simulation};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -108,7 +109,7 @@ impl VhostClient {
 
         let has_no_state = session.subscriptions == 0 && session.expiry == Some(Duration::ZERO);
         if owner.user() == self.client.caller.user()
-            || !(has_no_state || self.evaluate(|rules| rules.session()).is_ok())
+            || !(has_no_state || self.evaluate(Dialect::RabbitMq, |rules| rules.session()).is_ok())
         {
             return Ok(None);
         }
@@ -134,10 +135,6 @@ impl VhostClient {
         connect: &Connect,
         request: MqttConnect,
     ) -> Result<MqttSession, Refusal> {
-        if self.read(|state| state.topic_config(TOPIC).is_none())? {
-            self.create_standard_topic(TOPIC).await?;
-        }
-
         let client_id = connect.client_id.clone();
 
         let credit = (2 * u32::from(connect.receive_maximum)).clamp(CREDIT_MIN, CREDIT_MAX);

@@ -7,6 +7,7 @@
 use super::in_flight::{Acknowledged, Leased};
 use super::session::{MqttSession, Share};
 use super::stored::{self, DecodedMessage};
+use crate::auth::Dialect;
 use crate::messaging::{DeliveryRun, ReadLimits};
 use futures::FutureExt;
 use quorate_machine::{MqttFilters, MqttMatch, PermissionsChecksum, Verdict};
@@ -103,7 +104,7 @@ impl MqttSession {
     /// Matches the messages of the last read source with the subscriptions, and checks the permissions.
     async fn match_candidates(&mut self, candidates: &mut [Candidate]) -> Result<(), Refusal> {
         let share = self.sources.back().and_then(|source| source.share.as_ref());
-        let may_read_all = self.vhost.evaluate(|rules| rules.receive(None)).is_ok();
+        let may_read_all = self.vhost.evaluate(Dialect::RabbitMq, |rules| rules.receive(None)).is_ok();
         let (filters, parks_qos_0) =
             self.vhost.read(|state| (state.mqtt_filters(self.id), state.mqtt_parks_qos_0(self.id)))?;
 

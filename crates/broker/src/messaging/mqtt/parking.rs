@@ -1,6 +1,7 @@
 //! Decides which forbidden messages wait in their session, and offers them again when the permissions have changed.
 
 use super::session::MqttSession;
+use crate::auth::Dialect;
 use crate::messaging::VhostClient;
 use quorate_machine::{MqttOp, PermissionsChecksum};
 use quorate_types::mqtt::TopicFilter;
@@ -13,7 +14,8 @@ impl VhostClient {
     /// Whether a forbidden message must be [parked](quorate_machine::Verdict::Park), because its user may make none of the
     /// subscriptions that match it.
     pub(super) fn must_park<'f>(&self, filters: impl Iterator<Item = &'f TopicFilter>) -> bool {
-        let is_forbidden = |filter| self.evaluate(|rules| rules.subscription(filter)).is_err();
+        let is_forbidden =
+            |filter| self.evaluate(Dialect::RabbitMq, |rules| rules.subscription(filter)).is_err();
 
         self.machine_version() >= 3 && filters.take(FILTERS_MAX).all(is_forbidden)
     }

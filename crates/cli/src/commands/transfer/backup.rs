@@ -11,7 +11,7 @@ use crate::process::output_file::{OutputFile, PartialFile};
 use clap::Args;
 use futures::TryFutureExt;
 use quorate_client::syntax::format_rounded_size;
-use quorate_client::{BackupError, BackupSource, BackupWriter, Client, VhostSummary, v1};
+use quorate_client::{BackupError, BackupSource, BackupWriter, Client, Reason, VhostSummary, v1};
 use quorate_node::SystemClock;
 use quorate_types::Clock;
 use std::collections::BTreeSet;
@@ -152,7 +152,11 @@ async fn write_backup<W: AsyncWrite + Unpin>(
         let progress = |bytes: u64| {
             spinner.set_message(terminal::escape_line(&format!("{vhost}: {}", format_rounded_size(bytes))))
         };
-        client.back_up(&vhost, source, &mut backup, progress).await?;
+        match client.back_up(&vhost, source, &mut backup, progress).await {
+            // It was deleted since it was listed.
+            Err(BackupError::Call(error)) if args.all && error.refusal().reason == Reason::VhostNotFound => {}
+            result => result?,
+        }
     }
     spinner.finish_and_clear();
     Ok(backup.end().await.map_err(BackupError::from)?)

@@ -11,6 +11,7 @@ use crate::op::WindowSize;
 use crate::op::applied::{Answer, Effect, Reply};
 use crate::op::settlement::{LeaseRange, Settlement, Verdict};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
+use crate::rows::RowKey;
 use crate::vhost::queue::delivery::kept_leases::KeptLeases;
 use crate::vhost::{Consumer, NewConsumer, VhostState};
 use quorate_types::{ConsumerId, QueueName, simulation};
@@ -159,6 +160,7 @@ impl VhostState {
 
         if let Some(queue) = self.queues.get_mut(&consumer.queue) {
             queue.remove_consumer(consumer, ctx.now);
+            ctx.touch(RowKey::Queue(consumer.queue));
             self.lifetimes.update(queue);
             self.mqtt.wills.start_delay(queue, consumer.suspended_after.is_some(), ctx);
         }

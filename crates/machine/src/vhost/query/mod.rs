@@ -3,6 +3,7 @@
 //! A query finds its queue or topic, which then describes itself in the types of this folder.
 
 mod consumers;
+pub(super) mod figures;
 pub(super) mod peek;
 mod purpose;
 pub(super) mod queue_stats;

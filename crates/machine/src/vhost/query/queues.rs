@@ -2,7 +2,8 @@
 
 use crate::op_error::{Invalid, OpError};
 use crate::vhost::{Backlog, ObjectId, PeekPage, PeekStates, Queue, QueueBytes, QueueView, VhostState};
-use quorate_topology::QueueConfig;
+use quorate_topology::{Owner, QueueConfig, is_reserved};
+use quorate_types::mqtt::is_reserved_queue;
 use quorate_types::{Limits, QueueId, QueueName};
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -18,9 +19,25 @@ impl VhostState {
         queues.map(|s| self.view_queue(s)).collect()
     }
 
-    /// The names of the queues that users have declared, in order of creation.
+    /// The names of all queues, in ascending order.
+    pub fn queue_names(&self) -> impl Iterator<Item = &QueueName> {
+        self.queue_names.keys()
+    }
+
+    /// The same without the queues of the broker. Those have reserved names, so most queues need not be read.
     pub fn declared_queue_names(&self) -> impl Iterator<Item = &QueueName> {
-        self.live_queues().filter(|queue| !queue.config().queue_type.is_internal()).map(|queue| queue.name())
+        self.queue_names().filter(|name| {
+            !(is_reserved(name.as_str()) || is_reserved_queue(name.as_str()))
+                || self.config_of_queue(name.as_str()).is_some_and(|config| !config.queue_type.is_internal())
+        })
+    }
+
+    /// Refuses a queue that is exclusive to another connection than `owner`. A missing queue passes.
+    pub fn check_owner(&self, name: &QueueName, owner: Option<Owner>) -> Result<(), OpError> {
+        match self.config_of_queue(name.as_str()).and_then(|config| config.lifetime.owner) {
+            Some(other) if Some(other) != owner => Err(OpError::WrongOwner(name.clone())),
+            _ => Ok(()),
+        }
     }
 
     /// The queues that were created after the one with this ID, in order of creation.

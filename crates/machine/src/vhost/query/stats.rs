@@ -77,6 +77,11 @@ impl VhostState {
         self.live_topics().take(max).map(Topic::stats).collect()
     }
 
+    /// Statistics of one topic. It takes no time for the topic's bindings.
+    pub fn topic_stats(&self, name: &str) -> Option<TopicStats> {
+        self.find_topic(name).map(Topic::stats)
+    }
+
     /// The sum of [`TopicStats::published`] over all topics that are not deleted.
     pub fn published(&self) -> u64 {
         self.live_topics().map(|topic| topic.published()).sum()

@@ -165,7 +165,7 @@ impl VhostState {
         routes.collect()
     }
 
-    fn view_topic(&self, topic: &Topic) -> TopicView {
+    pub(super) fn view_topic(&self, topic: &Topic) -> TopicView {
         topic.view(self.dead_letters_in_topic(topic), &self.topics, &self.queues)
     }
 }

@@ -45,6 +45,7 @@ use super::queue::delivery::consumer::Consumer;
 use super::queue::delivery::key_affinity::KeyAffinity;
 use super::queue::delivery::round_robin::{Rank, RoundRobin};
 use super::topic::users::TopicUsers;
+use crate::QueueFigures;
 use crate::context::Context;
 use crate::message::counters::MessageCounters;
 use crate::message::event::EventKind;
@@ -375,6 +376,10 @@ impl Queue {
     /// Number of attached consumers that are not passive.
     pub(crate) fn consumer_count(&self) -> usize {
         self.consumers.len()
+    }
+
+    pub(crate) fn figures(&self) -> QueueFigures {
+        QueueFigures::of_queue(self.counters, self.dead_letters.unmoved(), self.consumers.len() as u64)
     }
 
     /// Whether a consumer is attached that is not passive.

@@ -2,7 +2,8 @@
 //!
 //! It reads each replica as it is. Asking a majority first would wake a thousand idle groups for one search.
 
-use super::{query, replica};
+use super::figures::{figures, summary};
+use super::source::{Source, query, unless_deleted};
 use crate::admin::read_system;
 use crate::admin::topology::paging::PAGE_MAX;
 use crate::auth::Requirement::AnyInVhost;
@@ -11,23 +12,20 @@ use crate::data::gateway::Gateway;
 use crate::observe::sessions::is_mqtt_session;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
-use quorate_machine::{System, VhostView};
+use quorate_machine::{QueueFigures, System, VhostView};
 use quorate_topology::{is_stream_reader, stream_name};
 use quorate_types::mqtt::ClientId;
-use quorate_types::{GroupId, Refusal, TextFilter};
+use quorate_types::{Refusal, TextFilter};
+use quorate_wire::peer::ListQuery;
 use quorate_wire::peer::list_query::Kind;
-use quorate_wire::peer::{ListQuery, ListResponse};
 use quorate_wire::v1::{self, ObjectKind};
 use std::collections::BTreeMap;
 
 /// The virtual hosts that are read at the same time. It hides the latency of other nodes, and bounds the memory.
 const IN_FLIGHT_MAX: usize = 8;
 
-/// The matching objects of one virtual host.
-struct Found {
-    vhost: String,
-    objects: Result<Objects, Refusal>,
-}
+/// A search text is cut to this length before it is sent to other nodes. No name is as long, so the result is the same.
+const SEARCH_BYTES_MAX: usize = 256;
 
 /// Objects by kind and name. A queue has its number of messages.
 type Objects = BTreeMap<(ObjectKind, String), Option<u64>>;
@@ -40,10 +38,14 @@ pub(crate) async fn search(
 ) -> Result<v1::SearchResponse, Refusal> {
     let limit = if request.limit == 0 { PAGE_MAX } else { request.limit.min(PAGE_MAX) } as usize;
     let mut response = v1::SearchResponse::default();
-    let mut all = scan(gateway, &caller, &request.text).await?;
+    let text = &request.text[..request.text.floor_char_boundary(SEARCH_BYTES_MAX)];
+    let mut all = scan(gateway, &caller, text, |source, vhost, visible, text| {
+        Box::pin(find(source, vhost, visible, text))
+    })
+    .await?;
 
-    while let Some(Found { vhost, objects }) = all.next().await {
-        let Ok(objects) = objects else {
+    while let Some((vhost, objects)) = all.next().await {
+        let Some(objects) = objects else {
             response.unavailable_vhosts.push(vhost);
             continue;
         };
@@ -70,71 +72,68 @@ pub(crate) async fn summarize(
     _: &v1::SummarizeVhostsRequest,
     caller: Caller,
 ) -> Result<v1::SummarizeVhostsResponse, Refusal> {
-    let mut virtual_hosts = Vec::new();
-    let mut all = scan(gateway, &caller, "").await?;
+    let all = scan(gateway, &caller, "", |source, _, visible, _| Box::pin(summary(source, visible))).await?;
 
-    while let Some(Found { vhost, objects }) = all.next().await {
-        let is_available = objects.is_ok();
-        let queues: Vec<u64> = objects.unwrap_or_default().into_values().flatten().collect();
-
-        virtual_hosts.push(v1::VirtualHostSummary {
-            vhost,
-            is_available,
-            queues: queues.len() as u64,
-            messages: queues.iter().sum(),
-        });
-    }
-
-    Ok(v1::SummarizeVhostsResponse { virtual_hosts })
+    let summaries = all.map(|(vhost, summary)| {
+        let is_available = summary.is_some();
+        let QueueFigures { queues, messages, .. } =
+            summary.map(|(_, totals)| totals.queues).unwrap_or_default();
+        v1::VirtualHostSummary { vhost, is_available, queues, messages }
+    });
+    Ok(v1::SummarizeVhostsResponse { virtual_hosts: summaries.boxed().collect().await })
 }
 
-/// Finds the visible names that contain `text`, in the order of the virtual hosts.
-async fn scan<'a>(
+/// Receives the name of the virtual host, the names that are visible in it, and the text of the search.
+type Read<T> =
+    for<'a> fn(&'a Source<'a>, &'a str, &'a VisibleNames, &'a str) -> BoxFuture<'a, Result<T, Refusal>>;
+
+/// Reads each visible virtual host, in the order of their names. The result is `None` for one that is unavailable.
+async fn scan<'a, T: Send + 'static>(
     gateway: &'a Gateway,
     caller: &'a Caller,
     text: &'a str,
-) -> Result<BoxStream<'a, Found>, Refusal> {
+    read: Read<T>,
+) -> Result<BoxStream<'a, (String, Option<T>)>, Refusal> {
     let mut views = read_system(gateway, System::usable_vhosts).await?;
     views.retain(|view| caller.may(AnyInVhost(view.name.as_str())));
     views.sort_by(|a, b| a.name.cmp(&b.name));
 
     let grants = caller.grants()?;
-    let mut scans: Vec<BoxFuture<'a, Found>> = Vec::new();
-    for view in views {
-        let applying =
-            grants.iter().filter(|grant| grant.vhost.as_ref().is_none_or(|name| *name == view.name));
-        let visible = VisibleNames::new(caller, applying.cloned().collect(), view.name.as_str());
+    let mut scans: Vec<BoxFuture<'a, _>> = Vec::new();
+    for VhostView { name, group, .. } in views {
+        let applying = grants.iter().filter(|grant| grant.vhost.as_ref().is_none_or(|vhost| *vhost == name));
+        let visible = VisibleNames::new(caller, applying.cloned().collect(), name.as_str());
 
         scans.push(Box::pin(async move {
-            let objects = find(gateway, &view, &visible, text).await;
-            Found { vhost: view.name.to_string(), objects }
+            tokio::task::yield_now().await;
+            let attempt =
+                || async { read(&Source::of_group(gateway, group)?, name.as_str(), &visible, text).await };
+            let found = unless_deleted(gateway, name.as_str(), attempt).await.transpose()?;
+            Some((name.to_string(), found.ok()))
         }));
         tokio::task::consume_budget().await;
     }
 
-    Ok(stream::iter(scans).buffered(IN_FLIGHT_MAX).boxed())
+    Ok(stream::iter(scans).buffered(IN_FLIGHT_MAX).filter_map(std::future::ready).boxed())
 }
 
 async fn find(
-    gateway: &Gateway,
-    view: &VhostView,
+    source: &Source<'_>,
+    vhost: &str,
     visible: &VisibleNames,
     text: &str,
 ) -> Result<Objects, Refusal> {
     let mut objects = Objects::new();
     let filter = TextFilter::in_any_case(text);
-    let query = |kind| ListQuery { ignore_case: true, ..query(kind, text, Vec::new()) };
+    let query = |kind| ListQuery { name_contains: text.to_owned(), ignore_case: true, ..query(kind) };
 
-    let virtual_host = view.name.as_str();
-    if filter.matches(virtual_host) {
-        objects.insert((ObjectKind::VirtualHost, virtual_host.to_owned()), None);
+    if filter.matches(vhost) {
+        objects.insert((ObjectKind::VirtualHost, vhost.to_owned()), None);
     }
 
-    for (name, messages) in ask(gateway, view.group, query(Kind::Unsettled)).await?.unsettled {
-        if !visible.contains(&name) || is_stream_reader(&name) {
-            continue;
-        }
-
+    let mut queues = source.names(query(Kind::QueueNames)).await?;
+    queues.retain(|name| visible.contains(name) && !is_stream_reader(name));
+    for (name, QueueFigures { messages, .. }) in figures(source, &queues).await? {
         if !is_mqtt_session(&name) {
             objects.insert((ObjectKind::Queue, name), Some(messages));
         } else if let Some(client) =
@@ -144,7 +143,7 @@ async fn find(
         }
     }
 
-    for topic in ask(gateway, view.group, query(Kind::TopicNames)).await?.names {
+    for topic in source.names(query(Kind::TopicNames)).await? {
         let (kind, name) = match stream_name(&topic) {
             Some(stream) => (ObjectKind::Stream, stream),
             None => (ObjectKind::Exchange, topic.as_str()),
@@ -155,13 +154,4 @@ async fn find(
     }
 
     Ok(objects)
-}
-
-async fn ask(gateway: &Gateway, group: GroupId, query: ListQuery) -> Result<ListResponse, Refusal> {
-    tokio::task::yield_now().await;
-
-    match gateway.node_with_replica(group) {
-        Some(node) => gateway.list_remote(&node, group, query).await,
-        None => replica::answer(gateway.cluster(), &gateway.local_group(group)?.group, &query),
-    }
 }

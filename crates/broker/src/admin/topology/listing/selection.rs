@@ -1,33 +1,27 @@
 //! Selects the page of a listing by filtering and sorting its items.
-//!
-//! A replica sorts the queues, so that only their names pass between nodes. The node that serves the caller then removes the
-//! names that the caller may not see.
 
-use super::query;
 use crate::admin::topology::paging::page_size;
 use quorate_machine::QueueStats;
-use quorate_types::{Millis, QueueName, Refusal};
-use quorate_wire::peer::list_query::Kind;
-use quorate_wire::peer::{ListQuery, ListResponse};
+use quorate_types::{Millis, QueueName, Refusal, TopicName};
 use quorate_wire::v1::{self, QueueOrder, QueueState};
 
 /// The names on one page, and the place of the page in the whole list.
 #[derive(Debug)]
-pub(super) struct Page {
-    pub(super) names: Vec<String>,
+pub(super) struct Page<Name> {
+    pub(super) names: Vec<Name>,
     /// Number of items in the whole list.
     pub(super) total: u64,
     /// Number of items before this page.
     pub(super) skipped: u64,
 }
 
-impl Page {
-    /// The first `limit` of the names that follow the `skipped` ones.
-    fn new(skipped: usize, mut names: Vec<String>, limit: u32) -> Self {
-        let total = skipped + names.len();
-        names.truncate(page_size(limit));
-
-        Self { names, total: total as u64, skipped: skipped as u64 }
+impl<Name> Page<Name> {
+    fn new(all: impl ExactSizeIterator<Item = Name>, skipped: usize, limit: u32) -> Self {
+        Self {
+            total: all.len() as u64,
+            skipped: skipped as u64,
+            names: all.skip(skipped).take(page_size(limit)).collect(),
+        }
     }
 
     pub(super) fn has_more(&self) -> bool {
@@ -36,88 +30,77 @@ impl Page {
 }
 
 /// Selects a page from the names of topics.
-pub(super) fn topics(mut names: Vec<String>, request: &v1::ListTopicsRequest) -> Page {
+pub(super) fn topics(mut names: Vec<TopicName>, request: &v1::ListTopicsRequest) -> Page<TopicName> {
     names.sort();
-    let skipped = names.partition_point(|name| *name <= request.after);
+    let skipped = names.partition_point(|name| name.as_str() <= request.after.as_str());
 
-    Page::new(skipped, names.split_off(skipped), request.limit)
+    Page::new(names.into_iter(), skipped, request.limit)
 }
 
-/// The query for the sorted names of the queues that a request selects. `names` are the checked names of the request.
-///
-/// # Errors
-/// `INVALID_ARGUMENT` for an unknown order or state.
-pub(super) fn queue_query(
-    request: &v1::ListQueuesRequest,
-    names: Vec<String>,
-    is_listed: impl Fn(&str) -> bool,
-) -> Result<ListQuery, Refusal> {
+/// Refuses an unknown order or state.
+pub(super) fn check_request(request: &v1::ListQueuesRequest) -> Result<(), Refusal> {
     let unknown = |field: &str, value: i32| Refusal::invalid(format!("{value} is not a known {field}"));
-    let order = QueueOrder::try_from(request.order).map_err(|_| unknown("order", request.order))?;
-    QueueState::try_from(request.state).map_err(|_| unknown("state", request.state))?;
 
-    // The place of a hidden queue would reveal that it exists, and how long it is.
-    let may_continue = order == QueueOrder::Unspecified || is_listed(&request.after);
-
-    Ok(ListQuery {
-        after: if may_continue { request.after.clone() } else { String::new() },
-        order: request.order,
-        state: request.state,
-        ignore_case: request.ignore_case,
-        ..query(Kind::QueueNames, &request.name_contains, names)
-    })
+    QueueOrder::try_from(request.order).map_err(|_| unknown("order", request.order))?;
+    QueueState::try_from(request.state).map(drop).map_err(|_| unknown("state", request.state))
 }
 
-/// Selects a page from the answer to a [`queue_query`].
-pub(super) fn queues(sorted: ListResponse, limit: u32, is_listed: impl Fn(&str) -> bool) -> Page {
-    let mut names = sorted.names.into_iter();
-    let skipped = names.by_ref().take(sorted.skipped as usize).filter(|name| is_listed(name)).count();
-
-    Page::new(skipped, names.filter(|name| is_listed(name)).collect(), limit)
+pub(super) fn needs_figures(request: &v1::ListQueuesRequest) -> bool {
+    request.order() != QueueOrder::Unspecified || request.state() != QueueState::Unspecified
 }
 
-/// The places of the queues that a [`queue_query`] selects. A place is the rank in the requested order, and then the name.
+/// The places of the queues that a request selects. A place is the rank in the requested order, and then the name.
 #[derive(Default)]
 pub(super) struct Ranking {
     places: Vec<(u64, QueueName)>,
-    after: Option<(u64, String)>,
+    /// The rank of the queue after which the page starts, even if that queue has left the requested state.
+    rank_of_last: Option<u64>,
 }
 
 impl Ranking {
-    pub(super) fn new(queues: impl Iterator<Item = QueueStats>, query: &ListQuery) -> Self {
-        let now = Millis::new(query.now_ms);
-        let mut places = Vec::new();
-
-        // The page starts after the current place of `query.after`, even if that queue has left the requested
-        // state. If it was deleted, a list that is not sorted by name starts again from the top.
-        let mut after = (query.order() == QueueOrder::Unspecified).then_some(0);
+    pub(super) fn new(
+        queues: impl Iterator<Item = QueueStats>,
+        request: &v1::ListQueuesRequest,
+        now: Millis,
+    ) -> Self {
+        let mut ranking = Self::default();
 
         for queue in queues {
-            let rank = rank(&queue, query.order(), now);
-            if queue.name.as_str() == query.after {
-                after = Some(rank);
+            let rank = rank(&queue, request.order(), now);
+            if queue.name.as_str() == request.after {
+                ranking.rank_of_last = Some(rank);
             }
-            if is_in_state(&queue, query.state(), now) {
-                places.push((rank, queue.name));
+            if is_in_state(&queue, request.state(), now) {
+                ranking.places.push((rank, queue.name));
             }
         }
 
-        Self { places, after: after.map(|rank| (rank, query.after.clone())) }
+        ranking
     }
 
-    /// Sorts the queues. This is a separate step, so that it does not block the state machine.
-    pub(super) fn into_response(mut self) -> ListResponse {
-        self.places.sort_unstable();
-        let skipped = self.after.map_or(0, |(last_rank, last_name)| {
-            self.places
-                .partition_point(|(rank, name)| (*rank, name.as_str()) <= (last_rank, last_name.as_str()))
-        });
+    pub(super) fn by_name<'a>(names: impl Iterator<Item = &'a QueueName>) -> Self {
+        Self { places: names.map(|name| (0, name.clone())).collect(), rank_of_last: None }
+    }
 
-        ListResponse {
-            names: self.places.iter().map(|(_, name)| name.to_string()).collect(),
-            skipped: u32::try_from(skipped).unwrap_or(u32::MAX),
-            ..ListResponse::default()
-        }
+    /// If the last queue of the previous page was deleted, a list that is not sorted by name starts again from the top.
+    pub(super) fn into_page(
+        mut self,
+        request: &v1::ListQueuesRequest,
+        is_listed: impl Fn(&str) -> bool,
+    ) -> Page<QueueName> {
+        let last = request.after.as_str();
+        let rank_of_last = match request.order() {
+            QueueOrder::Unspecified => Some(0),
+            // The place of a hidden queue would reveal that it exists, and how long it is.
+            _ => self.rank_of_last.filter(|_| is_listed(last)),
+        };
+
+        self.places.retain(|(_, name)| is_listed(name.as_str()));
+        self.places.sort_unstable();
+        let skipped = rank_of_last.map_or(0, |rank_of_last| {
+            self.places.partition_point(|(rank, name)| (*rank, name.as_str()) <= (rank_of_last, last))
+        });
+        Page::new(self.places.into_iter().map(|(_, name)| name), skipped, request.limit)
     }
 }
 
@@ -169,11 +152,12 @@ mod tests {
             order: order.into(),
             state: state.into(),
             after: after.to_owned(),
+            limit,
             ..Default::default()
         };
-        let query = ListQuery { now_ms: 100_000, ..queue_query(&request, Vec::new(), is_listed).unwrap() };
-        let page = queues(Ranking::new(all.into_iter(), &query).into_response(), limit, is_listed);
-        (page.names.concat(), page.skipped, page.total)
+        let page =
+            Ranking::new(all.into_iter(), &request, Millis::new(100_000)).into_page(&request, is_listed);
+        (page.names.iter().map(QueueName::as_str).collect(), page.skipped, page.total)
     }
 
     #[test]
@@ -213,15 +197,20 @@ mod tests {
     #[test]
     fn unknown_state_is_refused() {
         let request = v1::ListQueuesRequest { state: 99, ..Default::default() };
-        assert!(queue_query(&request, Vec::new(), |_| true).is_err());
+        assert!(check_request(&request).is_err());
     }
 
     #[test]
     fn topics_are_paged_by_name() {
         let page = |after: &str| {
             let request = v1::ListTopicsRequest { after: after.to_owned(), limit: 2, ..Default::default() };
-            let page = topics(["c", "a", "b"].map(str::to_owned).into(), &request);
-            (page.names.concat(), page.skipped, page.total, page.has_more())
+            let page = topics(["c", "a", "b"].map(|name| name.parse().unwrap()).into(), &request);
+            (
+                String::from_iter(page.names.iter().map(TopicName::as_str)),
+                page.skipped,
+                page.total,
+                page.has_more(),
+            )
         };
         assert_eq!(page(""), ("ab".to_owned(), 0, 3, true));
         assert_eq!(page("b"), ("c".to_owned(), 2, 3, false));

@@ -44,7 +44,7 @@ impl ConditionArgs {
     ) -> Result<v1::Binding, Failure> {
         let kind = match self.filter_kind {
             Some(_) => ExchangeKind::Topic,
-            None => exchange_kind(topic, client.find_topic(topic).await?.as_ref()),
+            None => exchange_kind(client.find_topic(topic).await?.as_ref()),
         };
         let arguments = self.headers.arguments.clone().unwrap_or_default();
         let mut binding = typed_binding(kind, topic, queue, self.filter.as_deref(), &arguments)

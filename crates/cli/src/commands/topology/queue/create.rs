@@ -34,7 +34,7 @@ pub(super) async fn run(client: &Client, args: CreateArgs, output: Output) -> Re
     let CreateArgs { queue: name, topic, filter, start, settings: SettingArgs(settings) } = args;
     let binding = match &topic {
         Some(topic) => {
-            let kind = exchange_kind(topic, client.find_topic(topic).await?.as_ref());
+            let kind = exchange_kind(client.find_topic(topic).await?.as_ref());
             Some(typed_binding(kind, topic, &name, filter.as_deref(), "").map_err(Failure::Refused)?)
         }
         None => None,

@@ -71,7 +71,7 @@ async fn replace_filters(
     queue: &str,
     filters: &[Filter],
 ) -> Result<(), Failure> {
-    let kind = exchange_kind(topic, client.find_topic(topic).await?.as_ref());
+    let kind = exchange_kind(client.find_topic(topic).await?.as_ref());
     let mut added = Vec::new();
     for filter in filters {
         let binding =
