@@ -9,6 +9,7 @@ use crate::output::failure::Failure;
 use crate::output::suggest;
 use quorate_client::syntax::Command;
 use quorate_client::{Reason, Refusal};
+use quorate_topology::is_standard_exchange;
 use quorate_types::VhostName;
 use std::time::Duration;
 
@@ -140,7 +141,11 @@ impl Kind {
 async fn list_existing_names(reason: Reason, args: &ClientArgs) -> Result<Vec<String>, Failure> {
     let client = args.lazy_client()?;
     Ok(match reason {
-        Reason::TopicNotFound => client.topics().await?.into_iter().map(|topic| topic.name).collect(),
+        Reason::TopicNotFound => {
+            // The standard exchanges exist everywhere, and would crowd out the user's own names.
+            let names = client.topics().await?.into_iter().map(|topic| topic.name);
+            names.filter(|name| !is_standard_exchange(name)).collect()
+        }
         Reason::QueueNotFound => client.queues().await?.iter().map(|queue| queue.name().to_owned()).collect(),
         Reason::ProducerNotFound => client.producers().await?.into_iter().map(|p| p.name).collect(),
         Reason::VhostNotFound => client.vhosts().await?.into_iter().map(|n| n.name).collect(),
