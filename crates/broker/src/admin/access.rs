@@ -2,6 +2,7 @@
 
 use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::users::{add_permissions, permissions_json, topic_permission};
+use crate::admin::link_admin::LinkAdmin;
 use crate::admin::topology::paging::page_size;
 use crate::admin::{administrators, link_owners, read_system};
 use crate::auth::{Caller, NameMatcher, Passwords, tags};
@@ -22,6 +23,7 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(crate) struct AccessService {
     pub(crate) gateway: Gateway,
+    pub(crate) links: LinkAdmin,
     pub(crate) passwords: Passwords,
 }
 
@@ -148,7 +150,7 @@ impl AccessService {
 
         // An earlier attempt may have deleted the user, and then failed.
         if deleted.as_ref().err().is_none_or(|refusal| refusal.reason == Reason::UserNotFound) {
-            Box::pin(link_owners::disown(&self.gateway, &BTreeSet::from([user]))).await?;
+            Box::pin(link_owners::disown(&self.links, &BTreeSet::from([user]))).await?;
         }
         deleted
     }

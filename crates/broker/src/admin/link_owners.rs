@@ -1,9 +1,9 @@
 //! Takes the links of a deleted user away from its name. They would otherwise run with the permissions of the next user of that name.
 
 use crate::admin::definitions::call_all;
+use crate::admin::link_admin::LinkAdmin;
 use crate::admin::read_system;
 use crate::admin::topology::listing::source::unless_deleted;
-use crate::data::gateway::Gateway;
 use futures::{FutureExt, StreamExt, stream};
 use quorate_machine::{Link, LinkChange, LinkKind, System, VhostOp};
 use quorate_types::{GroupId, Refusal, UserName};
@@ -25,18 +25,18 @@ const VHOSTS_AT_ONCE: usize = 16;
 ///
 /// # Errors
 /// The refusal of a virtual host. The links of the other virtual hosts are changed.
-pub(crate) async fn disown(gateway: &Gateway, users: &BTreeSet<UserName>) -> Result<(), Refusal> {
+pub(crate) async fn disown(links: &LinkAdmin, users: &BTreeSet<UserName>) -> Result<(), Refusal> {
     if users.is_empty() {
         return Ok(());
     }
 
-    let vhosts = read_system(gateway, System::usable_vhosts).await?;
+    let vhosts = read_system(&links.gateway, System::usable_vhosts).await?;
 
     let changes: Vec<_> = vhosts
         .iter()
         .map(|vhost| {
             let change =
-                unless_deleted(gateway, vhost.name.as_str(), || disown_in(gateway, vhost.group, users));
+                unless_deleted(&links.gateway, vhost.name.as_str(), || disown_in(links, vhost.group, users));
             change.map(move |result| (vhost, result)).boxed()
         })
         .collect();
@@ -55,15 +55,15 @@ pub(crate) async fn disown(gateway: &Gateway, users: &BTreeSet<UserName>) -> Res
     outcome
 }
 
-async fn disown_in(gateway: &Gateway, group: GroupId, users: &BTreeSet<UserName>) -> Result<(), Refusal> {
+async fn disown_in(links: &LinkAdmin, group: GroupId, users: &BTreeSet<UserName>) -> Result<(), Refusal> {
     let mut changes = Vec::new();
-    for link in gateway.query_links(group).await?.rows {
+    for link in links.query(group).await?.rows {
         if let Some(owner) = link.owner.as_ref().filter(|owner| users.contains(*owner)) {
             changes.push(VhostOp::ChangeLink(without_owner(&link, owner)?).into());
         }
     }
 
-    call_all(gateway, group, &changes).await?.into_iter().try_for_each(|reply| reply.map(drop))
+    call_all(&links.gateway, group, &changes).await?.into_iter().try_for_each(|reply| reply.map(drop))
 }
 
 /// A link with a local end is then blocked. A pause would hide it from the alert, and any policymaker could end that pause.

@@ -1,12 +1,12 @@
 //! Checks new links, changes links, and lists the links of a virtual host.
 
+use crate::admin::link_admin::LinkAdmin;
 use crate::admin::outdated_links;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::auth::Caller;
 use crate::auth::Requirement::{ChangePolicies, Global, MessagingIn, OnAllNames};
-use crate::data::gateway::Gateway;
 use crate::net::ConnectError;
-use crate::vhost::links::{LinkReport, LinkState, LinkStatus, VhostLinks};
+use crate::vhost::links::{LinkReport, LinkServices, LinkState, LinkStatus, VhostLinks};
 use quorate_machine::{Answer, Link, LinkChange, LinkKey, LinkKind, LinkPause, VhostOp};
 use quorate_topology::stream_topic;
 use quorate_types::Permission::Administer;
@@ -80,13 +80,12 @@ pub struct LinkView {
 /// # Errors
 /// `PERMISSION_DENIED`, `INVALID_ARGUMENT` or `LIMIT_REACHED`.
 pub(crate) fn prepare(
-    gateway: &Gateway,
+    services: &LinkServices,
     caller: &Caller,
     vhost: &str,
     new: &NewLink,
 ) -> Result<Link, Refusal> {
     caller.check(ChangePolicies(vhost))?;
-    let services = gateway.links();
 
     check_name(&new.key.name)?;
     if new.key.kind == LinkKind::Move {
@@ -132,7 +131,11 @@ pub(crate) fn prepare(
 ///
 /// # Errors
 /// `INVALID_ARGUMENT`.
-pub(crate) fn check_replacement(gateway: &Gateway, stored: &LinkList, new: &NewLink) -> Result<(), Refusal> {
+pub(crate) fn check_replacement(
+    services: &LinkServices,
+    stored: &LinkList,
+    new: &NewLink,
+) -> Result<(), Refusal> {
     // The URIs of a restored link may still name the place of its original.
     let Some(old) = stored.links.iter().find(|link| link.key == new.key && !link.is_restored) else {
         return Ok(());
@@ -140,9 +143,7 @@ pub(crate) fn check_replacement(gateway: &Gateway, stored: &LinkList, new: &NewL
 
     let has_own_queue = new.key.kind != LinkKind::FederationUpstream
         || stored.others.iter().any(|link| is_exchange_from(link, &new.key.name));
-    if !has_own_queue
-        || (gateway.links().syntax.keeps_own_queues)(new.key.kind, &old.definition, &new.definition)
-    {
+    if !has_own_queue || (services.syntax.keeps_own_queues)(new.key.kind, &old.definition, &new.definition) {
         return Ok(());
     }
 
@@ -158,15 +159,16 @@ pub(crate) fn check_replacement(gateway: &Gateway, stored: &LinkList, new: &NewL
 /// # Errors
 /// `INVALID_ARGUMENT`.
 pub(crate) async fn check_not_from_stream(
-    gateway: &Gateway,
+    admin: &LinkAdmin,
     new: &NewLink,
     will_be_stream: impl FnOnce(&str, &str) -> bool,
 ) -> Result<(), Refusal> {
-    let summary = (gateway.links().syntax.parse)(new.key.kind, &new.definition)?;
+    let summary = (admin.services.syntax.parse)(new.key.kind, &new.definition)?;
     let Some((vhost, queue)) = summary.source_vhost.zip(summary.source_queue) else { return Ok(()) };
     let Some(topic) = QueueName::parse(&queue).ok().as_ref().and_then(stream_topic) else { return Ok(()) };
 
-    let catalog = Box::pin(Catalog::fetch(gateway, &vhost, Names::of([topic.as_str()]), Names::NONE)).await;
+    let catalog =
+        Box::pin(Catalog::fetch(&admin.gateway, &vhost, Names::of([topic.as_str()]), Names::NONE)).await;
     if will_be_stream(&vhost, &queue) || catalog.is_ok_and(|catalog| catalog.topics.contains_key(&topic)) {
         return Err(Refusal::invalid(
             "a stream cannot be the source: it does not remember which messages were moved",
@@ -186,10 +188,14 @@ fn is_exchange_from(link: &LinkReport, upstream: &str) -> bool {
 ///
 /// # Errors
 /// `PERMISSION_DENIED`.
-pub(crate) fn check_may_restore(gateway: &Gateway, caller: &Caller, link: &Link) -> Result<(), Refusal> {
+pub(crate) fn check_may_restore(
+    services: &LinkServices,
+    caller: &Caller,
+    link: &Link,
+) -> Result<(), Refusal> {
     let acts_as_caller = link.key.kind != LinkKind::Move
         && link.owner.as_ref().map(UserName::as_str) == caller.user()
-        && gateway.links().access.as_ref().is_some_and(|access| access.is_stored_user(caller));
+        && services.access.as_ref().is_some_and(|access| access.is_stored_user(caller));
     if acts_as_caller || caller.may(Global(Administer)) {
         return Ok(());
     }
@@ -219,14 +225,14 @@ pub(crate) fn check_name(name: &str) -> Result<(), Refusal> {
 /// # Errors
 /// `LINK_NOT_FOUND`, `LIMIT_REACHED`, or a retryable refusal.
 pub(crate) async fn change(
-    gateway: &Gateway,
+    admin: &LinkAdmin,
     vhost: &str,
     group: GroupId,
     change: LinkChange,
 ) -> Result<Answer, Refusal> {
-    let answer = gateway.call(group, VhostOp::ChangeLink(change), gateway.deadline()).await?;
+    let answer = admin.gateway.call(group, VhostOp::ChangeLink(change), admin.gateway.deadline()).await?;
 
-    outdated_links::wait_until_stopped(gateway, vhost, group).await;
+    outdated_links::wait_until_stopped(admin, vhost, group).await;
     Ok(answer)
 }
 
@@ -234,13 +240,13 @@ pub(crate) async fn change(
 ///
 /// # Errors
 /// A retryable refusal.
-pub(crate) async fn fetch(gateway: &Gateway, group: GroupId, secrets: Secrets) -> Result<LinkList, Refusal> {
-    let VhostLinks { mut rows, reports, .. } = Box::pin(gateway.query_links(group)).await?;
+pub(crate) async fn fetch(admin: &LinkAdmin, group: GroupId, secrets: Secrets) -> Result<LinkList, Refusal> {
+    let VhostLinks { mut rows, reports, .. } = Box::pin(admin.query(group)).await?;
     let mut statuses: BTreeMap<_, _> =
         reports.into_iter().map(|report| (report.key, report.status)).collect();
     rows.sort_by(|a, b| a.key.cmp(&b.key));
 
-    let syntax = gateway.links().syntax;
+    let syntax = admin.services.syntax;
     let mut list = LinkList::default();
     for row in rows {
         let mut definition: Json = row.definition.parse().unwrap_or_default();

@@ -1,8 +1,8 @@
 //! Lets a change wait for the links that it stops. They would otherwise still move messages that are published after the answer.
 
+use crate::admin::link_admin::LinkAdmin;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
-use crate::data::gateway::Gateway;
-use crate::vhost::links::{LinkStatus, LinkVersion, VhostLinks};
+use crate::vhost::links::{LinkStatus, LinkSyntax, LinkVersion, VhostLinks};
 use quorate_machine::{Link, LinkKind};
 use quorate_topology::Upstreams;
 use quorate_types::{GroupId, Refusal};
@@ -33,9 +33,9 @@ struct Federation<'a> {
 /// until each link collects the messages of its exchange.
 ///
 /// The change is already durable, so a failure to see its effect is no error.
-pub(crate) async fn wait_until_stopped(gateway: &Gateway, vhost: &str, group: GroupId) {
+pub(crate) async fn wait_until_stopped(admin: &LinkAdmin, vhost: &str, group: GroupId) {
     let stopped = async {
-        while any_runs(gateway, vhost, group).await.unwrap_or(false) {
+        while any_runs(admin, vhost, group).await.unwrap_or(false) {
             sleep(STOP_CHECK_INTERVAL).await;
         }
     };
@@ -43,9 +43,9 @@ pub(crate) async fn wait_until_stopped(gateway: &Gateway, vhost: &str, group: Gr
     timeout(STOP_WAIT_MAX, Box::pin(stopped)).await.ok();
 }
 
-async fn any_runs(gateway: &Gateway, vhost: &str, group: GroupId) -> Result<bool, Refusal> {
-    let links = gateway.query_links(group).await?;
-    if links.runs_former_version() || links.has_unprepared(gateway.links().syntax) {
+async fn any_runs(admin: &LinkAdmin, vhost: &str, group: GroupId) -> Result<bool, Refusal> {
+    let links = admin.query(group).await?;
+    if links.runs_former_version() || links.has_unprepared(admin.services.syntax) {
         return Ok(true);
     }
 
@@ -58,8 +58,8 @@ async fn any_runs(gateway: &Gateway, vhost: &str, group: GroupId) -> Result<bool
         return Ok(false);
     }
 
-    let catalog = Catalog::fetch(gateway, vhost, Names::All, names(&derived, QUEUE)).await?;
-    let federation = Federation::new(gateway, &links, &catalog);
+    let catalog = Catalog::fetch(&admin.gateway, vhost, Names::All, names(&derived, QUEUE)).await?;
+    let federation = Federation::new(admin.services.syntax, &links, &catalog);
     Ok(!derived.iter().all(|status| federation.selects(status))
         || upstreams.iter().any(|row| federation.has_unprepared(row, &links)))
 }
@@ -69,7 +69,7 @@ fn names(links: &[&LinkStatus], label: &str) -> Names {
 }
 
 impl<'a> Federation<'a> {
-    fn new(gateway: &Gateway, links: &'a VhostLinks, catalog: &'a Catalog) -> Self {
+    fn new(syntax: LinkSyntax, links: &'a VhostLinks, catalog: &'a Catalog) -> Self {
         let exchanges =
             catalog.topics.iter().map(|(name, topic)| ((EXCHANGE, name.as_str()), &topic.declaration));
         let queues = catalog.queues.iter().map(|(name, queue)| ((QUEUE, name.as_str()), &queue.declaration));
@@ -80,7 +80,7 @@ impl<'a> Federation<'a> {
         let mut sets = BTreeMap::new();
         for row in links.rows.iter().filter(|row| row.key.kind == LinkKind::FederationUpstreamSet) {
             let definition = row.definition.parse().unwrap_or_default();
-            let summary = (gateway.links().syntax.parse)(row.key.kind, &definition).unwrap_or_default();
+            let summary = (syntax.parse)(row.key.kind, &definition).unwrap_or_default();
             sets.insert(row.key.name.as_str(), summary.members);
         }
 

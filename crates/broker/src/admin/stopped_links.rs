@@ -1,6 +1,6 @@
 //! Marks the queues that have no consumer because their link is blocked or paused.
 
-use crate::data::gateway::Gateway;
+use crate::admin::link_admin::LinkAdmin;
 use crate::vhost::links::{LinkReport, LinkState};
 use quorate_wire::v1;
 use std::collections::BTreeSet;
@@ -35,13 +35,13 @@ impl StoppedLinks {
 }
 
 /// Marks the queues of a virtual host. Their descriptions are useful without the marks, so a failure is ignored.
-pub(crate) async fn mark_queues(gateway: &Gateway, vhost: &str, queues: &mut [v1::Queue]) {
+pub(crate) async fn mark_queues(links: &LinkAdmin, vhost: &str, queues: &mut [v1::Queue]) {
     if queues.iter().all(|queue| queue.stats().consumers > 0) {
         return;
     }
 
-    let Ok(group) = gateway.group_of(vhost).await else { return };
-    let stopped = StoppedLinks::new(Box::pin(gateway.query_link_reports(group)).await);
+    let Ok(group) = links.gateway.group_of(vhost).await else { return };
+    let stopped = StoppedLinks::new(Box::pin(links.reports(group)).await);
 
     for stats in queues.iter_mut().filter_map(|queue| queue.stats.as_mut()) {
         stopped.mark(stats);

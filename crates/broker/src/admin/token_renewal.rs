@@ -2,12 +2,12 @@
 
 use crate::admin::node_status::NodeStatus;
 use crate::auth::{CALLER_HEADER, Caller};
-use crate::data::gateway::Gateway;
+use crate::cluster::peer_pool::PeerPool;
 use futures::future::join_all;
 use quorate_machine::NodeRecord;
 use quorate_types::Refusal;
-use quorate_wire::v1;
 use quorate_wire::v1::access_client::AccessClient;
+use quorate_wire::{Traffic, v1};
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::codegen::http::HeaderMap;
@@ -33,7 +33,7 @@ pub(crate) async fn renew_token(
     let mut others = local.state.read(|system| system.serving_nodes()).unwrap_or_default();
     others.retain(|record| record.node != local.me());
     let calls =
-        others.iter().map(|record| renew_on(&local.gateway, record, &request.renewal_id, headers.clone()));
+        others.iter().map(|record| renew_on(&local.peers.pool, record, &request.renewal_id, headers.clone()));
     let outcomes = join_all(calls).await;
 
     let missed = others.iter().zip(outcomes).filter(|(_, is_renewed)| !is_renewed);
@@ -41,8 +41,8 @@ pub(crate) async fn renew_token(
 }
 
 /// Returns whether the other node has accepted the token.
-async fn renew_on(gateway: &Gateway, record: &NodeRecord, renewal_id: &str, headers: HeaderMap) -> bool {
-    let channel = gateway.channel(record.node);
+async fn renew_on(pool: &PeerPool, record: &NodeRecord, renewal_id: &str, headers: HeaderMap) -> bool {
+    let channel = pool.channel(record.node, Traffic::Control);
     let message = v1::RenewTokenRequest { renewal_id: renewal_id.to_owned(), this_node_only: true };
     let request = Request::from_parts(MetadataMap::from_headers(headers), Extensions::new(), message);
 

@@ -6,13 +6,16 @@ use crate::admin::cluster::ClusterService;
 use crate::admin::cluster::survey_status::status_of_survey;
 use crate::auth::{AccessControl, Caller, Login, LoginCredentials};
 use crate::cluster::halt::{Halt, why_not_serving};
+use crate::cluster::peers::Peers;
 use crate::cluster::recovery::Coordinator;
+use crate::cluster::relays::Relays;
 use crate::config::Config;
 use crate::config::ports::Protocol;
+use crate::data::delivery::WatchedTopics;
 use crate::data::gateway::Gateway;
 use crate::environment::Environment;
 use crate::limits::pressure::Watermarks;
-use crate::messaging::Vhost;
+use crate::messaging::{MessagingParts, Vhost};
 use crate::net::{BoundPort, Client};
 use crate::observe::metrics::AmqpMeter;
 use futures::future::BoxFuture;
@@ -43,6 +46,10 @@ pub(crate) struct Shared {
 /// The components that exist once the node belongs to a cluster.
 pub(crate) struct Services {
     pub(crate) gateway: Gateway,
+    pub(crate) messaging: Arc<MessagingParts>,
+    pub(crate) peers: Peers,
+    pub(crate) relays: Arc<Relays>,
+    pub(crate) watched_topics: Arc<WatchedTopics>,
     pub(crate) access: AccessService,
     pub(crate) cluster: ClusterService,
     pub(crate) proxy: Arc<Proxy>,
@@ -117,7 +124,9 @@ impl Broker {
     /// # Errors
     /// `PERMISSION_DENIED`, `INVALID_ARGUMENT`, `VHOST_NOT_FOUND`, or a retryable refusal.
     pub async fn vhost(&self, client: &Client, name: &str) -> Result<Vhost, Refusal> {
-        Vhost::find(self.services()?.gateway.clone(), client.clone(), name).await
+        let services = self.services()?;
+
+        Vhost::find(services.gateway.clone(), Arc::clone(&services.messaging), client.clone(), name).await
     }
 
     /// The first of these names that belongs to a virtual host. An empty name means `/`.
@@ -181,7 +190,7 @@ impl Broker {
 
     /// Counts an AMQP connection that this node serves, until the meter is dropped. `None` before the node belongs to a cluster.
     pub fn meter_amqp_connection(&self, protocol: Protocol) -> Option<AmqpMeter> {
-        Some(AmqpMeter::new(&self.0.services.get()?.gateway.metrics().amqp, protocol))
+        Some(AmqpMeter::new(&self.0.services.get()?.messaging.metrics.amqp, protocol))
     }
 
     /// Finds other nodes for single calls. `None` if this node can serve every call itself, or if its users are outdated:
@@ -195,7 +204,10 @@ impl Broker {
 
     /// A token that is cancelled when the node stops serving clients, because it is drained or shuts down.
     pub fn draining(&self) -> CancellationToken {
-        self.0.services.get().map_or_else(|| self.stopping(), |services| services.gateway.draining())
+        self.0
+            .services
+            .get()
+            .map_or_else(|| self.stopping(), |services| services.messaging.serving.draining())
     }
 
     /// A token that is cancelled when all tasks of the node stop.
@@ -218,7 +230,7 @@ impl Broker {
 
     /// Whether the node is a standby, which serves no applications even when it is ready.
     pub fn is_standby(&self) -> bool {
-        self.0.services.get().is_some_and(|services| services.cluster.local.gateway.is_standby())
+        self.0.services.get().is_some_and(|services| services.cluster.local.serving.is_standby())
     }
 
     /// When a periodic task should run next. The tasks of an idle node wake up together, which saves CPU time.

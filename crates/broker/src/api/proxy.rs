@@ -1,6 +1,8 @@
 //! Finds the node that can serve a call for a virtual host without a replica on this node.
 
 use crate::cluster::peer_pool::PeerPool;
+use crate::cluster::peers::Peers;
+use crate::cluster::serving::Serving;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use parking_lot::Mutex;
@@ -18,6 +20,8 @@ const USERS_MAX: usize = 256;
 /// Finds and connects to the node that can serve a call.
 pub struct Proxy {
     gateway: Gateway,
+    serving: Serving,
+    peers: Peers,
     state: ClusterState,
     /// The connections to other nodes, by user.
     pools: Mutex<BTreeMap<String, PeerPool>>,
@@ -26,8 +30,15 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    pub(crate) fn new(gateway: Gateway, state: ClusterState) -> Self {
-        Self { gateway, state, pools: Mutex::default(), has_all_groups: AtomicBool::new(true) }
+    pub(crate) fn new(gateway: Gateway, serving: Serving, peers: Peers, state: ClusterState) -> Self {
+        Self {
+            gateway,
+            serving,
+            peers,
+            state,
+            pools: Mutex::default(),
+            has_all_groups: AtomicBool::new(true),
+        }
     }
 
     /// Returns the channel for the calls of `user` to `node`.
@@ -35,13 +46,13 @@ impl Proxy {
     /// # Errors
     /// `UNAVAILABLE` while this node serves no clients.
     pub fn channel(&self, user: &str, node: NodeId) -> Result<Channel, Refusal> {
-        self.gateway.check_serving()?;
+        self.serving.check()?;
 
         let mut pools = self.pools.lock();
         if pools.len() >= USERS_MAX && !pools.contains_key(user) {
             pools.clear();
         }
-        let new_pool = || PeerPool::with_options(self.gateway.dialler().clone(), ChannelOptions::proxy());
+        let new_pool = || PeerPool::with_options(self.peers.pool.dialler().clone(), ChannelOptions::proxy());
         Ok(pools.entry(user.to_owned()).or_insert_with(new_pool).channel(node, Traffic::Bulk))
     }
 

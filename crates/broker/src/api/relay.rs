@@ -3,11 +3,12 @@
 //! The first node checks the login, hands the result of the handshake over, and then only copies bytes. The second node
 //! serves the connection like any other, and never passes it on again.
 
-use super::Broker;
+use super::{Broker, Services};
 use crate::auth::Caller;
+use crate::cluster::liveness::Liveness;
 use crate::cluster::relays::RelayEnd;
+use crate::cluster::serving::Serving;
 use crate::config::ports::Protocol;
-use crate::data::gateway::Gateway;
 use crate::messaging::{OpenOptions, VhostClient};
 use crate::net::{Admission, Client, Server};
 use bytes::Bytes;
@@ -54,7 +55,8 @@ pub enum Opened {
 
 /// The link to a node that has taken over a connection.
 pub struct Relay {
-    gateway: Gateway,
+    serving: Serving,
+    liveness: Liveness,
     end: RelayEnd,
     socket: Socket,
 }
@@ -73,12 +75,13 @@ impl Broker {
         handover: Option<Handover>,
     ) -> Result<Opened, Refusal> {
         let vhost = self.vhost(client, vhost).await?;
-        let gateway = &vhost.gateway;
-        gateway.check_serving()?;
+        let services = self.services()?;
+        let gateway = &services.gateway;
+        services.messaging.serving.check()?;
 
         // A connection that stays on this node must not use up a turn, or one replica could always be skipped.
         let is_relayed = handover.is_some() && gateway.node_with_replica(vhost.group()).is_some();
-        let turn = if is_relayed { gateway.relays().next_turn() } else { 0 };
+        let turn = if is_relayed { services.relays.next_turn() } else { 0 };
 
         let targets = gateway.nodes_with_replica(vhost.group(), turn);
         let Some((Handover { protocol, state }, (last, preferred))) = handover.zip(targets.split_last())
@@ -98,11 +101,11 @@ impl Broker {
 
         // A node that has just crashed still counts as live.
         for target in preferred {
-            if let Ok(relay) = hand_over(gateway, target, &handover).await {
+            if let Ok(relay) = hand_over(services, target, &handover).await {
                 return Ok(Opened::Relayed(relay));
             }
         }
-        hand_over(gateway, last, &handover).await.map(Opened::Relayed)
+        hand_over(services, last, &handover).await.map(Opened::Relayed)
     }
 }
 
@@ -110,9 +113,9 @@ impl Relay {
     /// Copies bytes in both directions until the connection ends, or the other node is silent. `early_input` was already read
     /// from the client.
     pub async fn run(self, client: Connection, early_input: &[u8]) {
-        let _connection = self.gateway.count_connection();
-        let copying = copy_bytes(client, early_input, self.socket, self.gateway.draining());
-        run_while_connected(&self.gateway, self.end, copying).await;
+        let _connection = self.serving.count_connection();
+        let copying = copy_bytes(client, early_input, self.socket, self.serving.draining());
+        run_while_connected(&self.liveness, self.end, copying).await;
     }
 }
 
@@ -141,15 +144,15 @@ pub(crate) async fn take_over(
     let client = Client { remote, protocol: server.protocol(), ..Client::new(caller, admission) };
 
     let mut serving = server.take_over(Connection::new(connection, remote), client, handover.state);
-    let end = services.gateway.relays().open(NodeId::new(handover.relaying_node), handover.relay);
-    run_while_connected(&services.gateway, end, &mut serving).await;
+    let end = services.relays.open(NodeId::new(handover.relaying_node), handover.relay);
+    run_while_connected(&services.messaging.liveness, end, &mut serving).await;
 
     // Before the consumers are dropped: their clients have not left if the other node is silent.
     details.end_input();
 }
 
 /// Runs `work`, but drops it if the other node is silent or has lost its end.
-async fn run_while_connected(gateway: &Gateway, end: RelayEnd, work: impl Future<Output = ()>) {
+async fn run_while_connected(liveness: &Liveness, end: RelayEnd, work: impl Future<Output = ()>) {
     let orphaned = async {
         end.orphaned.cancelled().await;
         // The other end may have finished in order, and its last bytes may still be in a buffer.
@@ -158,14 +161,14 @@ async fn run_while_connected(gateway: &Gateway, end: RelayEnd, work: impl Future
 
     tokio::select! {
         biased;
-        () = gateway.liveness().run_while_heard(end.other_node, work) => {}
+        () = liveness.run_while_heard(end.other_node, work) => {}
         () = orphaned => {}
     }
 }
 
 /// Connects to the peer port of `target`, and sends the handover.
 async fn hand_over(
-    gateway: &Gateway,
+    services: &Services,
     target: &NodeRecord,
     handover: &peer::Handover,
 ) -> Result<Relay, Refusal> {
@@ -173,12 +176,13 @@ async fn hand_over(
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
 
     let send = async {
-        let mut socket = gateway.dialler().open(target.node).await?;
+        let mut socket = services.peers.pool.dialler().open(target.node).await?;
         socket.write_all(&[&[RELAY_MARKER][..], &length.to_be_bytes(), &body].concat()).await?;
         socket.flush().await?;
         io::Result::Ok(Relay {
-            gateway: gateway.clone(),
-            end: gateway.relays().open(target.node, handover.relay),
+            serving: services.messaging.serving.clone(),
+            liveness: services.messaging.liveness.clone(),
+            end: services.relays.open(target.node, handover.relay),
             socket,
         })
     };

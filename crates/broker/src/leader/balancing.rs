@@ -58,9 +58,9 @@ impl LeaderTasks {
             && !state.is_draining(node)
             && !status.members.is_changing
             && is_caught_up(&status, *voter)
-            && !self.gateway.pressure().has_shortage(node)
-            && self.gateway.health().fault_of(node).is_none()
-            && !self.gateway.leader_clock().is_skewed(&voters, *me, node)
+            && !self.parts.pressure.has_shortage(node)
+            && self.parts.health.fault_of(node).is_none()
+            && !self.parts.leader_clock.is_skewed(&voters, *me, node)
     }
 }
 

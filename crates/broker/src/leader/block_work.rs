@@ -6,8 +6,16 @@
 //!
 //! A *step* is one bounded round of reading and proposing.
 
+use crate::cluster::health::Health;
+use crate::cluster::leader_clock::LeaderClock;
+use crate::cluster::liveness::Liveness;
+use crate::cluster::peers::Peers;
+use crate::cluster::serving::Serving;
 use crate::data::delivery::MessageSource;
 use crate::data::gateway::Gateway;
+use crate::limits::pressure::Pressure;
+use crate::observe::metrics::DataMetrics;
+use crate::vhost::links::LinkServices;
 use futures::future::join_all;
 use quorate_consensus::Group;
 use quorate_machine::{Machine, Op};
@@ -20,9 +28,22 @@ use tokio::time::sleep;
 /// The delay after a failed step.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
+/// The parts of a node that the tasks of a leader use.
+pub(crate) struct LeaderParts {
+    pub(crate) serving: Serving,
+    pub(crate) peers: Peers,
+    pub(crate) leader_clock: LeaderClock,
+    pub(crate) liveness: Liveness,
+    pub(crate) health: Arc<Health>,
+    pub(crate) pressure: Arc<Pressure>,
+    pub(crate) metrics: DataMetrics,
+    pub(crate) links: Arc<LinkServices>,
+}
+
 /// One term in which this node leads a group.
 pub(super) struct LeaderTerm {
     pub(super) gateway: Gateway,
+    pub(super) parts: Arc<LeaderParts>,
     pub(super) group: Group,
     /// The Raft term.
     pub(super) number: u64,
@@ -42,7 +63,7 @@ impl LeaderTerm {
     pub(super) fn now(&self) -> Millis {
         let voters = self.group.voting_nodes();
         let last = self.group.read(Machine::now);
-        self.gateway.leader_clock().timestamp_at_least(
+        self.parts.leader_clock.timestamp_at_least(
             self.group.id(),
             self.number,
             &voters,
@@ -58,7 +79,7 @@ impl LeaderTerm {
 
     /// Returns whether the group, this node, or the nodes that a majority of the group needs, use too much memory.
     pub(super) fn is_short_of_memory(&self) -> bool {
-        self.gateway.pressure().is_short_of_memory(self.group.id())
+        self.parts.pressure.is_short_of_memory(self.group.id())
     }
 
     /// Runs `step`, which reads messages, and proposes its operations concurrently. Returns whether there were any.

@@ -53,7 +53,7 @@ pub(super) async fn run(term: &LeaderTerm) {
             if has_proposed == Some(false) {
                 tokio::time::sleep(SHORT_STEP_PAUSE).await;
             }
-            term.gateway.pressure().measure_group(term.gateway.me().node, &term.group);
+            term.parts.pressure.measure_group(term.gateway.me().node, &term.group);
         }
     }
 }
@@ -72,7 +72,7 @@ struct Mover {
 
 impl Mover {
     async fn step(&mut self, term: &LeaderTerm) -> StepResult {
-        let may_multiply = term.gateway.pressure().may_multiply_messages(term.group.id());
+        let may_multiply = term.parts.pressure.may_multiply_messages(term.group.id());
         self.restricted_since =
             (!may_multiply).then(|| self.restricted_since.unwrap_or_else(|| term.group.read(Machine::now)));
         self.messages_left =

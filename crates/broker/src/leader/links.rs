@@ -1,5 +1,6 @@
 //! Hands a virtual host that has links to the crate `links`, for one term of its leader.
 
+use super::LeaderParts;
 use super::block_work::LeaderTerm;
 use crate::auth::Caller;
 use crate::config::links::Endpoint;
@@ -34,6 +35,7 @@ pub struct LinkTerm(Arc<Term>);
 
 struct Term {
     gateway: Gateway,
+    parts: Arc<LeaderParts>,
     local_group: LocalGroup,
     vhost: VhostName,
     ended: CancellationToken,
@@ -45,7 +47,7 @@ pub(super) async fn run(term: &LeaderTerm, run_links: &RunLinks) {
     let Ok(local_group) = term.gateway.local_group(term.group.id()) else { return };
 
     let group = term.group.id();
-    let liveness = term.gateway.liveness();
+    let liveness = &term.parts.liveness;
     let mut leadership = term.group.leadership();
 
     // A leader that is cut off does not learn of its successor, and would compete with it for the remote ends.
@@ -66,6 +68,7 @@ pub(super) async fn run(term: &LeaderTerm, run_links: &RunLinks) {
         let _ends_tasks = ended.clone().drop_guard();
         let own = Term {
             gateway: term.gateway.clone(),
+            parts: Arc::clone(&term.parts),
             local_group: local_group.clone(),
             vhost: vhost.clone(),
             ended,
@@ -132,7 +135,7 @@ impl LinkTerm {
 
     /// A client with the current permissions of a link's owner. Without an owner, it has all permissions.
     pub fn client_of(&self, owner: Option<&UserName>) -> Client {
-        let user = self.0.gateway.links().access.as_ref().zip(owner);
+        let user = self.0.parts.links.access.as_ref().zip(owner);
         Client::internal(user.map_or(Caller::Unrestricted, |(access, owner)| access.stored_user(owner)))
     }
 
@@ -153,7 +156,7 @@ impl LinkTerm {
         endpoint: &'a Endpoint,
         tls: Option<&'a LinkTls>,
     ) -> BoxFuture<'a, Result<Socket, ConnectError>> {
-        Box::pin(self.0.gateway.links().outgoing.connect(&self.0.vhost, endpoint, tls))
+        Box::pin(self.0.parts.links.outgoing.connect(&self.0.vhost, endpoint, tls))
     }
 
     /// Returns a password or key itself, or reads the file that it names as `secret:NAME`.
@@ -161,7 +164,7 @@ impl LinkTerm {
     /// # Errors
     /// [`ConnectError`].
     pub async fn secret(&self, text: &str) -> Result<String, ConnectError> {
-        self.0.gateway.links().outgoing.secret(&self.0.vhost, text).await
+        self.0.parts.links.outgoing.secret(&self.0.vhost, text).await
     }
 
     /// Changes a link, without a check of permissions. The change is durable when this returns.
@@ -175,16 +178,16 @@ impl LinkTerm {
 
     /// Lists a new status for a link.
     pub fn report(&self, key: LinkKey) -> LinkMonitor {
-        self.0.gateway.links().monitor(self.0.vhost.clone(), self.0.local_group.group.id(), key)
+        self.0.parts.links.monitor(self.0.vhost.clone(), self.0.local_group.group.id(), key)
     }
 
     /// The node's wall clock.
     pub fn now(&self) -> Millis {
-        self.0.gateway.leader_clock().wall()
+        self.0.parts.leader_clock.wall()
     }
 
     /// A random number.
     pub fn random(&self) -> u64 {
-        self.0.gateway.links().entropy.next_u64()
+        self.0.parts.links.entropy.next_u64()
     }
 }

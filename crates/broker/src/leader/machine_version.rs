@@ -7,6 +7,7 @@
 use super::block_work::LeaderTerm;
 use super::tasks::next_maintenance;
 use crate::cluster::node_version::{own_version, version_of_peer};
+use crate::cluster::peers::Peers;
 use crate::data::gateway::Gateway;
 use futures::future::join_all;
 use quorate_consensus::{Group, TickSchedule};
@@ -28,7 +29,7 @@ pub(super) async fn run(term: &LeaderTerm, schedule: TickSchedule) {
 
     while group.read(Machine::version) < Machine::VERSION {
         let result = if group.id() == GroupId::SYSTEM {
-            raise_cluster(group, gateway).await
+            raise_cluster(group, gateway, &term.parts.peers).await
         } else {
             raise(group, gateway, gateway.cluster_version()).await
         };
@@ -50,18 +51,19 @@ pub(super) async fn run(term: &LeaderTerm, schedule: TickSchedule) {
 pub(super) async fn raise_new_cluster(
     system: &Group,
     gateway: &Gateway,
+    peers: &Peers,
     founders: &[NodeRecord],
 ) -> Result<(), Refusal> {
-    let Some(version) = supported_by_all(gateway, founders).await else { return Ok(()) };
+    let Some(version) = supported_by_all(peers, founders).await else { return Ok(()) };
 
     raise(system, gateway, version).await
 }
 
-async fn raise_cluster(system: &Group, gateway: &Gateway) -> Result<(), Refusal> {
+async fn raise_cluster(system: &Group, gateway: &Gateway, peers: &Peers) -> Result<(), Refusal> {
     let read_nodes = || system.read(|machine| machine.system().map(System::nodes));
     let nodes = read_nodes();
 
-    let supported = supported_by_all(gateway, nodes.as_deref().unwrap_or_default()).await;
+    let supported = supported_by_all(peers, nodes.as_deref().unwrap_or_default()).await;
     let Some(version) = supported.filter(|version| *version > system.read(Machine::version)) else {
         return Ok(());
     };
@@ -85,8 +87,8 @@ async fn raise(group: &Group, gateway: &Gateway, to: u32) -> Result<(), Refusal>
 }
 
 /// The newest version that all of these nodes support. `None` unless all of them answer.
-async fn supported_by_all(gateway: &Gateway, nodes: &[NodeRecord]) -> Option<u32> {
-    let answers = join_all(nodes.iter().map(|record| supported_by(gateway, record.node))).await;
+async fn supported_by_all(peers: &Peers, nodes: &[NodeRecord]) -> Option<u32> {
+    let answers = join_all(nodes.iter().map(|record| supported_by(peers, record.node))).await;
 
     if simulation::bug_enabled("the version is raised before all nodes support it") {
         return answers.into_iter().max()?;
@@ -95,11 +97,11 @@ async fn supported_by_all(gateway: &Gateway, nodes: &[NodeRecord]) -> Option<u32
 }
 
 /// Asks a node for the newest version that it supports. An earlier answer would not do, because the node may have gone back since.
-async fn supported_by(gateway: &Gateway, node: NodeId) -> Option<u32> {
-    if node == gateway.me().node {
+async fn supported_by(peers: &Peers, node: NodeId) -> Option<u32> {
+    if node == peers.me.node {
         return Some(own_version(node));
     }
 
-    let answer = timeout(ANSWER_TIMEOUT, gateway.peer(node).identify(IdentifyRequest {})).await.ok()?.ok()?;
+    let answer = timeout(ANSWER_TIMEOUT, peers.client(node).identify(IdentifyRequest {})).await.ok()?.ok()?;
     Some(version_of_peer(answer.get_ref().machine_version).min(Machine::VERSION))
 }

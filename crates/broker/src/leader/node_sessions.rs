@@ -35,7 +35,7 @@ pub(super) async fn run(term: &LeaderTerm, schedule: TickSchedule) {
         has_clients: false,
         inherited_index: group.status().last_index.unwrap_or_default(),
     };
-    let mut news = gateway.health().news();
+    let mut news = term.parts.health.news();
     let mut applied = group.applied();
 
     loop {
@@ -73,7 +73,7 @@ impl SessionWatch<'_> {
         let timeout_divisor = if simulation::bug_enabled("expire nodes too early") { 10 } else { 1 };
         if node != me
             && self.renewed_at(node, first_seen).elapsed()
-                >= self.term.gateway.liveness().session_timeout() / timeout_divisor
+                >= self.term.parts.liveness.session_timeout() / timeout_divisor
         {
             tracing::info!(%group, %node, "no heartbeat for a session timeout: detaching the node's consumers");
             simulation::record(|| Fact::NodeExpiring { by: me, group, node });
@@ -96,7 +96,7 @@ impl SessionWatch<'_> {
     }
 
     fn failure_of(&self, open: NodeSession, first_seen: Instant) -> Option<NodeFailure> {
-        let health = self.term.gateway.health();
+        let health = &self.term.parts.health;
         let NodeSession { node, failure, .. } = open;
 
         let has_not_recovered = failure.is_some() && self.renewed_at(node, first_seen) == first_seen;
@@ -120,7 +120,7 @@ impl SessionWatch<'_> {
         }
 
         let now = Instant::now();
-        if !open.has_exited() && self.term.gateway.health().exited_at(open.node).is_some() {
+        if !open.has_exited() && self.term.parts.health.exited_at(open.node).is_some() {
             return Some(now + EXIT_CHECK_INTERVAL);
         }
 
@@ -129,15 +129,15 @@ impl SessionWatch<'_> {
 
     fn renewed_at(&self, node: NodeId, first_seen: Instant) -> Instant {
         self.term
-            .gateway
-            .liveness()
+            .parts
+            .liveness
             .renewed_at(self.term.group.id(), node)
             .map_or(first_seen, |at| at.max(first_seen))
     }
 
     /// A new leader has renewed no session yet, but knows how long the old leader has sent no heartbeat at all.
     fn silent_at(&self, node: NodeId, first_seen: Instant) -> Instant {
-        let liveness = self.term.gateway.liveness();
+        let liveness = &self.term.parts.liveness;
         let renewed_at = self.renewed_at(node, first_seen);
 
         liveness.last_heartbeat_at(node).map_or(renewed_at, |at| at.min(renewed_at)) + liveness.silence_max()

@@ -2,25 +2,25 @@
 //!
 //! The totals of a group cannot be reported as they are, because the counters of a node would jump whenever a leadership moves.
 
-use crate::data::gateway::Gateway;
+use crate::observe::metrics::DataMetrics;
 use crate::observe::metrics::rabbitmq::Churn;
 use quorate_consensus::Group;
 
 /// Adds the changes of one group to the node's metrics, for the last time when it is dropped.
 pub(super) struct QueueChurn<'a> {
-    gateway: &'a Gateway,
+    metrics: &'a DataMetrics,
     group: &'a Group,
     counted: Churn,
 }
 
 impl<'a> QueueChurn<'a> {
-    pub(super) fn new(gateway: &'a Gateway, group: &'a Group) -> Self {
-        Self { gateway, group, counted: totals_of(group) }
+    pub(super) fn new(metrics: &'a DataMetrics, group: &'a Group) -> Self {
+        Self { metrics, group, counted: totals_of(group) }
     }
 
     pub(super) fn update(&mut self) {
         let totals = totals_of(self.group);
-        let mut sum = self.gateway.metrics().queue_churn.lock();
+        let mut sum = self.metrics.queue_churn.lock();
 
         sum.opened += totals.opened.saturating_sub(self.counted.opened);
         sum.closed += totals.closed.saturating_sub(self.counted.closed);

@@ -8,8 +8,8 @@ use super::block_work::LeaderTerm;
 use super::cooldown::Cooldown;
 use super::queue_churn::QueueChurn;
 use super::{
-    Handover, RunLinks, backfill, dead_letters, links, machine_version, membership, node_sessions, policies,
-    rewrite, wills,
+    Handover, LeaderParts, RunLinks, backfill, dead_letters, links, machine_version, membership,
+    node_sessions, policies, rewrite, wills,
 };
 use crate::cluster::leader_clock::SKEW_MAX;
 use crate::config::Config;
@@ -40,6 +40,7 @@ pub(super) fn next_maintenance(group: &Group, schedule: TickSchedule) -> Instant
 /// Runs the background work of every group that this node leads.
 pub(crate) struct LeaderTasks {
     pub(crate) gateway: Gateway,
+    pub(crate) parts: Arc<LeaderParts>,
     pub(crate) handover: Handover,
     pub(crate) tick_schedule: TickSchedule,
     pub(crate) config: Config,
@@ -68,7 +69,13 @@ impl LeaderTasks {
             };
             let Ok(local_group) = self.gateway.local_group(group.id()) else { return };
             let messages = local_group.delivery.replica();
-            let term = LeaderTerm { gateway: self.gateway.clone(), group: group.clone(), number, messages };
+            let term = LeaderTerm {
+                gateway: self.gateway.clone(),
+                parts: Arc::clone(&self.parts),
+                group: group.clone(),
+                number,
+                messages,
+            };
             let background = join5(
                 join(self.hand_over_when_unfit(&group), node_sessions::run(&term, self.tick_schedule)),
                 join(machine_version::run(&term, self.tick_schedule), backfill::run(&term)),
@@ -91,7 +98,7 @@ impl LeaderTasks {
         let term_start = Instant::now();
         let mut maintenance_at = next_maintenance(group, self.tick_schedule);
         let mut last_balanced = term_start;
-        let mut queue_churn = QueueChurn::new(&self.gateway, group);
+        let mut queue_churn = QueueChurn::new(&self.parts.metrics, group);
 
         let mut applied = group.applied();
         while !term.has_ended() {
@@ -129,7 +136,8 @@ impl LeaderTasks {
         let is_unformed = group.read(|m| m.system().is_some_and(|s| s.nodes().is_empty()));
         if is_unformed && !self.founders.is_empty() {
             let forming = async {
-                machine_version::raise_new_cluster(group, &self.gateway, &self.founders).await?;
+                machine_version::raise_new_cluster(group, &self.gateway, &self.parts.peers, &self.founders)
+                    .await?;
 
                 let op = Op::System(SystemOp::FormCluster { nodes: self.founders.clone() });
                 self.gateway.propose_as_leader(group.id(), op).await
@@ -159,7 +167,7 @@ impl LeaderTasks {
         let voters = group.voting_nodes();
         let is_better = |node| node != me && self.can_lead(group, node);
 
-        if self.gateway.leader_clock().skew(&voters, me) > SKEW_MAX && voters.into_iter().any(is_better) {
+        if self.parts.leader_clock.skew(&voters, me) > SKEW_MAX && voters.into_iter().any(is_better) {
             simulation::reached("leadership transferred because of clock skew");
             tracing::warn!(group = %group.id(), "this node's clock differs from the others': handing over leadership");
             self.handover.to_matching(group, |voter| is_better(voter.node)).await;
@@ -168,7 +176,7 @@ impl LeaderTasks {
 
     /// Hands over if this node is draining. A draining node campaigns like any other, so it can win an election.
     async fn hand_over_if_draining(&self, group: &Group) {
-        let is_draining = self.gateway.is_draining() && !self.gateway.is_shutting_down();
+        let is_draining = self.parts.serving.is_draining() && !self.parts.serving.is_shutting_down();
         if is_draining && self.handover.state.is_draining(self.handover.me) {
             self.handover.to_any(group).await;
         }

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout_at};
 impl LeaderTasks {
     /// Never returns. It proposes nothing, because a proposal may hang on such a node.
     pub(super) async fn hand_over_when_unfit(&self, group: &Group) {
-        let mut news = self.gateway.health().news();
+        let mut news = self.parts.health.news();
 
         loop {
             drop(timeout_at(next_maintenance(group, self.tick_schedule), news.changed()).await);
@@ -26,8 +26,7 @@ impl LeaderTasks {
     /// Returns whether a handover has started.
     async fn hand_over_on_fault(&self, group: &Group) -> bool {
         // That fault concerns a group that this node follows.
-        let fault =
-            self.gateway.health().fault_of(self.handover.me).filter(|fault| *fault != Fault::CannotApply);
+        let fault = self.parts.health.fault_of(self.handover.me).filter(|fault| *fault != Fault::CannotApply);
         let Some((fault, successor)) = fault.and_then(|fault| Some((fault, self.successor(group, fault)?)))
         else {
             return false;
@@ -45,7 +44,7 @@ impl LeaderTasks {
     /// The best voter to take over. `None` unless the voters without this fault are a majority, because a fault that they
     /// share would pass the leadership around.
     fn successor(&self, group: &Group, fault: Fault) -> Option<Voter> {
-        let health = self.gateway.health();
+        let health = &self.parts.health;
         let status = group.status();
 
         // A node that has recently been sick is still better than one that is sick now.
@@ -73,7 +72,7 @@ impl LeaderTasks {
 
     async fn hand_over_on_shortage(&self, group: &Group) -> bool {
         let me = self.handover.me;
-        let shortage = self.gateway.pressure().of_node(me);
+        let shortage = self.parts.pressure.of_node(me);
         let can_lead = |node: NodeId| node != me && self.can_lead(group, node);
 
         if !shortage.is_any()

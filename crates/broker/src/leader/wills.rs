@@ -30,7 +30,7 @@ pub(super) async fn run(term: &LeaderTerm) {
 
     while !term.has_ended() {
         applied.mark_unchanged();
-        if term.gateway.pressure().check(term.group.id()).is_err() {
+        if term.parts.pressure.check(term.group.id()).is_err() {
             sleep(SHORTAGE_CHECK_INTERVAL).await;
             continue;
         }
@@ -103,7 +103,7 @@ fn limit_retention(term: &LeaderTerm, due: &mut DueWill) {
     let demand =
         term.group.read(|machine| Some(machine.vhost()?.demand_of_retained(topic, message.len() as u64)));
     let user = due.user.as_ref().map(|user| user.name.as_str());
-    if term.gateway.pressure().admit_for_devices(term.group.id(), user, demand.unwrap_or_default()).is_err() {
+    if term.parts.pressure.admit_for_devices(term.group.id(), user, demand.unwrap_or_default()).is_err() {
         options.retained = RetainedChange::Remove;
     }
 }

@@ -1,7 +1,8 @@
 //! Checks regularly whether this node's replicas and its disk make progress.
 
-use crate::cluster::health::Symptoms;
-use crate::cluster::liveness::quorum_age;
+use crate::cluster::health::{Health, Symptoms};
+use crate::cluster::liveness::{Liveness, quorum_age};
+use crate::cluster::serving::Serving;
 use crate::data::gateway::Gateway;
 use crate::environment::Pauses;
 use quorate_consensus::{Group, Registry};
@@ -9,6 +10,7 @@ use quorate_storage::Storage;
 use quorate_types::GroupId;
 use quorate_wire::slow_transfer_time;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep_until;
 
@@ -23,6 +25,9 @@ const LAG_CHECKS_MAX: usize = 6;
 /// Collects the [`Symptoms`] of this node.
 pub(super) struct HealthCheck {
     pub(super) gateway: Gateway,
+    pub(super) serving: Serving,
+    pub(super) liveness: Liveness,
+    pub(super) health: Arc<Health>,
     pub(super) registry: Registry,
     pub(super) storage: Storage,
     pub(super) pauses: Pauses,
@@ -54,13 +59,13 @@ impl HealthCheck {
                 ..Symptoms::default()
             };
             // A standby has no clients or leaderships to give up, and the leaders measure its lag.
-            if !self.gateway.is_standby() {
+            if !self.serving.is_standby() {
                 waits = self.check_groups(&waits, &mut symptoms);
                 self.check_lag(&mut leader_indexes, &mut symptoms);
             }
-            self.gateway.health().diagnose(symptoms);
+            self.health.diagnose(symptoms);
 
-            if self.gateway.health().is_reported(|report| report.doubts_disk) {
+            if self.health.is_reported(|report| report.doubts_disk) {
                 self.storage.log().start_test_write();
             }
         }
@@ -95,7 +100,7 @@ impl HealthCheck {
     fn check_lag(&self, leader_indexes: &mut LeaderIndexes, symptoms: &mut Symptoms) {
         let groups = self.registry.groups();
         let ids = groups.iter().map(Group::id);
-        leader_indexes.record(ids.map(|id| (id, self.gateway.liveness().leader_index(id))).collect());
+        leader_indexes.record(ids.map(|id| (id, self.liveness.leader_index(id))).collect());
 
         let lagging =
             groups.iter().filter(|group| leader_indexes.is_lagging(group.id(), *group.applied().borrow()));
@@ -113,7 +118,7 @@ impl HealthCheck {
         let has_work = if leading_term.is_some() {
             group.next_append_bytes().is_some() && self.has_healthy_followers(group)
         } else {
-            self.gateway.liveness().leader_index(group.id()) > applied
+            self.liveness.leader_index(group.id()) > applied
         };
 
         // A follower stays stalled during an election, but a new leader starts to wait again.
@@ -129,7 +134,7 @@ impl HealthCheck {
     /// Whether the followers alone are a majority that answers and syncs quickly.
     fn has_healthy_followers(&self, group: &Group) -> bool {
         let voters = group.voting_nodes();
-        let reports = voters.iter().filter_map(|voter| self.gateway.health().report_of(*voter));
+        let reports = voters.iter().filter_map(|voter| self.health.report_of(*voter));
         let quick = reports.filter(|report| Duration::from_micros(report.sync_us) < CHECK_INTERVAL);
 
         2 * quick.count() > voters.len() && quorum_age(group).is_some_and(|age| age < STALL_TIME / 2)

@@ -7,11 +7,13 @@
 
 use super::failure::FailureSignal;
 use crate::cluster::halt::Halt;
-use crate::cluster::health::EXIT_GRACE;
-use crate::cluster::liveness::quorum_age;
+use crate::cluster::health::{EXIT_GRACE, Health};
+use crate::cluster::leader_clock::LeaderClock;
+use crate::cluster::liveness::{Liveness, quorum_age};
+use crate::cluster::peers::Peers;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
-use crate::limits::pressure::Shortage;
+use crate::limits::pressure::{Pressure, Shortage};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate_consensus::{Group, Registry};
@@ -31,6 +33,11 @@ const SUSPICION_MAX: Duration = Duration::from_millis(200);
 /// Sends heartbeats to all other nodes.
 pub(super) struct Heartbeats {
     pub(super) gateway: Gateway,
+    pub(super) peers: Peers,
+    pub(super) leader_clock: LeaderClock,
+    pub(super) liveness: Liveness,
+    pub(super) health: Arc<Health>,
+    pub(super) pressure: Arc<Pressure>,
     pub(super) registry: Registry,
     pub(super) state: ClusterState,
     pub(super) failure: FailureSignal,
@@ -39,7 +46,7 @@ pub(super) struct Heartbeats {
 impl Heartbeats {
     /// Sends heartbeats until the node stops.
     pub(super) async fn run(self) {
-        let liveness = self.gateway.liveness();
+        let liveness = &self.liveness;
         let interval = liveness.heartbeat_interval();
         let schedule = self.registry.tick_schedule();
 
@@ -47,7 +54,7 @@ impl Heartbeats {
         let mut in_flight = FuturesUnordered::new();
         let mut awaited = BTreeSet::new();
         let mut started = self.registry.started();
-        let mut news = self.gateway.health().news();
+        let mut news = self.health.news();
         let this = &self;
 
         loop {
@@ -55,7 +62,7 @@ impl Heartbeats {
             let early = schedule.next(interval / UNANSWERED_SPEEDUP);
             let groups: Arc<[Group]> = self.registry.groups().into();
             groups.iter().for_each(|g| self.update_permission(g));
-            self.gateway.pressure().set_silent_nodes(self.gateway.silent_nodes());
+            self.pressure.set_silent_nodes(self.gateway.silent_nodes());
             let is_suspected = groups.iter().any(|g| self.is_suspected_for(Duration::ZERO, g));
 
             for peer in self.state.read(System::nodes).unwrap_or_default() {
@@ -92,7 +99,7 @@ impl Heartbeats {
     /// Renews the permission to deliver for a group that this node leads, and revokes one that has ended. The last
     /// acknowledgement by a majority takes the place of a leader's heartbeat response.
     fn update_permission(&self, group: &Group) {
-        let liveness = self.gateway.liveness();
+        let liveness = &self.liveness;
         if self.is_suspected_for(SUSPICION_MAX, group) {
             return liveness.revoke(group.id());
         }
@@ -107,23 +114,21 @@ impl Heartbeats {
     }
 
     fn is_suspected_for(&self, time: Duration, group: &Group) -> bool {
-        self.gateway.health().is_suspected_for(time, || group.voting_nodes())
+        self.health.is_suspected_for(time, || group.voting_nodes())
     }
 
     async fn send_heartbeat(&self, peer: &NodeRecord, groups: &[Group]) {
-        let gateway = &self.gateway;
-        let (liveness, pressure) = (gateway.liveness(), gateway.pressure());
+        let Self { gateway, peers, leader_clock, liveness, health, pressure, .. } = self;
         let led_by_peer: Vec<GroupId> =
             groups.iter().filter(|group| group.leader_node() == Some(peer.node)).map(Group::id).collect();
         // Read before the request is sent, so that the response cannot end a session that was opened after the request.
         let sessions: BTreeMap<GroupId, SessionId> =
             led_by_peer.iter().filter_map(|id| Some((*id, gateway.own_session_in(*id)?))).collect();
         let shortage = pressure.own();
-        let health = gateway.health();
         let stalled: BTreeSet<GroupId> =
             led_by_peer.iter().copied().filter(|id| health.is_stalled(*id)).collect();
         let request = HeartbeatRequest {
-            link: Some(gateway.link(peer.voter())),
+            link: Some(peers.link(peer.voter())),
             disk_low: shortage.disk,
             memory_high: shortage.memory,
             health: Some(health.own_report()),
@@ -134,7 +139,7 @@ impl Heartbeats {
                 .map(|id| HeartbeatGroup { group: id.get(), is_stalled: stalled.contains(id) })
                 .collect(),
         };
-        let mut client = gateway.peer(peer.node);
+        let mut client = peers.client(peer.node);
         let sent_at = Instant::now();
         let answer = match timeout(liveness.session_timeout() / 4, client.heartbeat(request)).await {
             Ok(Ok(answer)) => answer.into_inner(),
@@ -143,7 +148,7 @@ impl Heartbeats {
             }
             Ok(Err(_)) | Err(_) => return,
         };
-        gateway.leader_clock().record_peer_time(peer.node, sent_at, Millis::new(answer.clock_ms));
+        leader_clock.record_peer_time(peer.node, sent_at, Millis::new(answer.clock_ms));
         if self.state.is_within_region(gateway.me().node, peer.node) {
             health.record_answer(peer.node, answer.health.unwrap_or_default());
         }

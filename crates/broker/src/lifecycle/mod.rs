@@ -1,5 +1,6 @@
 //! Starts and stops a node's broker. The submodules assemble its parts and contain the tasks that every node runs.
 
+mod assembly;
 mod cluster_watch;
 mod data_directory;
 mod failure;
@@ -128,7 +129,8 @@ impl RunningBroker {
         let deadline = Instant::now() + time_limit;
         if let Some(serving) = self.serving() {
             let clients_deadline = Instant::now() + time_limit / CLIENT_DRAIN_DIVISOR;
-            serving.local.gateway.pause_for_shutdown(clients_deadline).await;
+            serving.local.serving.begin_shutdown();
+            serving.local.gateway.pause(clients_deadline).await;
             hand_over_all(serving, deadline.min(Instant::now() + HANDOVER_TIMEOUT)).await;
         }
         self.broker.0.stop.cancel();
@@ -140,7 +142,7 @@ impl RunningBroker {
                 storage.close().await;
             }
             if let Some(serving) = self.serving() {
-                serving.local.gateway.journal().close().await;
+                serving.local.journal.close().await;
             }
         };
         if tokio::time::timeout_at(deadline, close).await.is_err() {

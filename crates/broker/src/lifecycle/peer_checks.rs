@@ -3,9 +3,11 @@
 
 use super::health_check::CHECK_INTERVAL;
 use crate::cluster::exit_watch;
+use crate::cluster::health::Health;
 use crate::cluster::peer_pool::PeerPool;
+use crate::cluster::peers::Peers;
+use crate::cluster::relays::Relays;
 use crate::cluster::state::ClusterState;
-use crate::data::gateway::Gateway;
 use futures::future::join3;
 use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_consensus::TickSchedule;
@@ -14,6 +16,7 @@ use quorate_types::NodeId;
 use quorate_wire::peer::peers_client::PeersClient;
 use quorate_wire::peer::{EchoMessage, RelayList};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, sleep_until, timeout};
 use tonic::transport::Channel;
@@ -29,7 +32,9 @@ const RELAY_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Runs the checks for all other nodes.
 pub(super) struct PeerChecks {
-    pub(super) gateway: Gateway,
+    pub(super) peers: Peers,
+    pub(super) health: Arc<Health>,
+    pub(super) relays: Arc<Relays>,
     pub(super) state: ClusterState,
     pub(super) schedule: TickSchedule,
 }
@@ -55,10 +60,10 @@ impl PeerChecks {
 
     /// Checks a node until it is removed or its record changes. Returns its ID.
     async fn check(&self, peer: NodeRecord) -> NodeId {
-        let health = self.gateway.health();
+        let health = &self.health;
         let mut state = self.state.clone();
         let changed = async { while self.peers().contains(&peer) && state.wait_for_change().await {} };
-        let watch_exit = exit_watch::watch(self.gateway.dialler(), health, self.gateway.me().node, peer.node);
+        let watch_exit = exit_watch::watch(self.peers.pool.dialler(), health, self.peers.me.node, peer.node);
 
         tokio::select! {
             biased;
@@ -71,7 +76,7 @@ impl PeerChecks {
     }
 
     fn peers(&self) -> Vec<NodeRecord> {
-        let me = self.gateway.me().node;
+        let me = self.peers.me.node;
         if self.state.is_standby(me) {
             return Vec::new();
         }
@@ -83,7 +88,7 @@ impl PeerChecks {
 
     /// Tests the link while any node makes no progress, and after a failure until it works again.
     async fn test_large_packets(&self, peer: &NodeRecord) {
-        let health = self.gateway.health();
+        let health = &self.health;
         let mut has_failed = false;
 
         loop {
@@ -99,30 +104,30 @@ impl PeerChecks {
 
     /// `None` if small messages do not pass quickly either.
     async fn loses_large_packets(&self, node: NodeId) -> Option<bool> {
-        echo(self.gateway.peer(node), 0, ROUND_TRIP_MAX).await?;
+        echo(self.peers.client(node), 0, ROUND_TRIP_MAX).await?;
 
         // A lost packet blocks its connection, so this one has a connection of its own.
-        let own_connection = PeerPool::new(self.gateway.dialler().clone()).client(node);
+        let own_connection = PeerPool::new(self.peers.pool.dialler().clone()).client(node);
         if echo(own_connection, LARGE_BYTES, LARGE_TIMEOUT).await.is_some() {
             return Some(false);
         }
 
-        echo(self.gateway.peer(node), 0, ROUND_TRIP_MAX).await.map(|()| true)
+        echo(self.peers.client(node), 0, ROUND_TRIP_MAX).await.map(|()| true)
     }
 
     async fn compare_relays(&self, peer: &NodeRecord) {
         loop {
             // Listed before the pause, in which the other node learns of the newest ones.
-            let relays = self.gateway.relays().shared_with(peer.node);
+            let relays = self.relays.shared_with(peer.node);
             sleep(RELAY_CHECK_INTERVAL).await;
 
-            let request = RelayList { link: Some(self.gateway.link(peer.voter())), relays };
+            let request = RelayList { link: Some(self.peers.link(peer.voter())), relays };
             if !request.relays.is_empty()
                 && let Ok(Ok(ended)) =
-                    timeout(RELAY_CHECK_INTERVAL, self.gateway.peer(peer.node).check_relays(request)).await
+                    timeout(RELAY_CHECK_INTERVAL, self.peers.client(peer.node).check_relays(request)).await
             {
                 for id in ended.into_inner().relays {
-                    self.gateway.relays().record_orphaned(peer.node, id);
+                    self.relays.record_orphaned(peer.node, id);
                 }
             }
         }

@@ -6,7 +6,9 @@ use super::heartbeat::is_removed;
 use crate::admin::read_system;
 use crate::cluster::formation::record_to_proto;
 use crate::cluster::halt::Halt;
+use crate::cluster::liveness::Liveness;
 use crate::cluster::node_version::own_version;
+use crate::cluster::peers::Peers;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use quorate_machine::{NodeRecord, System};
@@ -32,6 +34,8 @@ pub(super) struct Registration {
     /// True if this node was present when the cluster formed, and so knows the founding nodes.
     pub(super) knows_founders: bool,
     pub(super) gateway: Gateway,
+    pub(super) peers: Peers,
+    pub(super) liveness: Liveness,
     pub(super) state: ClusterState,
     pub(super) failure: FailureSignal,
 }
@@ -52,7 +56,7 @@ impl Registration {
             // Group 0's first leader records the founders, so a founder waits for that. But if its replica of group 0
             // is still empty after a session timeout, the others may have continued without this node and removed it.
             let is_forming = self.knows_founders && self.state.read(|s| s.nodes().is_empty()) != Some(false);
-            let should_wait = is_forming && started.elapsed() < self.gateway.liveness().session_timeout();
+            let should_wait = is_forming && started.elapsed() < self.liveness.session_timeout();
             if !should_wait {
                 self.register_through_peers().await;
             }
@@ -70,8 +74,8 @@ impl Registration {
 
     async fn register_through_peers(&self) {
         // This node itself comes last: group 0 may be led here if it is the only node, or if all others are down.
-        for node in self.gateway.dialler().known_nodes().into_iter().chain([self.me.node]) {
-            let mut client = self.gateway.peer(node);
+        for node in self.peers.pool.dialler().known_nodes().into_iter().chain([self.me.node]) {
+            let mut client = self.peers.client(node);
             let request = register_request(self.gateway.cluster(), &self.me, &self.zone);
             let request = RegisterRequest {
                 join: self.join,

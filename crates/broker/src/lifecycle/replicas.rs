@@ -4,10 +4,12 @@ use super::failure::{Failure, FailureSignal};
 use crate::admin::cluster::drain::end_drain;
 use crate::cluster::halt::Halt;
 use crate::cluster::identity::Identity;
+use crate::cluster::serving::Serving;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use crate::leader::LeaderTasks;
 use quorate_consensus::{Registry, StartError, spawn_supervised};
+use quorate_journal::Journal;
 use quorate_machine::Placement;
 use quorate_storage::Storage;
 use quorate_types::{GroupId, Voter};
@@ -27,6 +29,8 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(super) struct Replicas {
     pub(super) gateway: Gateway,
+    pub(super) serving: Serving,
+    pub(super) journal: Arc<Journal>,
     pub(super) registry: Registry,
     pub(super) storage: Storage,
     pub(super) state: ClusterState,
@@ -89,7 +93,7 @@ impl Replicas {
         loop {
             diverged.mark_unchanged();
             self.stop_diverged().await?;
-            self.gateway.set_standby(self.state.is_standby(me.node));
+            self.serving.set_standby(self.state.is_standby(me.node));
 
             let view = self.state.read(|s| {
                 let placements =
@@ -153,8 +157,8 @@ impl Replicas {
 
     /// Serves clients again if the drain has expired, or was undone through another node.
     fn resume_after_drain(&self) {
-        if self.gateway.is_draining() && !self.state.is_draining(self.gateway.me().node) {
-            self.gateway.resume();
+        if self.serving.is_draining() && !self.state.is_draining(self.gateway.me().node) {
+            self.serving.resume();
         }
     }
 
@@ -238,7 +242,7 @@ impl Replicas {
         let Some(((placed_again, departed), placements)) = view else { return false };
         for group in departed {
             tracing::info!(%group, "deleting the group's files");
-            self.gateway.journal().remove_group(group);
+            self.journal.remove_group(group);
             if let Err(error) = self.storage.remove_group(group).await {
                 tracing::warn!(%group, %error, "the group's files were not deleted: the next start tries again");
             }

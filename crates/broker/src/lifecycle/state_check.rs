@@ -3,6 +3,7 @@
 //! Replicas that apply the same log have the same state hashes. They differ only after a bug, or after a node lost committed
 //! entries without noticing, as it does when its data directory is restored from an older copy.
 
+use crate::cluster::peers::Peers;
 use crate::data::gateway::Gateway;
 use futures::future::join_all;
 use quorate_consensus::{Group, Registry, StateHash};
@@ -27,7 +28,7 @@ enum Verdict {
 
 /// Reports each replica whose state differs from that of a majority of its group, until the node stops. A replica that has
 /// applied nothing since its last comparison causes no request.
-pub(super) async fn run(gateway: Gateway, registry: Registry) {
+pub(super) async fn run(gateway: Gateway, peers: Peers, registry: Registry) {
     let schedule = registry.tick_schedule();
     let mut compared_up_to: BTreeMap<GroupId, u64> = BTreeMap::new();
 
@@ -43,7 +44,7 @@ pub(super) async fn run(gateway: Gateway, registry: Registry) {
 
         let own: Vec<(Group, Vec<StateHash>)> =
             groups.into_iter().map(|group| (group.clone(), group.newest_hashes())).collect();
-        let answers = ask_voters(&gateway, &own).await;
+        let answers = ask_voters(&peers, &own).await;
 
         let mut unconfirmed = Vec::new();
         for (group, states) in own {
@@ -87,10 +88,10 @@ async fn is_ahead_of_leader(gateway: &Gateway, group: &Group) -> bool {
 }
 
 /// Asks the other voters of each group for their hashes, with one request for each node.
-async fn ask_voters(gateway: &Gateway, own: &[(Group, Vec<StateHash>)]) -> Answers {
+async fn ask_voters(peers: &Peers, own: &[(Group, Vec<StateHash>)]) -> Answers {
     let mut requests: BTreeMap<Voter, Vec<peer::StateHash>> = BTreeMap::new();
     for (group, states) in own {
-        for other in group.members().voters.into_iter().filter(|voter| *voter != gateway.me()) {
+        for other in group.members().voters.into_iter().filter(|voter| *voter != peers.me) {
             let entries = states.iter().map(|state| peer::StateHash {
                 group: group.id().get(),
                 index: state.index,
@@ -103,8 +104,8 @@ async fn ask_voters(gateway: &Gateway, own: &[(Group, Vec<StateHash>)]) -> Answe
     let calls = requests.into_iter().map(|(voter, mut entries)| async move {
         // The newest entry may also be the newest sample.
         entries.dedup();
-        let request = peer::StateHashesRequest { link: Some(gateway.link(voter)), entries };
-        let response = timeout(INTERVAL, gateway.peer(voter.node).state_hashes(request)).await;
+        let request = peer::StateHashesRequest { link: Some(peers.link(voter)), entries };
+        let response = timeout(INTERVAL, peers.client(voter.node).state_hashes(request)).await;
         Some(response.ok()?.ok()?.into_inner().entries)
     });
 

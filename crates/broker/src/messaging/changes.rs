@@ -87,7 +87,7 @@ impl VhostClient {
             _ => BudgetReservation::default(),
         };
 
-        self.gateway.pressure().admit(&self.local_group.group, op)?;
+        self.parts.pressure.admit(&self.local_group.group, op)?;
         Ok(reservation)
     }
 
@@ -95,7 +95,7 @@ impl VhostClient {
         &self,
         demand: impl FnOnce(&VhostState) -> DeviceUsage,
     ) -> Result<BudgetReservation, Refusal> {
-        self.gateway.pressure().admit_for_devices(self.group, self.client.caller.user(), self.read(demand)?)
+        self.parts.pressure.admit_for_devices(self.group, self.client.caller.user(), self.read(demand)?)
     }
 
     async fn apply(&self, mut envelope: Envelope) -> Result<Answer, Refusal> {

@@ -70,14 +70,14 @@ impl VhostClient {
         while doubted_at.elapsed() < UNDOUBTED_TIME_MAX {
             let found = self.find_holders(holders);
             if found.iter().all(|holder| holder.session.failure.is_some())
-                && self.gateway.liveness().may_deliver(group)
+                && self.parts.liveness.may_deliver(group)
             {
                 doubted_at = Instant::now();
             }
 
             let mut checks: FuturesUnordered<_> = found
                 .iter()
-                .map(|holder| self.gateway.is_session_served(group, holder.session, holder.connection))
+                .map(|holder| self.parts.sessions.is_session_served(group, holder.session, holder.connection))
                 .collect();
             while let Some(is_served) = checks.next().await {
                 if is_served {

@@ -91,7 +91,7 @@ impl Submission {
     async fn finish(self, vhost: &VhostClient) -> Result<Published, Refusal> {
         let reply = vhost.wait_for_answer(self.answer, self.deadline).await.reply;
 
-        let metrics = vhost.gateway.metrics();
+        let metrics = &vhost.parts.metrics;
         let result = Published::from_reply(reply, self.refused);
         match &result {
             Ok(published) => {

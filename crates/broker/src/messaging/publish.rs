@@ -98,8 +98,7 @@ impl VhostClient {
             request.op.set_publisher(&self.label);
 
             let (publishes, settles) = request.parts()?;
-            spans =
-                self.gateway.traces().begin_for_publishes(Kind::Publish, publishes.iter(), &request.payloads);
+            spans = self.parts.traces.begin_for_publishes(Kind::Publish, publishes.iter(), &request.payloads);
             spans.set_str("quorate.vhost", self.name.as_str());
 
             self.check_operation(&request.op)?;
@@ -130,12 +129,12 @@ impl VhostClient {
     pub fn shortage(&self) -> Option<Shortage> {
         if self.options.is_long_lived
             && self.publisher.lock().is_none()
-            && let Err(refusal) = self.gateway.quotas().check_room_for_stream(&self.quota_keys)
+            && let Err(refusal) = self.parts.quotas.check_room_for_stream(&self.quota_keys)
         {
             return Some(Shortage { refusal, allows_settling_commits: false });
         }
 
-        let pressure = self.gateway.pressure();
+        let pressure = &self.parts.pressure;
         let refusal = pressure.check(self.group).err()?;
 
         Some(Shortage {
@@ -146,12 +145,12 @@ impl VhostClient {
 
     /// Like [`Self::shortage`], for an MQTT client. It also waits while the backlogs of its user are far beyond their budget.
     pub fn device_shortage(&self) -> Option<Refusal> {
-        let of_user = || self.gateway.pressure().check_devices(self.group, self.client.caller.user()).err();
+        let of_user = || self.parts.pressure.check_devices(self.group, self.client.caller.user()).err();
 
         self.shortage()
             .map(|shortage| shortage.refusal)
             .or_else(of_user)
-            .or_else(|| self.gateway.quotas().overdrawn(&self.quota_keys, DEVICE_WAIT_MAX))
+            .or_else(|| self.parts.quotas.overdrawn(&self.quota_keys, DEVICE_WAIT_MAX))
     }
 
     /// A request that is refused for another reason takes nothing from the rate quotas.
@@ -169,7 +168,7 @@ impl VhostClient {
     }
 
     async fn wait_for_rate_quotas(&self, demand: Demand) -> Result<(), Exceeded> {
-        let quotas = self.gateway.quotas();
+        let quotas = &self.parts.quotas;
         if !quotas.has_quotas() {
             return Ok(());
         }
@@ -177,7 +176,7 @@ impl VhostClient {
         let Demand { messages, bytes, is_from_device, .. } = demand;
         let deadline =
             Instant::now() + if is_from_device { 2 * DEVICE_WAIT_MAX } else { self.quota_wait_max() };
-        let draining = self.gateway.draining();
+        let draining = self.parts.serving.draining();
 
         match quotas.wait_and_charge_publish(&self.quota_keys, messages, bytes, deadline, &draining).await {
             // The device has waited for its turn, but another publisher was faster. The debt delays the next publishes.
@@ -236,7 +235,7 @@ impl VhostClient {
     }
 
     async fn reserve(&self, publishes: &Publishes) -> Result<Reservation, Refusal> {
-        let pressure = self.gateway.pressure();
+        let pressure = &self.parts.pressure;
         let bytes = publishes.fragment_bytes();
         let reserving = async {
             let memory = pressure.reserve(self.group, publishes.messages(), bytes).await;
@@ -269,7 +268,7 @@ impl VhostClient {
         }
 
         // As in `check_shortage`, a protocol that holds publishes has already accepted this one.
-        let quotas = self.gateway.quotas();
+        let quotas = &self.parts.quotas;
         let keys = self.quota_keys.clone();
 
         *publisher = Some(if self.options.client_retries {

@@ -3,6 +3,7 @@
 
 use super::session_ids;
 use crate::data::gateway::{Gateway, unexpected_answer};
+use crate::limits::pressure::Pressure;
 use crate::net::Client;
 use quorate_machine::{Answer, KeyHash, Op, ProducerInstance, SessionOp, SessionOwner};
 use quorate_types::{GroupId, Refusal, SessionId};
@@ -21,6 +22,7 @@ const PRODUCER_TIMEOUT_MS_DEFAULT: u64 = 604_800_000;
 
 pub(crate) async fn open_session(
     gateway: &Gateway,
+    pressure: &Pressure,
     request: &v1::OpenSessionRequest,
     client: &Client,
 ) -> Result<v1::OpenSessionResponse, Refusal> {
@@ -31,7 +33,7 @@ pub(crate) async fn open_session(
     let answer = gateway.call(group, op, gateway.deadline()).await?;
     let Answer::SessionOpened { session } = answer else { return Err(unexpected_answer(&answer)) };
     let (session, leader) = register_session(gateway, group, session, owner);
-    let batch_messages_max = gateway.pressure().batch_messages_max(group);
+    let batch_messages_max = pressure.batch_messages_max(group);
     Ok(v1::OpenSessionResponse { session, timeout_ms, leader, batch_messages_max })
 }
 

@@ -27,7 +27,7 @@ impl VhostClient {
         consumer: ConsumerId,
         settlements: Result<Vec<Settlement>, Refusal>,
     ) -> PendingSettle {
-        self.gateway.metrics().settle_requests.inc();
+        self.parts.metrics.settle_requests.inc();
 
         let mut spans = Spans::default();
         let submitted = match settlements {
@@ -46,7 +46,7 @@ impl VhostClient {
     /// Records the time of a consumer's ack, and begins a span for each traced message.
     pub(super) fn begin_settling(&self, consumer: ConsumerId, settlements: &[Settlement], spans: &mut Spans) {
         if let Some(active) = self.local_group.consumers.get(ConsumerKey::Number(consumer.number)) {
-            active.begin_settling(settlements, self.gateway.traces(), spans);
+            active.begin_settling(settlements, &self.parts.traces, spans);
         }
     }
 
@@ -57,7 +57,7 @@ impl VhostClient {
         spans: &mut Spans,
     ) -> u64 {
         for (consumer, settlements) in settles {
-            self.gateway.metrics().settle_requests.inc();
+            self.parts.metrics.settle_requests.inc();
             self.begin_settling(*consumer, settlements, spans);
         }
         self.count_settled(settles.values().flatten())
@@ -68,11 +68,11 @@ impl VhostClient {
         if settles.is_empty() {
             return 0;
         }
-        self.gateway.metrics().settle_requests.inc();
+        self.parts.metrics.settle_requests.inc();
 
         for settle in settles {
             if let Some(active) = self.local_group.consumers.of_commit(settle) {
-                active.begin_settling(&settle.settlements, self.gateway.traces(), spans);
+                active.begin_settling(&settle.settlements, &self.parts.traces, spans);
             }
         }
 
@@ -110,9 +110,9 @@ impl PendingSettle {
 
         spans.end(result.as_ref().err());
         match &result {
-            Ok(results) => vhost.gateway.metrics().settled(results),
+            Ok(results) => vhost.parts.metrics.settled(results),
             Err(refusal) => {
-                vhost.gateway.metrics().settle_refused.inc();
+                vhost.parts.metrics.settle_refused.inc();
                 vhost.client.log_error(refusal);
             }
         }

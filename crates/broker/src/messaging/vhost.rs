@@ -2,15 +2,39 @@
 
 use super::{OpenOptions, VhostClient};
 use crate::auth::Requirement;
-use crate::data::gateway::Gateway;
+use crate::cluster::health::Health;
+use crate::cluster::liveness::Liveness;
+use crate::cluster::serving::Serving;
+use crate::data::gateway::{Gateway, RequestLimits};
+use crate::limits::pressure::Pressure;
+use crate::limits::quotas::Quotas;
+use crate::messaging::SessionCheck;
 use crate::net::Client;
+use crate::observe::metrics::DataMetrics;
+use crate::observe::traces::Traces;
 use futures::future::BoxFuture;
+use quorate_journal::Journal;
 use quorate_types::{GroupId, Reason, Refusal, VhostName};
 use std::sync::Arc;
+
+/// The parts of a node that limit, watch and record what its clients do.
+pub(crate) struct MessagingParts {
+    pub(crate) serving: Serving,
+    pub(crate) limits: RequestLimits,
+    pub(crate) pressure: Arc<Pressure>,
+    pub(crate) quotas: Quotas,
+    pub(crate) liveness: Liveness,
+    pub(crate) health: Arc<Health>,
+    pub(crate) sessions: SessionCheck,
+    pub(crate) metrics: DataMetrics,
+    pub(crate) traces: Traces,
+    pub(crate) journal: Arc<Journal>,
+}
 
 /// A virtual host in which a client has a permission to publish, consume or configure.
 pub struct Vhost {
     pub(crate) gateway: Gateway,
+    pub(crate) parts: Arc<MessagingParts>,
     pub(crate) client: Client,
     pub(crate) name: VhostName,
     pub(crate) group: GroupId,
@@ -18,7 +42,12 @@ pub struct Vhost {
 
 impl Vhost {
     /// The permission is checked first, so that strangers cannot learn which virtual hosts exist, or use up their quotas.
-    pub(crate) async fn find(gateway: Gateway, client: Client, name: &str) -> Result<Self, Refusal> {
+    pub(crate) async fn find(
+        gateway: Gateway,
+        parts: Arc<MessagingParts>,
+        client: Client,
+        name: &str,
+    ) -> Result<Self, Refusal> {
         let name = quorate_wire::vhost(name)?;
         let need = Requirement::MessagingIn(name.as_str());
 
@@ -34,7 +63,7 @@ impl Vhost {
         }
 
         let group = gateway.group_of(name.as_str()).await?;
-        Ok(Self { gateway, client, name, group })
+        Ok(Self { gateway, parts, client, name, group })
     }
 
     /// The Raft group of the virtual host, as this node last knew it.

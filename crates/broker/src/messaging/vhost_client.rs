@@ -1,6 +1,6 @@
 //! One client's handle to one virtual host: opening it, reading its replica, and its events.
 
-use super::{OpenOptions, Vhost};
+use super::{MessagingParts, OpenOptions, Vhost};
 use crate::auth::CachedCaller;
 use crate::config::ports::Protocol;
 use crate::data::forwarder::{Completion, Numbering, Operation, Submitted};
@@ -27,6 +27,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// A virtual host as one client uses it. Operations reach it in the order of the calls, if each call is awaited before the next.
 pub struct VhostClient {
     pub(super) gateway: Gateway,
+    pub(super) parts: Arc<MessagingParts>,
     pub(super) local_group: LocalGroup,
     pub(super) client: Client,
     /// Names the client in traces.
@@ -54,8 +55,8 @@ pub struct VhostClient {
 impl VhostClient {
     pub(super) async fn open(vhost: Vhost, options: OpenOptions) -> Result<Arc<Self>, Refusal> {
         let group = vhost.group();
-        let Vhost { gateway, client, name, .. } = vhost;
-        if gateway.health().is_stalled(group) && !gateway.liveness().may_deliver(group) {
+        let Vhost { gateway, parts, client, name, .. } = vhost;
+        if parts.health.is_stalled(group) && !parts.liveness.may_deliver(group) {
             return Err(cut_off());
         }
         if !options.client_retries {
@@ -68,8 +69,9 @@ impl VhostClient {
             client_id: client.caller.client_id(),
             permissions: Mutex::new(client.caller.with_cache()),
             quota_keys: quota_keys(&name, client.caller.user()),
-            _delays_drain: (!options.client_retries).then(|| gateway.count_connection()),
+            _delays_drain: (!options.client_retries).then(|| parts.serving.count_connection()),
             gateway,
+            parts,
             client,
             name,
             group,
@@ -131,7 +133,7 @@ impl VhostClient {
 
     /// The node's limits on requests.
     pub fn limits(&self) -> &RequestLimits {
-        self.gateway.limits()
+        &self.parts.limits
     }
 
     /// The policies and limits of the virtual host, from the local replica.
@@ -192,10 +194,10 @@ impl VhostClient {
 
     /// The most messages that a client should combine into one publish, so that routing them is not too much work.
     pub fn batch_messages_max(&self) -> u32 {
-        self.gateway
-            .pressure()
+        self.parts
+            .pressure
             .batch_messages_max(self.group)
-            .min(self.gateway.quotas().batch_messages_max(&self.quota_keys))
+            .min(self.parts.quotas.batch_messages_max(&self.quota_keys))
     }
 
     /// [`VhostState::routing_revision`] of the local replica. It takes no lock.
@@ -205,7 +207,7 @@ impl VhostClient {
 
     /// Whether the node has stopped serving clients.
     pub fn is_draining(&self) -> bool {
-        self.gateway.is_draining()
+        self.parts.serving.is_draining()
     }
 
     /// Whether the replica still runs and serves clients. Otherwise the virtual host must be opened again.
@@ -215,7 +217,7 @@ impl VhostClient {
 
     /// Completes when the node stops serving clients.
     pub fn draining(&self) -> impl Future<Output = ()> + Send + use<> {
-        self.gateway.draining().cancelled_owned()
+        self.parts.serving.draining().cancelled_owned()
     }
 
     /// Completes when the session of the [owner](Self::owner) has ended, or the virtual host has stopped on this node.
@@ -232,7 +234,7 @@ impl VhostClient {
     /// Completes when this node has lost the group's leader or applies nothing, well before its session ends. A protocol must
     /// then close its connection, because another client may soon get its exclusive queues.
     pub fn cut_off(&self) -> impl Future<Output = Refusal> + Send + use<> {
-        self.gateway.liveness().cut_off(self.group).cancelled_owned().map(|()| cut_off())
+        self.parts.liveness.cut_off(self.group).cancelled_owned().map(|()| cut_off())
     }
 
     /// Whether the local replica still has the session of the [owner](Self::owner).
@@ -292,7 +294,7 @@ impl VhostClient {
 
     async fn wait_for_leader(&self, deadline: Instant) -> Result<(), Refusal> {
         let replica = self.local_group.delivery.replica();
-        let mut liveness = self.gateway.liveness().changed();
+        let mut liveness = self.parts.liveness.changed();
         let has_contact = async {
             while !replica.may_deliver() {
                 if liveness.changed().await.is_err() {

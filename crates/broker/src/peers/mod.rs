@@ -12,8 +12,9 @@ use crate::admin::RpcResult;
 use crate::admin::cluster::connections::list_local;
 use crate::admin::cluster::reports::report;
 use crate::admin::cluster::stats::stats_to_proto;
-use crate::admin::node_status::{NodeStatus, placed_groups};
+use crate::admin::node_status::NodeStatus;
 use crate::admin::reader::trace::continue_search;
+use crate::admin::readiness::placed_groups;
 use crate::admin::topology::listing;
 use crate::auth::Caller;
 use crate::cluster::dialler::PeerList;
@@ -138,7 +139,7 @@ fn check_link(local: &NodeStatus, link: Option<&peer::Link>) -> Result<NodeId, R
         let text = format!("node {} was removed from the cluster", source.node);
         return Err(Refusal::new(Reason::NodeRemoved, text));
     }
-    local.gateway.health().record_call(source.node);
+    local.health.record_call(source.node);
     Ok(source.node)
 }
 
@@ -255,21 +256,21 @@ impl Peers for PeersService {
     ) -> RpcResult<peer::HeartbeatResponse> {
         let request = request.into_inner();
         let (local, from) = self.admit(request.link.as_ref())?;
-        local.gateway.liveness().record_heartbeat(from);
+        local.liveness.record_heartbeat(from);
         if local.state.is_within_region(local.me(), from) {
-            local.gateway.health().record_heartbeat(from, request.health.unwrap_or_default());
+            local.health.record_heartbeat(from, request.health.unwrap_or_default());
         }
         let shortage = Shortage {
             disk: request.disk_low,
             memory: request.memory_high,
             critical: request.shortage_critical,
         };
-        local.gateway.pressure().record_node(from, shortage);
+        local.pressure.record_node(from, shortage);
 
         Ok(Response::new(peer::HeartbeatResponse {
             led: request.groups.iter().filter_map(|group| renew_session(local, group, from)).collect(),
             clock_ms: local.wall_clock().get(),
-            health: Some(local.gateway.health().own_report()),
+            health: Some(local.health.own_report()),
         }))
     }
 
@@ -285,7 +286,7 @@ impl Peers for PeersService {
         let (local, _) = self.admit(link.as_ref())?;
 
         let is_serving =
-            local.gateway.serves_session(GroupId::new(group), SessionId::new(session), connection);
+            local.sessions.serves_session(GroupId::new(group), SessionId::new(session), connection);
         Ok(Response::new(peer::CheckSessionResponse { is_serving }))
     }
 
@@ -293,7 +294,7 @@ impl Peers for PeersService {
         let peer::RelayList { link, mut relays } = request.into_inner();
         let (local, from) = self.admit(link.as_ref())?;
 
-        relays.retain(|id| !local.gateway.relays().is_open(from, *id));
+        relays.retain(|id| !local.sessions.relays.is_open(from, *id));
         Ok(Response::new(peer::RelayList { link: None, relays }))
     }
 
@@ -355,7 +356,7 @@ impl Peers for PeersService {
         let (local, _) = self.admit(request.link.as_ref())?;
         let unknown = || refuse(Reason::Upgrading, "this node does not support the query");
         let target = request.target.ok_or_else(unknown)?;
-        let response = local.gateway.links_for_peer(GroupId::new(request.group), target).await;
+        let response = local.links.answer_peer(GroupId::new(request.group), target).await;
         response.map(Response::new).map_err(|r| status_of(&r))
     }
 
@@ -401,7 +402,7 @@ fn renew_session(local: &NodeStatus, request: &peer::HeartbeatGroup, node: NodeI
     let answer = led_group(local, &local.registry.group(group)?, node)?;
 
     if !request.is_stalled {
-        local.gateway.liveness().record_renewal(group, node);
+        local.liveness.record_renewal(group, node);
         simulation::record(|| Fact::HeartbeatReceived { by: local.me(), group, node });
     }
     Some(answer)
@@ -414,8 +415,8 @@ fn led_group(local: &NodeStatus, group: &Group, from: NodeId) -> Option<peer::Le
     if !group.has_member(from) {
         return None;
     }
-    let shortage = local.gateway.pressure().shortage_as_leader(local.gateway.me().node, group);
-    has_fresh_quorum(group, local.gateway.liveness().session_timeout()).then(|| peer::LedGroup {
+    let shortage = local.pressure.shortage_as_leader(local.gateway.me().node, group);
+    has_fresh_quorum(group, local.liveness.session_timeout()).then(|| peer::LedGroup {
         group: group.id().get(),
         applied_index: *group.applied().borrow(),
         has_session: group.read(|m| m.node_sessions().iter().any(|s| s.node == from && !s.has_exited())),

@@ -146,6 +146,6 @@ async fn serve_exit_watch(broker: &Broker, connection: Connection, admission: &A
     if let Some(Ok(watcher)) = broker.stopping().run_until_cancelled(exit_watch::serve(connection)).await
         && let Ok(services) = broker.services()
     {
-        services.gateway.health().record_closed_watch(watcher);
+        services.messaging.health.record_closed_watch(watcher);
     }
 }

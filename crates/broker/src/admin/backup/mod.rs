@@ -9,7 +9,9 @@ pub(crate) mod restore;
 
 use crate::admin::Responses;
 use crate::admin::backup::parts::{entries_parts, header_part, rows_parts, trailer_part};
+use crate::cluster::serving::Serving;
 use crate::data::gateway::Gateway;
+use crate::limits::pressure::Pressure;
 use futures::stream::try_unfold;
 use quorate_consensus::{FrozenState, Group};
 use quorate_machine::{VhostBackup, entry};
@@ -18,6 +20,7 @@ use quorate_wire::v1;
 use quorate_wire::v1::backup_part::Part;
 use std::collections::VecDeque;
 use std::iter::once;
+use std::sync::Arc;
 
 /// Maximum number of log entries that are read before parts are sent. Reading several lets small entries share a part.
 const BATCH_ENTRIES_MAX: usize = 256;
@@ -31,12 +34,14 @@ const BYTES_PER_TRIM: usize = 16 << 20;
 /// Streams the backup of a virtual host from its replica on this node.
 pub(crate) async fn export(
     gateway: &Gateway,
+    serving: &Serving,
+    pressure: &Arc<Pressure>,
     request: &v1::ExportVhostRequest,
 ) -> Result<Responses<v1::BackupPart>, Refusal> {
     let group = gateway.group_of(&request.vhost).await?;
     let local_group = gateway.local_group(group)?;
-    if !(request.from_replica && gateway.is_standby()) {
-        gateway.check_serving()?;
+    if !(request.from_replica && serving.is_standby()) {
+        serving.check()?;
     }
     if !request.from_replica {
         gateway.caught_up_replica(group, gateway.deadline()).await?;
@@ -50,7 +55,8 @@ pub(crate) async fn export(
 
     let rows = rows_parts(std::mem::take(&mut vhost_backup.rows));
     let backup = BackupStream {
-        gateway: gateway.clone(),
+        serving: serving.clone(),
+        pressure: Arc::clone(pressure),
         group: local_group.group,
         _frozen: frozen,
         parts: once(header_part(&vhost_backup)).chain(rows).collect(),
@@ -65,7 +71,8 @@ pub(crate) async fn export(
 
 /// The state of a backup that is being streamed to a client.
 struct BackupStream {
-    gateway: Gateway,
+    serving: Serving,
+    pressure: Arc<Pressure>,
     group: Group,
     /// Prevents the payloads from being deleted while the backup runs, for up to 24 hours.
     _frozen: FrozenState,
@@ -79,7 +86,7 @@ struct BackupStream {
 impl BackupStream {
     /// Returns the next part, or `None` when the backup is complete.
     async fn next(&mut self) -> Result<Option<Part>, Refusal> {
-        if self.gateway.is_draining() {
+        if self.serving.is_draining() {
             let text = "the node is stopping: restart the backup on another node";
             return Err(Refusal::new(Reason::Unavailable, text));
         }
@@ -125,7 +132,7 @@ impl BackupStream {
         self.bytes_since_trim += bytes;
         if self.bytes_since_trim >= BYTES_PER_TRIM {
             self.bytes_since_trim = 0;
-            self.gateway.pressure().release_unused_memory();
+            self.pressure.release_unused_memory();
         }
 
         Ok(entries_parts(batch).collect())

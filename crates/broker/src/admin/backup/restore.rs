@@ -10,11 +10,13 @@ use crate::admin::{links, read_system};
 use crate::auth::Caller;
 use crate::data::forwarder::{Numbering, Operation};
 use crate::data::gateway::{Gateway, unexpected_answer};
+use crate::limits::pressure::Pressure;
+use crate::vhost::links::LinkServices;
 use bytes::Bytes;
 use quorate_machine::{
     Answer, Op, Restore, RestoreStep, RestoreToken, SystemOp, VhostOp, VhostRestore, VhostView,
 };
-use quorate_types::{GroupId, Reason, Refusal, VhostName};
+use quorate_types::{GroupId, Millis, Reason, Refusal, VhostName};
 use quorate_wire::v1::backup_part::Part;
 use quorate_wire::{self as wire, v1};
 
@@ -70,6 +72,8 @@ pub(crate) async fn abort_restore(gateway: &Gateway, vhost: &str, token: &[u8]) 
 
 pub(crate) async fn restore_part(
     gateway: &Gateway,
+    pressure: &Pressure,
+    services: &LinkServices,
     caller: &Caller,
     request: v1::RestorePartRequest,
 ) -> Result<v1::RestorePartResponse, Refusal> {
@@ -87,11 +91,11 @@ pub(crate) async fn restore_part(
     }
     let group = view.group;
     if matches!(step, RestoreStep::Blocks(_)) {
-        gateway.pressure().check(group)?;
+        pressure.check(group)?;
     }
 
     let restore = Restore { token, number: request.part_number, step };
-    restore.links().try_for_each(|link| links::check_may_restore(gateway, caller, &link))?;
+    restore.links().try_for_each(|link| links::check_may_restore(services, caller, &link))?;
 
     let op = Op::Vhost(VhostOp::Restore(Box::new(restore)));
     let local_group = gateway.serving_group(group)?;
@@ -106,6 +110,7 @@ pub(crate) async fn restore_part(
 pub(crate) async fn end_restore(
     gateway: &Gateway,
     request: &v1::EndRestoreRequest,
+    now: Millis,
 ) -> Result<v1::EndRestoreResponse, Refusal> {
     let token = parse_restore_token(&request.token)?;
     // An earlier attempt may already have opened the virtual host.
@@ -121,7 +126,7 @@ pub(crate) async fn end_restore(
 
     if is_restoring {
         // The backup has paused the links.
-        let op = VhostOp::BeginTimeline { at: gateway.leader_clock().wall() };
+        let op = VhostOp::BeginTimeline { at: now };
         gateway.call(group, op, gateway.deadline()).await?;
     }
     vhost_step(gateway, VhostRestore::Open { id, token }).await?;

@@ -24,7 +24,7 @@ use crate::leader::Handover;
 use quorate_machine::{OpError, ReplicaCount, SystemOp};
 use quorate_types::{GroupId, NodeId, Reason, Refusal};
 use quorate_wire::v1::cluster_client::ClusterClient;
-use quorate_wire::{PEER_BYTES_MAX, v1};
+use quorate_wire::{PEER_BYTES_MAX, Traffic, v1};
 use reports::collect_reports;
 use std::sync::Arc;
 use tonic::service::interceptor::InterceptedService;
@@ -45,8 +45,11 @@ pub(crate) struct ClusterService {
 impl ClusterService {
     fn client_for(&self, node: NodeId) -> Result<RemoteCluster, Refusal> {
         let record = self.local.record_of(node).ok_or(OpError::NodeNotFound(node))?;
-        Ok(ClusterClient::with_interceptor(self.local.gateway.channel(record.node), AsNode)
-            .max_decoding_message_size(PEER_BYTES_MAX))
+        Ok(ClusterClient::with_interceptor(
+            self.local.peers.pool.channel(record.node, Traffic::Control),
+            AsNode,
+        )
+        .max_decoding_message_size(PEER_BYTES_MAX))
     }
 
     /// Asks the current leader of a group, which may be this node, to transfer its leadership.

@@ -27,7 +27,7 @@ pub(crate) async fn collect_reports(local: &NodeStatus) -> Reports {
 
 /// Like [`collect_reports`], but also asks the standbys that have sent a heartbeat recently.
 pub(crate) async fn collect_reports_with_standbys(local: &NodeStatus) -> Reports {
-    let liveness = local.gateway.liveness();
+    let liveness = &local.liveness;
     let mut records = local.state.read(System::nodes).unwrap_or_default();
 
     records.retain(|record| {
@@ -61,8 +61,8 @@ pub(super) async fn call_peer<R, F: Future<Output = RpcResult<R>>>(
     record: &NodeRecord,
     call: impl FnOnce(PeersClient<Channel>, Option<peer::Link>) -> F,
 ) -> Result<R, Option<Reason>> {
-    let client = local.gateway.peer(record.node);
-    let answer = timeout(REPORT_TIMEOUT, call(client, Some(local.gateway.link(record.voter())))).await;
+    let client = local.peers.client(record.node);
+    let answer = timeout(REPORT_TIMEOUT, call(client, Some(local.peers.link(record.voter())))).await;
     remote_result(answer.map_err(|_| None)?).map_err(|refusal| Some(refusal.reason))
 }
 
@@ -122,7 +122,7 @@ const FULL_QUEUES_LISTED_MAX: usize = 10;
 
 /// This node's report.
 pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
-    let pressure = status.gateway.pressure();
+    let pressure = &status.pressure;
     let (shortage, memory) = (pressure.own(), pressure.memory());
     let standbys = status.state.read(System::standbys).unwrap_or_default();
     let replicas = status.registry.groups().into_iter().map(|group| {
@@ -154,7 +154,7 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
             holds_devices: replica.role != Role::Learner && pressure.holds_devices(replica.group),
             largest_backlog: group.read(largest_backlog),
             near_limits: group.read(near_limits),
-            paused_links: paused_links(status.gateway.links().reports_of(replica.group)),
+            paused_links: paused_links(status.links.services.reports_of(replica.group)),
             vhost_revision: group.read(|machine| machine.vhost().map(VhostState::revision)),
             is_closed: group.read(|machine| machine.vhost().is_some_and(VhostState::is_closed)),
             missing_disk_bytes: group.missing_disk_bytes(),
@@ -165,7 +165,7 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
     peer::ReportResponse {
         open_files: files.used,
         open_files_max: files.limit,
-        client_connections: status.gateway.metrics().node_stats().client_connections,
+        client_connections: status.metrics.node_stats().client_connections,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         uptime_ms: millis(status.uptime()),
         free_bytes: pressure.free_bytes(),

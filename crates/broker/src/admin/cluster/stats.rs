@@ -57,7 +57,7 @@ pub(crate) fn stats_to_proto(status: &NodeStatus, limit: u32) -> v1::NodeStats {
         log_bytes: stats.storage.log_bytes,
         log_live_bytes: stats.storage.live_bytes,
         groups,
-        ..status.gateway.metrics().node_stats()
+        ..status.metrics.node_stats()
     }
 }
 
@@ -91,7 +91,7 @@ fn add_leader_stats(status: &NodeStatus, groups: &mut [v1::GroupStats], limit: u
             names.iter().map(QueueName::as_str).filter_map(describe).collect()
         });
 
-        let stopped = StoppedLinks::new(status.gateway.links().reports_of(GroupId::new(group.group)));
+        let stopped = StoppedLinks::new(status.links.services.reports_of(GroupId::new(group.group)));
         for queue in &mut group.queues {
             stopped.mark(queue);
         }

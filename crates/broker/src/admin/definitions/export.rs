@@ -15,6 +15,7 @@ use super::policies::policy_json;
 use super::users::{permissions_json, topic_permissions_json, user_json};
 use super::wanted::parse_binding;
 use crate::admin::access::role_to_proto;
+use crate::admin::link_admin::LinkAdmin;
 use crate::admin::links::{self, LinkList, Secrets};
 use crate::admin::read_system;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
@@ -40,13 +41,14 @@ const PART_OBJECTS_MAX: usize = 15_000;
 
 pub(super) async fn build(
     gateway: &Gateway,
+    admin: &LinkAdmin,
     request: &v1::ExportDefinitionsRequest,
 ) -> Result<v1::ExportDefinitionsResponse, Refusal> {
     let mut export = Export::new(request.virtual_host.is_some());
 
     if let Some(virtual_host) = &request.virtual_host {
         let view = gateway.vhost(virtual_host).await?;
-        export.add_vhost(view.name.as_str(), read_vhost(gateway, &view).await?).await;
+        export.add_vhost(view.name.as_str(), read_vhost(gateway, admin, &view).await?).await;
         return Ok(export.into_response());
     }
 
@@ -67,7 +69,9 @@ pub(super) async fn build(
     if !request.access_only {
         for view in read_system(gateway, System::usable_vhosts).await? {
             let vhost = view.name.as_str();
-            if let Some(contents) = unless_deleted(gateway, vhost, || read_vhost(gateway, &view)).await? {
+            if let Some(contents) =
+                unless_deleted(gateway, vhost, || read_vhost(gateway, admin, &view)).await?
+            {
                 export.add_vhost(vhost, contents).await;
             }
         }
@@ -78,11 +82,11 @@ pub(super) async fn build(
 
 type Contents = (Catalog, HostSettings, LinkList);
 
-async fn read_vhost(gateway: &Gateway, view: &VhostView) -> Result<Contents, Refusal> {
+async fn read_vhost(gateway: &Gateway, admin: &LinkAdmin, view: &VhostView) -> Result<Contents, Refusal> {
     let catalog = Catalog::fetch(gateway, view.name.as_str(), Names::All, Names::All).await?;
     let settings = Catalog::fetch_settings(gateway, view.name.as_str()).await?;
 
-    Ok((catalog, settings, links::fetch(gateway, view.group, Secrets::Shown).await?))
+    Ok((catalog, settings, links::fetch(admin, view.group, Secrets::Shown).await?))
 }
 
 struct Export {

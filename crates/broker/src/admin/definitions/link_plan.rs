@@ -4,10 +4,10 @@ use super::fields::Fields;
 use super::file::{File, Part};
 use super::identity::Object;
 use super::steps::{self, Report, Step};
+use crate::admin::link_admin::LinkAdmin;
 use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
 use crate::admin::outdated_links;
 use crate::auth::{Caller, Requirement};
-use crate::data::gateway::Gateway;
 use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, LinkPause, VhostOp};
 use quorate_types::{Permission, Reason, Refusal, UserName};
 use serde_json::{Value as Json, json};
@@ -26,7 +26,7 @@ pub(super) struct LinkPlan {
 
 /// The options of an import that concern links.
 pub(super) struct LinkImport<'a> {
-    pub(super) gateway: &'a Gateway,
+    pub(super) admin: &'a LinkAdmin,
     pub(super) caller: &'a Caller,
     /// Whether new links are paused. An existing link stays as it is.
     pub(super) pauses: bool,
@@ -110,9 +110,9 @@ impl LinkImport<'_> {
 
     /// Empty if the virtual host does not exist yet.
     async fn stored_links(&self, vhost: &str) -> Result<LinkList, Refusal> {
-        match self.gateway.vhost(vhost).await {
+        match self.admin.gateway.vhost(vhost).await {
             Err(refusal) if refusal.reason == Reason::VhostNotFound => Ok(LinkList::default()),
-            view => links::fetch(self.gateway, view?.group, Secrets::Shown).await,
+            view => links::fetch(self.admin, view?.group, Secrets::Shown).await,
         }
     }
 
@@ -142,13 +142,13 @@ impl LinkImport<'_> {
         }
 
         let new = NewLink { key, definition: fields.0["value"].clone(), is_paused: Some(is_paused) };
-        let row = links::prepare(self.gateway, caller, vhost, &new)?;
-        links::check_replacement(self.gateway, stored, &new)?;
+        let row = links::prepare(&self.admin.services, caller, vhost, &new)?;
+        links::check_replacement(&self.admin.services, stored, &new)?;
 
-        links::check_not_from_stream(self.gateway, &new, |vhost, queue| self.has_stream(vhost, queue))
-            .await?;
+        links::check_not_from_stream(self.admin, &new, |vhost, queue| self.has_stream(vhost, queue)).await?;
 
-        let resumed = links::prepare(self.gateway, caller, vhost, &NewLink { is_paused: Some(false), ..new });
+        let resumed =
+            links::prepare(&self.admin.services, caller, vhost, &NewLink { is_paused: Some(false), ..new });
         let obstacle = resumed.err().map(|refusal| format!("it cannot run yet: {}", refusal.message));
         let pause = if self.pauses && existing.is_none() { LinkPause::Imported } else { row.pause };
         let owner = named.or_else(|| row.owner.clone()).or_else(|| existing?.owner.clone());
@@ -166,7 +166,7 @@ impl LinkImport<'_> {
                 definition: fields.0["value"].clone(),
                 is_paused: Some(is_paused),
             };
-            links::prepare(self.gateway, &Caller::Unrestricted, vhost, &link).is_ok()
+            links::prepare(&self.admin.services, &Caller::Unrestricted, vhost, &link).is_ok()
         });
 
         is_valid && !can_run
@@ -180,16 +180,16 @@ impl LinkImport<'_> {
 
 impl LinkPlan {
     /// Does nothing if the virtual host could not be created, which the report already says.
-    pub(super) async fn apply(self, gateway: &Gateway, report: &mut Report) -> Result<(), Refusal> {
+    pub(super) async fn apply(self, admin: &LinkAdmin, report: &mut Report) -> Result<(), Refusal> {
         if self.steps.is_empty() {
             return Ok(());
         }
 
-        let view = steps::final_outcome(gateway.vhost(&self.vhost).await)?;
+        let view = steps::final_outcome(admin.gateway.vhost(&self.vhost).await)?;
         let Ok(group) = view.map(|view| view.group) else { return Ok(()) };
-        steps::apply(gateway, group, self.steps, report).await?;
+        steps::apply(&admin.gateway, group, self.steps, report).await?;
 
-        outdated_links::wait_until_stopped(gateway, &self.vhost, group).await;
+        outdated_links::wait_until_stopped(admin, &self.vhost, group).await;
         Ok(())
     }
 }

@@ -41,7 +41,7 @@ pub(crate) async fn export(
     service: &AccessService,
     request: &v1::ExportDefinitionsRequest,
 ) -> Result<v1::ExportDefinitionsResponse, Refusal> {
-    Box::pin(export::build(&service.gateway, request)).await
+    Box::pin(export::build(&service.gateway, &service.links, request)).await
 }
 
 pub(crate) async fn import(
@@ -60,7 +60,7 @@ pub(crate) async fn import(
         plan.check_deletes_nothing()?;
     }
 
-    let report = Box::pin(plan.apply(&service.gateway)).await?;
+    let report = Box::pin(plan.apply(service)).await?;
     if origin == Origin::Unknown && request.virtual_host.is_none() {
         Box::pin(node_file::record_import_by_hand(service, &request.file, report.differences())).await?;
     }

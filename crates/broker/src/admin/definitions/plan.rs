@@ -10,7 +10,6 @@ use super::vhost_plan::VhostPlan;
 use crate::admin::access::AccessService;
 use crate::admin::administrators;
 use crate::auth::Caller;
-use crate::data::gateway::Gateway;
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::v1;
 
@@ -39,8 +38,12 @@ impl Plan {
             unknown_names::report(Fields(&json), &mut report);
         }
 
-        let link_import =
-            LinkImport { gateway, caller, file: &file, pauses: request.pause_links || request.is_restore };
+        let link_import = LinkImport {
+            admin: &service.links,
+            caller,
+            file: &file,
+            pauses: request.pause_links || request.is_restore,
+        };
         let mut vhosts = Vec::new();
         let mut links = Vec::new();
         for (name, part) in &file.virtual_hosts {
@@ -87,13 +90,14 @@ impl Plan {
         report
     }
 
-    pub(super) async fn apply(self, gateway: &Gateway) -> Result<Report, Refusal> {
+    pub(super) async fn apply(self, service: &AccessService) -> Result<Report, Refusal> {
+        let AccessService { gateway, links: admin, .. } = service;
         let Self { mut report, origin, vhosts, access_phases, links } = self;
 
         // Users follow the virtual hosts, so that an application finds its queues as soon as it can log in.
         let mut creations = Vec::new();
         for plan in vhosts {
-            creations.extend(Box::pin(plan.apply(gateway, origin, &mut report)).await?);
+            creations.extend(Box::pin(plan.apply(gateway, admin, origin, &mut report)).await?);
         }
         for steps in access_phases {
             steps::apply(gateway, GroupId::SYSTEM, steps, &mut report).await?;
@@ -102,7 +106,7 @@ impl Plan {
 
         // A link starts at once, and would declare a missing queue with the wrong arguments.
         for plan in links {
-            Box::pin(plan.apply(gateway, &mut report)).await?;
+            Box::pin(plan.apply(admin, &mut report)).await?;
         }
 
         // Until here, the status reports the virtual hosts as incomplete.

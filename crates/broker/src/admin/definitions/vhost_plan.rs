@@ -7,6 +7,7 @@ use super::identity::Object;
 use super::policies::{Preview, policy_operations};
 use super::steps::{self, Report, Step, final_outcome};
 use super::wanted::{Wanted, WantedObject, destination_of};
+use crate::admin::link_admin::LinkAdmin;
 use crate::admin::outdated_links;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::vhosts::{Creation, create_and_open_vhost};
@@ -137,13 +138,14 @@ impl VhostPlan {
     pub(super) async fn apply(
         self,
         gateway: &Gateway,
+        links: &LinkAdmin,
         origin: Origin,
         report: &mut Report,
     ) -> Result<Option<Creation>, Refusal> {
         let vhost = &self.vhost;
         let is_own_file = origin == Origin::Settings;
         if let Some(group) = self.group.filter(|_| is_own_file) {
-            return self.contents.apply(gateway, vhost, group, report).await.map(|()| None);
+            return self.contents.apply(gateway, links, vhost, group, report).await.map(|()| None);
         }
 
         let created = if is_own_file {
@@ -156,7 +158,7 @@ impl VhostPlan {
         };
         report.add(self.group.is_none().then(|| self.object.created()));
 
-        self.contents.apply(gateway, vhost, created.group, report).await?;
+        self.contents.apply(gateway, links, vhost, created.group, report).await?;
         Ok((!is_own_file).then_some(created))
     }
 }
@@ -247,6 +249,7 @@ impl ContentPlan {
     async fn apply(
         self,
         gateway: &Gateway,
+        links: &LinkAdmin,
         vhost: &VhostName,
         group: GroupId,
         report: &mut Report,
@@ -267,7 +270,7 @@ impl ContentPlan {
         }
         if changes_policies {
             policy_preview.wait_until_applied(gateway, vhost.as_str()).await?;
-            outdated_links::wait_until_stopped(gateway, vhost.as_str(), group).await;
+            outdated_links::wait_until_stopped(links, vhost.as_str(), group).await;
         }
 
         steps::apply(gateway, group, settings, report).await

@@ -10,9 +10,11 @@ pub(crate) mod tail;
 pub(crate) mod trace;
 
 use crate::admin::Responses;
+use crate::cluster::serving::Serving;
 use crate::data::delivery::{MessageReader, MessageRun};
 use crate::data::gateway::{Gateway, LocalGroup};
 use crate::net::Admission;
+use crate::observe::metrics::DataMetrics;
 use bytes::Bytes;
 use futures::stream::try_unfold;
 use quorate_machine::{OpError, TopicView, VhostState};
@@ -70,6 +72,8 @@ async fn replica(gateway: &Gateway, group: GroupId, linearizable: bool) -> Resul
 /// compacted topic may go further: see [`ReadCursor::include_replacements`].
 pub(crate) async fn read(
     gateway: &Gateway,
+    serving: &Serving,
+    metrics: &DataMetrics,
     request: &v1::ReadRequest,
     admission: Arc<Admission>,
 ) -> Result<Responses<v1::ReadResponse>, Refusal> {
@@ -80,7 +84,8 @@ pub(crate) async fn read(
     let cursor = ReadCursor {
         next: start(&local_group, &view, request.from)?,
         reader: MessageReader::new(local_group.delivery.replica()).for_client(admission),
-        gateway: gateway.clone(),
+        serving: serving.clone(),
+        metrics: metrics.clone(),
         topic: view.id,
         compacted: view
             .config
@@ -122,7 +127,8 @@ fn start(local_group: &LocalGroup, topic: &TopicView, from: Option<From>) -> Res
 /// The state of one `Read` call.
 struct ReadCursor {
     reader: MessageReader,
-    gateway: Gateway,
+    serving: Serving,
+    metrics: DataMetrics,
     local_group: LocalGroup,
     topic: TopicId,
     /// The next offset to scan.
@@ -174,7 +180,7 @@ impl ReadCursor {
     async fn response(&mut self) -> Result<Option<v1::ReadResponse>, Refusal> {
         let mut scans = 0;
         while self.next < self.end && self.remaining > 0 {
-            if self.gateway.is_draining() {
+            if self.serving.is_draining() {
                 let text = "the node is stopping: continue on another node";
                 return Err(Refusal::new(Reason::Unavailable, text));
             }
@@ -217,7 +223,7 @@ impl ReadCursor {
                 if self.remaining == 0 {
                     self.next = message_run.end();
                 }
-                self.gateway.metrics().read_messages.inc_by(take);
+                self.metrics.read_messages.inc_by(take);
                 runs.push(message_run.run);
             }
             return Ok(Some(v1::ReadResponse { runs, next_offset: self.next }));

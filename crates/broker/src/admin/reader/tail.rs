@@ -7,7 +7,9 @@ use super::find_topic;
 use super::routes::routes_of;
 use crate::admin::Responses;
 use crate::auth::{Caller, VisibleNames};
-use crate::data::delivery::{MessageReader, Routing, Watcher};
+use crate::cluster::liveness::Liveness;
+use crate::cluster::serving::Serving;
+use crate::data::delivery::{MessageReader, Routing, WatchedTopics, Watcher};
 use crate::data::gateway::{Gateway, LocalGroup};
 use crate::message::amqp_properties::{routing_key_list, without_bcc};
 use crate::net::Client;
@@ -16,6 +18,7 @@ use quorate_machine::{BlockSlice, MessageEvent, MessageRef, Place, TopicView};
 use quorate_types::{Filter, Reason, Refusal, TopicId, TopicName, routing_keys};
 use quorate_wire::{self as wire, MessageView, v1};
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -32,7 +35,7 @@ const BYTES_MAX: usize = 1 << 20;
 
 /// The state of one call.
 struct Tail {
-    gateway: Gateway,
+    serving: Serving,
     local_group: LocalGroup,
     cut_off: CancellationToken,
     caller: Caller,
@@ -60,6 +63,9 @@ struct PendingArrival {
 /// Starts a tail. The caller checks the permissions.
 pub(crate) async fn tail(
     gateway: &Gateway,
+    serving: &Serving,
+    liveness: &Liveness,
+    watched_topics: &Arc<WatchedTopics>,
     client: &Client,
     request: &v1::TailRequest,
     filter: Filter,
@@ -67,7 +73,7 @@ pub(crate) async fn tail(
     let topic = wire::topic(&request.topic)?;
     let group = gateway.group_of(&request.vhost).await?;
     let local_group = gateway.serving_group(group)?;
-    let watcher = gateway.watched_topics().watch(group, topic.clone());
+    let watcher = watched_topics.watch(group, topic.clone());
 
     let resumed = request
         .cursor
@@ -77,8 +83,8 @@ pub(crate) async fn tail(
         end_of(&Box::pin(find_topic(gateway, &request.vhost, &request.topic, false, is_ahead)).await?.1);
 
     let mut tail = Tail {
-        gateway: gateway.clone(),
-        cut_off: gateway.liveness().cut_off(group),
+        serving: serving.clone(),
+        cut_off: liveness.cut_off(group),
         caller: client.caller.clone(),
         vhost: request.vhost.clone(),
         reader: MessageReader::new(local_group.delivery.replica()).for_client(client.admission.clone()),
@@ -135,7 +141,7 @@ impl Tail {
     }
 
     fn check_serving(&self) -> Result<(), Refusal> {
-        if self.gateway.is_draining() || self.local_group.is_stopped() || self.cut_off.is_cancelled() {
+        if self.serving.is_draining() || self.local_group.is_stopped() || self.cut_off.is_cancelled() {
             let text = "this node no longer follows the virtual host: continue on another node";
             return Err(Refusal::new(Reason::Unavailable, text));
         }

@@ -71,9 +71,9 @@ pub(crate) async fn continue_search(
         Search::decode(&request.search).ok_or_else(|| Refusal::invalid("the search is malformed"))?;
 
     if request.names_only {
-        local.gateway.journal().find_consumer_names(&mut search).await;
+        local.journal.find_consumer_names(&mut search).await;
     } else {
-        local.gateway.journal().advance(&mut search).await;
+        local.journal.advance(&mut search).await;
     }
     Ok(peer::JournalSearch { search: search.encode(), ..Default::default() })
 }
@@ -126,7 +126,7 @@ impl<'a> Tracer<'a> {
         while !self.search.is_finished() {
             if self.search.read_bytes >= bytes_max && !self.search.has_found() {
                 let Position { index, at } = self.search.next;
-                let percent = self.local.gateway.journal().percent_searched(&self.search).await;
+                let percent = self.local.journal.percent_searched(&self.search).await;
                 return Some(v1::TraceCursor {
                     index,
                     at_ms: at.get(),
@@ -149,7 +149,7 @@ impl<'a> Tracer<'a> {
 
     async fn advance(&mut self) -> bool {
         let moves_before = self.search.moves;
-        self.local.gateway.journal().advance(&mut self.search).await;
+        self.local.journal.advance(&mut self.search).await;
 
         for peer in self.peers.clone() {
             if self.search.moves == moves_before {
@@ -182,7 +182,7 @@ impl<'a> Tracer<'a> {
 
     async fn find_names(&mut self, present: &[Vec<Present>]) {
         self.search.want_consumer_names(present.iter().flatten().filter_map(|copy| copy.holder));
-        self.local.gateway.journal().find_consumer_names(&mut self.search).await;
+        self.local.journal.find_consumer_names(&mut self.search).await;
 
         for peer in self.peers.clone() {
             if self.search.lacks_consumer_names() {
@@ -192,14 +192,14 @@ impl<'a> Tracer<'a> {
     }
 
     async fn ask(&mut self, peer: &NodeRecord, names_only: bool) {
-        let gateway = &self.local.gateway;
+        let peers = &self.local.peers;
         let request = peer::JournalSearch {
-            link: Some(gateway.link(peer.voter())),
+            link: Some(peers.link(peer.voter())),
             search: self.search.encode(),
             names_only,
         };
         let answer = async {
-            let response = gateway.peer(peer.node).search_journal(request).await.ok()?;
+            let response = peers.client(peer.node).search_journal(request).await.ok()?;
             Search::decode(&response.get_ref().search)
         };
 

@@ -4,11 +4,12 @@ use super::operations::{ChangeContext, VhostChange};
 use crate::auth::{Dialect, Requirement};
 use crate::data::delivery::MessageForm;
 use crate::data::gateway::Gateway;
-use crate::messaging::{OpenOptions, Vhost, session_ids};
+use crate::messaging::{MessagingParts, OpenOptions, Vhost, session_ids};
 use crate::net::Client;
 use quorate_machine::{Envelope, Origin};
 use quorate_types::{Permission, Refusal, UserName};
 use quorate_wire::v1;
+use std::sync::Arc;
 
 const OPTIONS: OpenOptions = OpenOptions {
     client_retries: true,
@@ -19,21 +20,28 @@ const OPTIONS: OpenOptions = OpenOptions {
 
 pub(crate) async fn change<Q: VhostChange>(
     gateway: &Gateway,
+    parts: &Arc<MessagingParts>,
     client: &Client,
     request: &Q,
 ) -> Result<Q::Response, Refusal> {
     let caller = &client.caller;
     let op = request.operation(&ChangeContext {
-        create_topics: gateway.limits().auto_create_topics,
+        create_topics: parts.limits.auto_create_topics,
         user: caller.user().and_then(|name| UserName::parse(name).ok()),
         is_administrator: caller.may(Requirement::OnAllNames(Permission::Administer, request.vhost())),
     })?;
 
     let view = gateway.vhost(request.vhost()).await?;
     let group = view.group;
-    let vhost = Vhost { gateway: gateway.clone(), client: client.clone(), name: view.name, group }
-        .open(OPTIONS)
-        .await?;
+    let vhost = Vhost {
+        gateway: gateway.clone(),
+        parts: Arc::clone(parts),
+        client: client.clone(),
+        name: view.name,
+        group,
+    }
+    .open(OPTIONS)
+    .await?;
     // The checks must see a queue that another client has just made exclusive.
     vhost.catch_up().await?;
 

@@ -6,6 +6,7 @@ use super::listing::catalog::delayed_messages;
 use super::paging::page;
 use crate::admin::hidden_keys::may_read_address;
 use crate::admin::hidden_names::as_seen_by;
+use crate::admin::link_admin::LinkAdmin;
 use crate::admin::stopped_links::mark_queues;
 use crate::auth::Caller;
 use crate::data::gateway::Gateway;
@@ -42,6 +43,7 @@ pub(crate) async fn fetch_topic(
 
 pub(crate) async fn fetch_queue(
     gateway: &Gateway,
+    links: &LinkAdmin,
     request: &v1::DescribeQueueRequest,
     caller: Caller,
 ) -> Result<v1::Queue, Refusal> {
@@ -50,7 +52,7 @@ pub(crate) async fn fetch_queue(
     let mut queue =
         replica.read(|machine| describe_queue(machine, &name)).ok_or(OpError::QueueNotFound(name))?;
 
-    mark_queues(gateway, &request.vhost, std::slice::from_mut(&mut queue)).await;
+    mark_queues(links, &request.vhost, std::slice::from_mut(&mut queue)).await;
 
     as_seen_by(queue, &caller, &request.vhost)
 }

@@ -21,14 +21,20 @@ calls! {
     end_restore(v1::EndRestoreRequest) -> v1::EndRestoreResponse {
         needs: [OnAllNames(Administer, &request.vhost)],
         audit: Some(request.vhost.clone()),
-        handler: restore::end_restore(admin.gateway(), request),
+        handler: restore::end_restore(admin.gateway(), request, admin.cluster().local.wall_clock()),
     }
 
     // A restore has thousands of parts, so only its beginning and its end are logged.
     restore_part(v1::RestorePartRequest) -> v1::RestorePartResponse {
         needs: [OnAllNames(Administer, &request.vhost)],
         audit: None,
-        handler: restore::restore_part(admin.gateway(), &admin.client.caller, request.clone()),
+        handler: restore::restore_part(
+            admin.gateway(),
+            &admin.parts().pressure,
+            &admin.link_admin().services,
+            &admin.client.caller,
+            request.clone(),
+        ),
     }
 
     // A backup contains the messages of all topics, whatever their names.
@@ -44,6 +50,6 @@ async fn export_while_permitted(
     admin: &Admin,
     request: &v1::ExportVhostRequest,
 ) -> Result<Responses<v1::BackupPart>, Refusal> {
-    let parts = export(admin.gateway(), request).await?;
+    let parts = export(admin.gateway(), &admin.parts().serving, &admin.parts().pressure, request).await?;
     Ok(while_permitted(parts, admin.caller(), |caller| caller.check(Global(Administer))))
 }

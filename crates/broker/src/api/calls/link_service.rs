@@ -157,10 +157,9 @@ async fn delete(admin: &Admin, request: &v1::DeleteLinkRequest) -> Result<v1::De
 /// Applies a change if the caller may change all links, or has started the move `key`.
 async fn change(admin: &Admin, vhost: &str, key: &LinkKey, change: LinkChange) -> Result<(), Refusal> {
     let host = admin.virtual_host(vhost).await?;
-    let gateway = admin.gateway();
 
     if let Err(refusal) = admin.check([ChangePolicies(vhost)]) {
-        let rows = links::fetch(gateway, host.group, Secrets::Hidden).await?.links;
+        let rows = links::fetch(admin.link_admin(), host.group, Secrets::Hidden).await?.links;
         match rows.iter().find(|row| row.key == *key) {
             Some(row) if is_own_move(admin, row) => {}
             None if key.kind == LinkKind::Move => return Err(OpError::LinkNotFound(key.clone()).into()),
@@ -172,18 +171,18 @@ async fn change(admin: &Admin, vhost: &str, key: &LinkKey, change: LinkChange) -
     if let (LinkChange::SetPaused(_, LinkPause::None), Err(refusal)) =
         (&change, admin.caller().check(Global(Administer)))
     {
-        let rows = links::fetch(gateway, host.group, Secrets::Hidden).await?.links;
+        let rows = links::fetch(admin.link_admin(), host.group, Secrets::Hidden).await?.links;
         if key.kind != LinkKind::Move && rows.iter().any(|row| row.key == *key && row.owner.is_none()) {
             return Err(refusal);
         }
     }
 
-    links::change(gateway, host.name.as_str(), host.group, change).await.map(drop)
+    links::change(admin.link_admin(), host.name.as_str(), host.group, change).await.map(drop)
 }
 
 /// A move has all permissions, so its refusal can name a queue that the caller may not see.
 async fn fetch(admin: &Admin, host: &VirtualHost, secrets: Secrets) -> Result<LinkList, Refusal> {
-    let mut list = links::fetch(admin.gateway(), host.group, secrets).await?;
+    let mut list = links::fetch(admin.link_admin(), host.group, secrets).await?;
 
     for status in list.links.iter_mut().filter_map(|row| row.status.as_mut()) {
         let Some(code) = status.code else { continue };

@@ -15,7 +15,7 @@ use quorate_types::UserName;
 impl Admin {
     /// Checks a definition as [`Self::put_link`] does, and changes nothing. The virtual host and the queues need not exist yet.
     pub fn check_link(&self, vhost: &str, link: &NewLink) -> Result<(), Refusal> {
-        links::prepare(self.gateway(), &self.client.caller, vhost, link).map(drop)
+        links::prepare(&self.link_admin().services, &self.client.caller, vhost, link).map(drop)
     }
 
     /// Stores a link, or replaces its definition. The client becomes its owner. Returns whether the link is new.
@@ -24,10 +24,11 @@ impl Admin {
     /// `INVALID_ARGUMENT` for an invalid definition, a host that is not allowed or a queue that would be left behind. `QUEUE_NOT_FOUND`
     /// for the queue of a webhook, or `LIMIT_REACHED`.
     pub async fn put_link(&self, host: &VirtualHost, link: NewLink) -> Result<bool, Refusal> {
-        let row = links::prepare(self.gateway(), &self.client.caller, host.name.as_str(), &link)?;
-        let stored = links::fetch(self.gateway(), host.group, Secrets::Shown).await?;
-        links::check_replacement(self.gateway(), &stored, &link)?;
-        links::check_not_from_stream(self.gateway(), &link, |_, _| false).await?;
+        let row =
+            links::prepare(&self.link_admin().services, &self.client.caller, host.name.as_str(), &link)?;
+        let stored = links::fetch(self.link_admin(), host.group, Secrets::Shown).await?;
+        links::check_replacement(&self.link_admin().services, &stored, &link)?;
+        links::check_not_from_stream(self.link_admin(), &link, |_, _| false).await?;
         if !row.is_paused() {
             Box::pin(self.check_source_queue(host, &link)).await?;
         }
@@ -59,7 +60,7 @@ impl Admin {
             Secrets::Hidden => (!self.client.caller.sees_all_names(vhost)).then_some(ChangePolicies(vhost)),
         })?;
 
-        let mut list = self.read_host(host, || links::fetch(self.gateway(), host.group, secrets)).await?;
+        let mut list = self.read_host(host, || links::fetch(self.link_admin(), host.group, secrets)).await?;
         hide_in_links(&mut list, &self.client.caller, vhost);
         Ok(list)
     }
@@ -79,7 +80,7 @@ impl Admin {
             Upstreams::All => None,
         };
 
-        let stored = links::fetch(self.gateway(), host.group, Secrets::Hidden).await?;
+        let stored = links::fetch(self.link_admin(), host.group, Secrets::Hidden).await?;
         let owner = stored
             .links
             .iter()
@@ -98,7 +99,7 @@ impl Admin {
 
     /// Refuses a link whose queue is missing and would not be declared. The client learns nothing about a queue that it may not see.
     async fn check_source_queue(&self, host: &VirtualHost, link: &NewLink) -> Result<(), Refusal> {
-        let summary = (self.gateway().links().syntax.parse)(link.key.kind, &link.definition)?;
+        let summary = (self.link_admin().services.syntax.parse)(link.key.kind, &link.definition)?;
         let needed =
             summary.source_queue.filter(|name| summary.needs_source_queue && host.visible.contains(name));
         let Some(name) = needed else { return Ok(()) };
@@ -114,6 +115,6 @@ impl Admin {
             .caller
             .authorize(host.name.as_str(), |rules| rules.operation(&VhostOp::ChangeLink(change.clone())))?;
 
-        links::change(self.gateway(), host.name.as_str(), host.group, change).await
+        links::change(self.link_admin(), host.name.as_str(), host.group, change).await
     }
 }

@@ -74,7 +74,7 @@ impl Admin {
             }
         }
 
-        Box::pin(link_owners::disown(self.gateway(), &deleted)).await?;
+        Box::pin(link_owners::disown(self.link_admin(), &deleted)).await?;
         outcome
     }
 
@@ -83,7 +83,7 @@ impl Admin {
         self.check_administrator().await?;
 
         let names = names.iter().filter_map(|name| UserName::parse(name).ok()).collect();
-        Box::pin(link_owners::disown(self.gateway(), &names)).await
+        Box::pin(link_owners::disown(self.link_admin(), &names)).await
     }
 
     async fn check_administrator(&self) -> Result<(), Refusal> {

@@ -6,7 +6,7 @@ use crate::admin::Responses;
 use crate::admin::reader::{self, inspect, tail, trace};
 use crate::auth::Caller;
 use crate::auth::Requirement::{self, AnyInVhost, MessagingIn, OnAllNames, OnName, OnSomeName};
-use crate::messaging::sessions;
+use crate::messaging::{MessagingParts, sessions};
 use quorate_types::Permission::{Administer, Consume, Publish};
 use quorate_types::{Filter, Refusal, Selector};
 use quorate_wire::v1;
@@ -19,7 +19,7 @@ calls! {
         needs: [MessagingIn(&request.vhost)],
         audit: None,
         opens_session: true,
-        handler: sessions::open_session(admin.gateway(), request, &admin.client),
+        handler: sessions::open_session(admin.gateway(), &admin.parts().pressure, request, &admin.client),
     }
 
     open_producer(v1::OpenProducerRequest) -> v1::OpenProducerResponse {
@@ -74,7 +74,8 @@ async fn read_while_permitted(
     admin: &Admin,
     request: v1::ReadRequest,
 ) -> Result<Responses<v1::ReadResponse>, Refusal> {
-    let messages = reader::read(admin.gateway(), &request, admin.admission()).await?;
+    let MessagingParts { serving, metrics, .. } = &**admin.parts();
+    let messages = reader::read(admin.gateway(), serving, metrics, &request, admin.admission()).await?;
     Ok(while_permitted(messages, admin.caller(), move |caller| {
         Requirement::to_read(&request.vhost, &request.topic).try_for_each(|need| caller.check(need))
     }))
@@ -92,7 +93,10 @@ async fn tail_while_permitted(
     let permitted = move |caller: &Caller| caller.authorize(&vhost, |rules| rules.select(&topic, &selectors));
     permitted(&admin.client.caller)?;
 
-    let messages = tail::tail(admin.gateway(), &admin.client, &request, filter).await?;
+    let MessagingParts { serving, liveness, .. } = &**admin.parts();
+    let watched = &admin.services.watched_topics;
+    let messages =
+        tail::tail(admin.gateway(), serving, liveness, watched, &admin.client, &request, filter).await?;
     Ok(while_permitted(messages, admin.caller(), permitted))
 }
 

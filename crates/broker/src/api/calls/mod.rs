@@ -26,8 +26,10 @@ pub use virtual_hosts::{HostReplicas, VirtualHost};
 use super::Services;
 use crate::admin::access::AccessService;
 use crate::admin::cluster::ClusterService;
+use crate::admin::link_admin::LinkAdmin;
 use crate::auth::{Caller, Requirement};
 use crate::data::gateway::Gateway;
+use crate::messaging::MessagingParts;
 use crate::net::{Admission, Client};
 use quorate_types::{Refusal, UserName};
 use std::sync::Arc;
@@ -77,6 +79,14 @@ impl Admin {
 
     fn gateway(&self) -> &Gateway {
         &self.services.gateway
+    }
+
+    fn parts(&self) -> &Arc<MessagingParts> {
+        &self.services.messaging
+    }
+
+    fn link_admin(&self) -> &LinkAdmin {
+        &self.services.access.links
     }
 
     fn access(&self) -> &AccessService {

@@ -100,7 +100,7 @@ pub(super) async fn start(
     }
 
     let gateway = admin.gateway();
-    let link = Link::new(key, gateway.links().new_id(), admin.user(), definition.to_string());
+    let link = Link::new(key, admin.link_admin().services.new_id(), admin.user(), definition.to_string());
     gateway.call(host.group, VhostOp::ChangeLink(LinkChange::Put(link.into())), gateway.deadline()).await?;
 
     Ok(v1::StartMoveResponse { count })
@@ -143,7 +143,7 @@ async fn count_of_earlier_attempt(
     key: &LinkKey,
 ) -> Result<Option<u64>, Refusal> {
     links::check_name(&key.name)?;
-    let list = links::fetch(admin.gateway(), host.group, Secrets::Hidden).await?;
+    let list = links::fetch(admin.link_admin(), host.group, Secrets::Hidden).await?;
 
     let running =
         list.links.iter().find(|row| row.key == *key).and_then(|row| row.definition[DELETE_AFTER].as_u64());
@@ -217,7 +217,7 @@ fn definition(admin: &Admin, host: &VirtualHost, source: &QueueName, target: &Ta
         "dest-must-store": true,
         "dest-clear-user-id": !may_impersonate,
     });
-    if admin.gateway().links().access.as_ref().is_some_and(|access| access.is_stored_user(caller)) {
+    if admin.link_admin().services.access.as_ref().is_some_and(|access| access.is_stored_user(caller)) {
         definition["user"] = caller.user().into();
     }
     match target {

@@ -40,13 +40,13 @@ calls! {
     describe_queue(v1::DescribeQueueRequest) -> v1::Queue {
         needs: [AnyOnName(&request.vhost, &request.queue)],
         audit: None,
-        handler: queries::fetch_queue(admin.gateway(), request, admin.caller()),
+        handler: queries::fetch_queue(admin.gateway(), admin.link_admin(), request, admin.caller()),
     }
 
     list_queues(v1::ListQueuesRequest) -> v1::ListQueuesResponse {
         needs: [AnyInVhost(&request.vhost)],
         audit: None,
-        handler: listing::fetch_queues(admin.gateway(), request, admin.caller(), admin.cluster().local.wall_clock()),
+        handler: listing::fetch_queues(admin.gateway(), admin.link_admin(), request, admin.caller(), admin.cluster().local.wall_clock()),
     }
 
     list_producers(v1::ListProducersRequest) -> v1::ListProducersResponse {
@@ -64,7 +64,7 @@ calls! {
     delete_producer(v1::DeleteProducerRequest) -> v1::DeleteProducerResponse {
         needs: [OnName(Configure, &request.vhost, &request.producer)],
         audit: audit_name(&request.vhost, &request.producer),
-        handler: changes::change(admin.gateway(), &admin.client, request),
+        handler: changes::change(admin.gateway(), admin.parts(), &admin.client, request),
     }
 }
 
@@ -76,7 +76,7 @@ macro_rules! changes {
             $($method($message) -> $response {
                 needs: [AnyInVhost(&$request.vhost)],
                 audit: audit_name(&$request.vhost, $object)$(.filter(|_| !$is_dry_run))?,
-                handler: changes::change(admin.gateway(), &admin.client, $request),
+                handler: changes::change(admin.gateway(), admin.parts(), &admin.client, $request),
             })*
         }
     };

@@ -80,7 +80,7 @@ impl Admin {
             node.state.read(|system| system.placement(host.group).map(|placement| placement.nodes.clone()));
         let members = placed.flatten().unwrap_or_default();
 
-        let liveness = self.gateway().liveness();
+        let liveness = &self.parts().liveness;
         let silence_max = liveness.session_timeout() / 2;
         let mut online = members.clone();
         online.retain(|member| *member == node.me() || liveness.heard_within(*member, silence_max));
@@ -107,7 +107,7 @@ impl Admin {
     /// Checks that a majority of the replicas answers, and accepts publishes.
     pub async fn check_aliveness(&self, host: &VirtualHost) -> Result<(), Refusal> {
         Catalog::fetch_settings(self.gateway(), host.name.as_str()).await?;
-        self.gateway().pressure().check(host.group)
+        self.parts().pressure.check(host.group)
     }
 
     /// Creates a virtual host unless it exists, and then changes its settings. The call continues if its future is dropped.
@@ -277,7 +277,7 @@ impl Admin {
         if mode != ConfigureMode::DryRun {
             self.store_settings(host, changes).await?;
             preview.wait_until_applied(self.gateway(), host.name.as_str()).await?;
-            outdated_links::wait_until_stopped(self.gateway(), host.name.as_str(), host.group).await;
+            outdated_links::wait_until_stopped(self.link_admin(), host.name.as_str(), host.group).await;
         }
 
         let removals = policy_effects::largest_removals(&preview.removals, &catalog, &new, &host.visible);
@@ -292,14 +292,14 @@ impl Admin {
 
     async fn delete_with_contents(&self, host: &VirtualHost) -> Result<(), Refusal> {
         // A link would declare its queues again.
-        for link in self.gateway().query_links(host.group).await?.rows {
+        for link in self.link_admin().query(host.group).await?.rows {
             let delete = VhostOp::ChangeLink(LinkChange::Finish(link));
             self.gateway().call(host.group, delete, self.gateway().deadline()).await?;
         }
 
         // Only this virtual host can delete the queues that its links have elsewhere.
         let deadline = Instant::now() + CLEAN_UP_WAIT_MAX;
-        while Instant::now() < deadline && self.gateway().query_links(host.group).await?.is_cleaning_up {
+        while Instant::now() < deadline && self.link_admin().query(host.group).await?.is_cleaning_up {
             sleep(CLEAN_UP_WAIT_MAX / 100).await;
         }
 

@@ -2,16 +2,15 @@
 
 use super::BlockCache;
 use crate::cluster::liveness::Liveness;
+use crate::cluster::serving::Serving;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
 use quorate_consensus::Group;
 use quorate_machine::{BlockSlice, LeaseRun, entry};
 use quorate_types::{ConsumerId, NodeId, Reason, Refusal, TopicId};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 /// The location of a range of a topic's messages.
 #[derive(Clone, Debug, Default)]
@@ -81,8 +80,7 @@ pub(crate) struct GroupReplica {
     pub(crate) me: NodeId,
     /// Tracks whether the leader answers this node's heartbeats.
     pub(crate) liveness: Liveness,
-    /// Cancelled while the node sends its clients away.
-    pub(crate) draining: Arc<Mutex<CancellationToken>>,
+    pub(crate) serving: Serving,
     /// The blocks that were last read from disk.
     pub(crate) block_cache: BlockCache,
 }
@@ -157,7 +155,7 @@ impl Replica for GroupReplica {
     }
 
     fn loses_clients(&self) -> bool {
-        self.liveness.is_interrupted(self.group.id()) || self.draining.lock().is_cancelled()
+        self.liveness.is_interrupted(self.group.id()) || self.serving.is_draining()
     }
 
     fn may_deliver(&self) -> bool {

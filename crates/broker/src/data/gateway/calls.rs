@@ -33,7 +33,7 @@ impl Gateway {
         let envelope = Envelope { origin: Origin::Unnumbered, op: op.into() };
 
         Box::pin(async move {
-            self.check_serving()?;
+            self.inner.parts.serving.check()?;
             match self.remote_node(group) {
                 Some(remote) => self.call_remote(remote, group, envelope, deadline).await,
                 None => self.call_local(group, envelope, deadline).await,
@@ -95,7 +95,7 @@ impl Gateway {
             if let Op::Vhost(VhostOp::Declare(declare)) = &mut op {
                 local_group.settings().complete(declare);
             }
-            self.pressure().admit(&local_group.group, &op)?;
+            self.inner.parts.pressure.admit(&local_group.group, &op)?;
 
             self.wait_for_raise(&op, local_group, deadline).await?;
             self.wait_for_moves(
@@ -165,7 +165,7 @@ impl Gateway {
     ) -> Result<Answer, Refusal> {
         let local_group = self.local_group(group)?;
         check_supported(&op, local_group.version.get())?;
-        self.pressure().admit(&local_group.group, &op)?;
+        self.inner.parts.pressure.admit(&local_group.group, &op)?;
 
         let (answers, mut responses) = mpsc::unbounded_channel();
         // This channel carries only one answer, so the IDs do not matter.

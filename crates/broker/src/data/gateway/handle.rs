@@ -1,36 +1,28 @@
 //! `Gateway`, the handle through which services and background tasks submit operations to groups.
 //!
-//! It also manages the data plane of each local group (its batcher, forwarder and delivery, see
-//! [`LocalGroup`]), and draining, during which the node serves no clients.
+//! It starts, pauses and stops the data plane of each local group: see [`LocalGroup`].
 
 use super::{LocalGroup, RequestLimits};
-use crate::cluster::dialler::Dialler;
-use crate::cluster::health::Health;
+use crate::auth::AccessControl;
 use crate::cluster::identity::BootCounter;
 use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::liveness::Liveness;
-use crate::cluster::peer_pool::PeerPool;
-use crate::cluster::relays::Relays;
-use crate::data::delivery::{BlockCache, EffectRouter, WatchedTopics};
+use crate::cluster::peers::Peers;
+use crate::cluster::serving::Serving;
+use crate::data::delivery::{BlockCache, EffectRouter};
 use crate::limits::pressure::Pressure;
-use crate::limits::quotas::Quotas;
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Traces;
-use crate::vhost::links::LinkServices;
 use parking_lot::Mutex;
 use quorate_consensus::Group;
-use quorate_journal::Journal;
 use quorate_types::{CLOSE_PAUSE, ClusterId, GroupId, NodeId, Reason, Refusal, SessionId, Voter};
-use quorate_wire::peer::peers_client::PeersClient;
-use quorate_wire::{Traffic, peer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Channel;
 
 /// How often a draining node checks whether its unanswered operations have finished.
 const DRAIN_PERIOD: Duration = Duration::from_millis(10);
@@ -40,14 +32,13 @@ const PLACEMENT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The dependencies of a [`Gateway`].
 pub(crate) struct GatewayParts {
-    /// This node's ID and incarnation.
-    pub(crate) me: Voter,
-    /// The cluster ID.
-    pub(crate) cluster: ClusterId,
     /// Issues the boot IDs for this node's sessions.
     pub(crate) boots: BootCounter,
     /// Connections to the other nodes.
-    pub(crate) peers: Arc<PeerPool>,
+    pub(crate) peers: Peers,
+    pub(crate) serving: Serving,
+    /// `None` if the node has no users.
+    pub(crate) access: Option<AccessControl>,
     /// Provides the timestamps of batches.
     pub(crate) leader_clock: LeaderClock,
     /// Tracks whether the leaders answer this node's heartbeats.
@@ -64,8 +55,6 @@ pub(crate) struct GatewayParts {
     pub(crate) metrics: DataMetrics,
     /// Records trace spans of sampled messages.
     pub(crate) traces: Traces,
-    /// The services for links, and their statuses.
-    pub(crate) links: LinkServices,
     /// Stops all tasks of the gateway.
     pub(crate) stop: CancellationToken,
 }
@@ -73,27 +62,16 @@ pub(crate) struct GatewayParts {
 /// The entry point to all groups. Each node has one gateway. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Gateway {
-    inner: Arc<Inner>,
+    pub(super) inner: Arc<Inner>,
 }
 
-struct Inner {
-    parts: GatewayParts,
+pub(super) struct Inner {
+    pub(super) parts: GatewayParts,
     node_budget: Arc<Semaphore>,
     groups: Mutex<BTreeMap<GroupId, LocalGroup>>,
     /// Notified when a group is added or removed.
     changed: watch::Sender<u64>,
     consumer_numbers: AtomicU64,
-    /// Cancelled while the node does not serve clients. Replaced by a new token when it resumes.
-    draining: Arc<Mutex<CancellationToken>>,
-    /// True once the node is shutting down, after which it never resumes.
-    shutting_down: AtomicBool,
-    /// Follows the system group, and is cheaper to read for each operation.
-    is_standby: AtomicBool,
-    quotas: Quotas,
-    health: Health,
-    relays: Relays,
-    /// Each connection that a drain waits for holds a clone.
-    connections: Arc<()>,
 }
 
 impl Gateway {
@@ -104,13 +82,6 @@ impl Gateway {
             groups: Mutex::default(),
             changed: watch::Sender::new(0),
             consumer_numbers: AtomicU64::new(1),
-            draining: Arc::default(),
-            shutting_down: AtomicBool::new(false),
-            is_standby: AtomicBool::new(false),
-            quotas: Quotas::default(),
-            health: Health::new(parts.me.node),
-            relays: Relays::default(),
-            connections: Arc::default(),
             parts,
         };
         Self { inner: Arc::new(inner) }
@@ -123,12 +94,7 @@ impl Gateway {
         if groups.contains_key(&id) {
             return;
         }
-        let local_group = LocalGroup::start(
-            &self.inner.parts,
-            &self.inner.node_budget,
-            Arc::clone(&self.inner.draining),
-            group,
-        );
+        let local_group = LocalGroup::start(&self.inner.parts, &self.inner.node_budget, group);
         self.inner.parts.effects.add(id, local_group.delivery.clone());
         groups.insert(id, local_group);
         drop(groups);
@@ -162,31 +128,10 @@ impl Gateway {
     /// Like [`Self::local_group`], for serving clients: fails while the node serves none.
     ///
     /// # Errors
-    /// As [`Self::check_serving`], otherwise as `local_group`.
+    /// As [`Serving::check`], otherwise as `local_group`.
     pub(crate) fn serving_group(&self, group: GroupId) -> Result<LocalGroup, Refusal> {
-        self.check_serving()?;
+        self.inner.parts.serving.check()?;
         self.local_group(group)
-    }
-
-    /// # Errors
-    /// `UNAVAILABLE` if the node is draining or stopping, or is a standby.
-    pub(crate) fn check_serving(&self) -> Result<(), Refusal> {
-        if self.is_draining() {
-            return Err(self.unavailable("use another node"));
-        }
-        if self.is_standby() {
-            let text = "the node is a standby, which serves no applications: use another node";
-            return Err(Refusal::new(Reason::Unavailable, text));
-        }
-        Ok(())
-    }
-
-    pub(crate) fn is_standby(&self) -> bool {
-        self.inner.is_standby.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn set_standby(&self, is_standby: bool) {
-        self.inner.is_standby.store(is_standby, Ordering::Relaxed);
     }
 
     /// Returns the client address of a group's leader, if this node knows it.
@@ -195,29 +140,6 @@ impl Gateway {
         let system = self.local_group(GroupId::SYSTEM).ok()?.group;
         let nodes = system.read(|m| m.system().map(|system| system.nodes()))?;
         nodes.into_iter().find(|node| node.node == leader.node).map(|node| node.client_address)
-    }
-
-    /// Returns a client for another node's peer service.
-    pub(crate) fn peer(&self, node: NodeId) -> PeersClient<Channel> {
-        self.inner.parts.peers.client(node)
-    }
-
-    /// The connection to another node's peer port.
-    pub(crate) fn channel(&self, node: NodeId) -> Channel {
-        self.inner.parts.peers.channel(node, Traffic::Control)
-    }
-
-    pub(crate) fn dialler(&self) -> &Dialler {
-        self.inner.parts.peers.dialler()
-    }
-
-    /// Builds the header of a peer request, which identifies the cluster, this node and the target.
-    pub(crate) fn link(&self, target: Voter) -> peer::Link {
-        peer::Link {
-            cluster_id: self.inner.parts.cluster.to_string(),
-            source: Some(quorate_wire::member(self.inner.parts.me)),
-            target: Some(quorate_wire::member(target)),
-        }
     }
 
     /// Waits until this node can serve a group: it has a local replica and an open session, or the group is placed on
@@ -248,32 +170,19 @@ impl Gateway {
             .map_err(|_| Refusal::new(Reason::NoQuorum, format!("group {group} is still starting: retry")))
     }
 
-    /// Like [`Self::pause`], but [`Self::resume`] has no effect afterwards.
-    pub(crate) async fn pause_for_shutdown(&self, deadline: Instant) {
-        self.inner.shutting_down.store(true, Ordering::Relaxed);
-        self.pause(deadline).await;
-    }
-
     /// Starts draining: new operations of clients are refused, and consumers are closed with a retryable status. Waits
     /// until the deadline for accepted operations to finish.
     pub(crate) async fn pause(&self, deadline: Instant) {
-        self.draining().cancel();
+        let serving = &self.inner.parts.serving;
+        serving.draining().cancel();
         let local_groups: Vec<LocalGroup> = self.inner.groups.lock().values().cloned().collect();
-        let refusal = self.unavailable("attach to another node");
+        let refusal = serving.unavailable("attach to another node");
         local_groups.iter().for_each(|r| r.delivery.close_all(&refusal));
         wait_idle(&local_groups, deadline).await;
 
         let deadline = deadline.min(Instant::now() + 2 * CLOSE_PAUSE);
-        while Arc::strong_count(&self.inner.connections) > 1 && Instant::now() < deadline {
+        while serving.has_connections() && Instant::now() < deadline {
             sleep(DRAIN_PERIOD).await;
-        }
-    }
-
-    /// Serves clients again, unless the node is shutting down.
-    pub(crate) fn resume(&self) {
-        let mut draining = self.inner.draining.lock();
-        if draining.is_cancelled() && !self.is_shutting_down() {
-            *draining = CancellationToken::new();
         }
     }
 
@@ -290,16 +199,6 @@ impl Gateway {
         self.inner.changed.send_modify(|n| *n += 1);
     }
 
-    /// Returns whether the node is shutting down.
-    pub(crate) fn is_shutting_down(&self) -> bool {
-        self.inner.shutting_down.load(Ordering::Relaxed)
-    }
-
-    fn unavailable(&self, what_to_do: &str) -> Refusal {
-        let why = if self.is_shutting_down() { "is stopping" } else { "is being drained" };
-        Refusal::new(Reason::Unavailable, format!("the node {why}: {what_to_do}"))
-    }
-
     /// The other nodes that have sent no recent heartbeat.
     pub(crate) fn silent_nodes(&self) -> Vec<NodeId> {
         let system = self.local_group(GroupId::SYSTEM).ok();
@@ -307,17 +206,8 @@ impl Gateway {
         let others =
             records.into_iter().flatten().map(|record| record.node).filter(|node| *node != self.me().node);
 
-        others.filter(|node| self.liveness().silence_of(*node) > self.liveness().silence_max()).collect()
-    }
-
-    /// Returns a token that is cancelled when the node stops serving clients, because it is draining or shutting down.
-    pub(crate) fn draining(&self) -> CancellationToken {
-        self.inner.draining.lock().clone()
-    }
-
-    /// Returns whether the node has stopped serving clients, see [`Self::draining`].
-    pub(crate) fn is_draining(&self) -> bool {
-        self.inner.draining.lock().is_cancelled()
+        let liveness = &self.inner.parts.liveness;
+        others.filter(|node| liveness.silence_of(*node) > liveness.silence_max()).collect()
     }
 
     /// Returns the token that is cancelled when all tasks of the node stop.
@@ -327,75 +217,18 @@ impl Gateway {
 
     /// This node's ID and incarnation.
     pub(crate) fn me(&self) -> Voter {
-        self.inner.parts.me
+        self.inner.parts.peers.me
     }
 
     /// The cluster ID.
     pub(crate) fn cluster(&self) -> ClusterId {
-        self.inner.parts.cluster
-    }
-
-    pub(crate) fn journal(&self) -> &Arc<Journal> {
-        &self.inner.parts.effects.journal
-    }
-
-    pub(crate) fn watched_topics(&self) -> &Arc<WatchedTopics> {
-        &self.inner.parts.effects.watched_topics
-    }
-
-    pub(crate) fn limits(&self) -> &RequestLimits {
-        &self.inner.parts.limits
-    }
-
-    pub(crate) fn metrics(&self) -> &DataMetrics {
-        &self.inner.parts.metrics
+        self.inner.parts.peers.cluster
     }
 
     /// Returns the bytes of unanswered operations over all connections, and their limit.
     pub(crate) fn pending_bytes(&self) -> (u64, u64) {
         let max = self.inner.parts.limits.node_bytes_max;
         (max.saturating_sub(self.inner.node_budget.available_permits()) as u64, max as u64)
-    }
-
-    /// The recorder of trace spans.
-    pub(crate) fn traces(&self) -> &Traces {
-        &self.inner.parts.traces
-    }
-
-    /// The quotas of virtual hosts and users on this node.
-    pub(crate) fn quotas(&self) -> &Quotas {
-        &self.inner.quotas
-    }
-
-    /// The clock for the timestamps of batches.
-    pub(crate) fn leader_clock(&self) -> &LeaderClock {
-        &self.inner.parts.leader_clock
-    }
-
-    /// The disk and memory shortages of this node and of the groups' leaders.
-    pub(crate) fn pressure(&self) -> &Arc<Pressure> {
-        &self.inner.parts.pressure
-    }
-
-    pub(crate) fn liveness(&self) -> &Liveness {
-        &self.inner.parts.liveness
-    }
-
-    pub(crate) fn links(&self) -> &LinkServices {
-        &self.inner.parts.links
-    }
-
-    pub(crate) fn health(&self) -> &Health {
-        &self.inner.health
-    }
-
-    pub(crate) fn relays(&self) -> &Relays {
-        &self.inner.relays
-    }
-
-    /// Makes a drain give a connection the time to close in order, until the result is dropped.
-    pub(crate) fn count_connection(&self) -> Arc<()> {
-        Arc::clone(&self.inner.connections)
     }
 
     /// Returns the deadline for a client operation that arrives now.

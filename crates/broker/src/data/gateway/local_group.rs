@@ -54,15 +54,10 @@ pub(crate) struct LocalGroup {
 
 impl LocalGroup {
     /// Starts the data plane of a group.
-    pub(super) fn start(
-        parts: &GatewayParts,
-        node_budget: &Arc<Semaphore>,
-        draining: Arc<Mutex<CancellationToken>>,
-        group: Group,
-    ) -> Self {
+    pub(super) fn start(parts: &GatewayParts, node_budget: &Arc<Semaphore>, group: Group) -> Self {
         let stop = parts.stop.child_token();
         let options = ForwarderOptions::default();
-        let me = parts.me;
+        let me = parts.peers.me;
         spawn_supervised(
             "memory of a group",
             Arc::clone(&parts.pressure).follow_group(me.node, group.clone(), stop.clone()),
@@ -81,8 +76,8 @@ impl LocalGroup {
             group: group.clone(),
             version: version.clone(),
             batcher: batcher.clone(),
-            peers: Arc::clone(&parts.peers),
-            cluster: parts.cluster,
+            peers: Arc::clone(&parts.peers.pool),
+            cluster: parts.peers.cluster,
             me,
             in_flight_ops_max: options.in_flight_ops_max,
         };
@@ -100,7 +95,7 @@ impl LocalGroup {
             group: group.clone(),
             me: me.node,
             liveness: parts.liveness.clone(),
-            draining,
+            serving: parts.serving.clone(),
             block_cache: parts.block_cache.for_new_replica(),
         };
         let delivery = Delivery::spawn(me.node, Arc::new(replica), forwarder.clone(), stop.clone());

@@ -3,17 +3,16 @@
 
 mod active_consumers;
 mod calls;
-mod devices;
 mod handle;
 mod limits;
 mod local_group;
 mod names;
-mod node_sessions;
 mod read_index;
 mod ready_watch;
 mod remote;
 mod sessions;
 mod shared_reads;
+mod users;
 mod versions;
 mod vhost_rules;
 

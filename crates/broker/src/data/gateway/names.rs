@@ -7,6 +7,12 @@ use quorate_types::{GroupId, Reason, Refusal, VhostName};
 use quorate_wire as wire;
 
 impl Gateway {
+    /// The virtual host of a group, unless this node's replica of the system group lags.
+    pub(crate) fn vhost_of(&self, group: GroupId) -> Option<VhostName> {
+        let system = self.local_group(GroupId::SYSTEM).ok()?.group;
+        system.read(|machine| Some(machine.system()?.vhost_of(group)?.name.clone()))
+    }
+
     /// Returns the group of a virtual host from the local replica of the system group, which may be stale. If the
     /// virtual host is unknown there or is being restored, the replica is brought up to date first.
     ///

@@ -82,8 +82,9 @@ impl Gateway {
 
     /// One attempt to get a read index from another node.
     pub(crate) async fn remote_read_index(&self, group: GroupId, leader: Voter) -> Option<u64> {
-        let mut client = self.peer(leader.node);
-        let request = peer::ReadIndexRequest { link: Some(self.link(leader)), group: group.get() };
+        let mut client = self.inner.parts.peers.client(leader.node);
+        let request =
+            peer::ReadIndexRequest { link: Some(self.inner.parts.peers.link(leader)), group: group.get() };
         let response = timeout(Duration::from_secs(1), client.read_index(request)).await;
         Some(response.ok()?.ok()?.into_inner().index)
     }

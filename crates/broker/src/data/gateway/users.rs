@@ -1,10 +1,10 @@
-//! Checks the permissions of MQTT clients that are not connected to this node.
+//! Orders a permission check after the changes of users and roles that have been confirmed.
 
 use super::Gateway;
 use crate::auth::{AccessControl, Caller};
 use quorate_machine::MqttUser;
 use quorate_types::mqtt::ClientId;
-use quorate_types::{GroupId, Reason, Refusal, VhostName};
+use quorate_types::{GroupId, Reason, Refusal};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -14,7 +14,8 @@ const COPY_DELAY: Duration = Duration::from_millis(10);
 impl Gateway {
     /// A caller with the current permissions of a session's or a will's user.
     pub(crate) fn device(&self, user: Option<&MqttUser>, client_id: &ClientId) -> Caller {
-        self.links()
+        self.inner
+            .parts
             .access
             .as_ref()
             .zip(user)
@@ -26,7 +27,7 @@ impl Gateway {
     /// # Errors
     /// A retryable refusal after the operation timeout.
     pub(crate) async fn catch_up_with_users(&self) -> Result<(), Refusal> {
-        let Some(access) = &self.links().access else { return Ok(()) };
+        let Some(access) = &self.inner.parts.access else { return Ok(()) };
         let deadline = self.deadline();
         let replica = self.caught_up_replica(GroupId::SYSTEM, deadline).await?;
 
@@ -48,17 +49,11 @@ impl Gateway {
     /// # Errors
     /// As [`Self::catch_up_with_users`].
     pub(crate) async fn wait_for_access_change(&self) -> Result<(), Refusal> {
-        if self.links().access.as_ref().is_some_and(AccessControl::is_ready) {
+        if self.inner.parts.access.as_ref().is_some_and(AccessControl::is_ready) {
             return self.catch_up_with_users().await;
         }
 
         // The first users are created before any login can use them.
         self.caught_up_replica(GroupId::SYSTEM, self.deadline()).await.map(drop)
-    }
-
-    /// The virtual host of a group, unless this node's replica of the system group lags.
-    pub(crate) fn vhost_of(&self, group: GroupId) -> Option<VhostName> {
-        let system = self.local_group(GroupId::SYSTEM).ok()?.group;
-        system.read(|machine| Some(machine.system()?.vhost_of(group)?.name.clone()))
     }
 }

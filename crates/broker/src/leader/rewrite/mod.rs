@@ -151,7 +151,7 @@ impl Rewriter<'_> {
 
     fn find_tombstone_delays(&self) -> Vec<CompactableBlock> {
         // The log's time does not advance while nothing is proposed, so use the wall clock as well.
-        let wall = self.term.gateway.leader_clock().wall();
+        let wall = self.term.parts.leader_clock.wall();
         let find =
             |m: &Machine| Some(m.vhost()?.blocks_delaying_tombstones(STEP_ENTRIES_MAX, m.now().max(wall)));
 

@@ -102,7 +102,7 @@ impl VhostClient {
             .group
             .read(|machine| machine.vhost().map_or(0, |state| state.waiting_runs(queue.as_str())));
         let needed = increase.min(waiting);
-        let reserved = self.gateway.pressure().reserve_leases(self.group, needed);
+        let reserved = self.parts.pressure.reserve_leases(self.group, needed);
 
         if reserved == needed { increase } else { reserved }
     }
@@ -118,7 +118,7 @@ impl VhostClient {
             return Err(OpError::from(Invalid::Internal(Entity::Queue(queue))).into());
         }
 
-        let open_stream = self.gateway.quotas().open_stream(self.quota_keys.clone())?;
+        let open_stream = self.parts.quotas.open_stream(self.quota_keys.clone())?;
         let attaching = self.attach_by(queue.clone(), permission_name, credit, token, |consumer, credit| {
             VhostOp::Attach { consumer, queue, credit, priority, identity, mode, held }
         });
@@ -144,7 +144,7 @@ impl VhostClient {
         let group = self.group;
         let deadline = self.gateway.deadline();
 
-        self.gateway.check_serving()?;
+        self.parts.serving.check()?;
 
         let number = self.gateway.next_consumer_number();
         let (mut registration, channel) = Registration::new(Arc::clone(&self.local_group.delivery), number);

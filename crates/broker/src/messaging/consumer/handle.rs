@@ -68,13 +68,13 @@ impl Consumer {
         window: Window,
     ) -> Self {
         Self {
-            _name_in_journal: vhost.gateway.journal().name_consumer(
+            _name_in_journal: vhost.parts.journal.name_consumer(
                 details.group,
                 details.id,
                 vhost.label.as_str(),
             ),
             listed: vhost.client.admission.details().list_consumer(details),
-            _counted: vhost.gateway.metrics().consumer(),
+            _counted: vhost.parts.metrics.consumer(),
             _open_stream: None,
             _memory: vhost.client.admission.charge(CONSUMER_BYTES),
             window,
@@ -350,7 +350,7 @@ impl Consumer {
         // The client connects again from another address, and may need its place.
         self.vhost.leave();
 
-        let limit = self.vhost.gateway.liveness().session_timeout();
+        let limit = self.vhost.parts.liveness.session_timeout();
         // A grant can still arrive until the new credit is applied.
         let waiting = async { while self.release_unsent().await.is_ok() && self.ready().await.is_ok() {} };
         timeout(limit, waiting).await.ok();

@@ -106,7 +106,7 @@ impl VhostClient {
         let deadline = Instant::now() + 2 * LINGER_MAX;
 
         loop {
-            match self.gateway.quotas().open_stream(self.quota_keys.clone()) {
+            match self.parts.quotas.open_stream(self.quota_keys.clone()) {
                 Err(_) if Instant::now() < deadline => sleep(PAUSE_MIN).await,
                 opened => return opened,
             }

@@ -173,12 +173,12 @@ impl Consumer {
     }
 
     fn record_delivered(&self, deliveries: &[DeliveryRun]) {
-        let gateway = &self.vhost.gateway;
-        gateway.metrics().delivered_messages.inc_by(deliveries.iter().map(DeliveryRun::count).sum());
+        let parts = &self.vhost.parts;
+        parts.metrics.delivered_messages.inc_by(deliveries.iter().map(DeliveryRun::count).sum());
 
         let mut traced = self.active.consumer.traced.lock();
         for delivery in deliveries {
-            traced.deliver(gateway.traces(), delivery.first_position, &delivery.messages.run);
+            traced.deliver(&parts.traces, delivery.first_position, &delivery.messages.run);
         }
     }
 

@@ -69,7 +69,7 @@ impl MqttSession {
             spans.end(applied.as_ref().err());
             applied?;
 
-            vhost.gateway.metrics().settled_messages.inc_by(completed as u64);
+            vhost.parts.metrics.settled_messages.inc_by(completed as u64);
             Ok(Answered {
                 event: (!replies.is_empty()).then_some(Event::Acknowledged(replies)),
                 change: frees_old_id.then(Change::default),

@@ -60,7 +60,7 @@ impl VhostClient {
             client_id: connect.client_id.clone(),
             user: self.client.caller.mqtt_user(),
             replaces: self.replaceable_owner(&connect.client_id).await?,
-            limits_due_wills: self.gateway.pressure().check(self.group).is_err(),
+            limits_due_wills: self.parts.pressure.check(self.group).is_err(),
             clean_start: connect.clean_start,
             expiry_secs: connect.expiry_secs,
             absence_max: self.limits().mqtt_absence_max,
@@ -85,9 +85,9 @@ impl VhostClient {
                 !connect.clean_start && self.read(|state| state.mqtt_session(&connect.client_id))?.is_some();
             let is_exempt = is_resumed && will.message.len() <= SMALL_WILL_BYTES;
 
-            let draining = self.gateway.draining();
+            let draining = self.parts.serving.draining();
             let deadline = if is_exempt { Instant::now() + SMALL_WILL_WAIT } else { self.gateway.deadline() };
-            let charging = self.gateway.quotas().wait_and_charge_publish(
+            let charging = self.parts.quotas.wait_and_charge_publish(
                 &self.quota_keys,
                 1,
                 will.message.len() as u64,
@@ -140,7 +140,7 @@ impl VhostClient {
         let credit = (2 * u32::from(connect.receive_maximum)).clamp(CREDIT_MIN, CREDIT_MAX);
 
         // A device that is accepted must be able to publish and subscribe without another place.
-        *self.publisher.lock() = Some(self.gateway.quotas().open_stream(self.quota_keys.clone())?);
+        *self.publisher.lock() = Some(self.parts.quotas.open_stream(self.quota_keys.clone())?);
 
         let attaching =
             Arc::clone(&self).attach_by(client_id.queue_name(), None, credit, None, |consumer, credit| {
@@ -157,7 +157,7 @@ impl VhostClient {
             self.catch_up_with_session(|machine| machine.applied().is_some_and(|last| last.index >= index))
                 .await?;
         }
-        let has_earlier_will = has_due_will && self.gateway.pressure().check(self.group).is_err();
+        let has_earlier_will = has_due_will && self.parts.pressure.check(self.group).is_err();
         if has_due_will && !has_earlier_will {
             self.wait_for_earlier_wills(&client_id).await?;
         }

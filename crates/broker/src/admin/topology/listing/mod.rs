@@ -12,6 +12,7 @@ pub(crate) mod source;
 use super::convert::{queue_to_proto, topic_to_proto};
 use super::paging::PAGE_MAX;
 use crate::admin::hidden_names::as_seen_by;
+use crate::admin::link_admin::LinkAdmin;
 use crate::admin::stopped_links::mark_queues;
 use crate::auth::{Caller, VisibleNames};
 use crate::data::gateway::Gateway;
@@ -56,6 +57,7 @@ pub(crate) async fn fetch_topics(
 
 pub(crate) async fn fetch_queues(
     gateway: &Gateway,
+    links: &LinkAdmin,
     request: &v1::ListQueuesRequest,
     caller: Caller,
     now: Millis,
@@ -81,7 +83,7 @@ pub(crate) async fn fetch_queues(
 
     let mut queues = describe_queues(&replica, &page.names);
     check_may_continue(&page, queues.len())?;
-    mark_queues(gateway, &request.vhost, &mut queues).await;
+    mark_queues(links, &request.vhost, &mut queues).await;
     Ok(v1::ListQueuesResponse {
         queues: as_seen_by(queues, &caller, &request.vhost)?,
         has_more: page.has_more(),
