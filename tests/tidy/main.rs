@@ -15,6 +15,7 @@ mod crates;
 mod decoders;
 mod documents;
 mod frozen;
+mod headline_figures;
 mod layout;
 mod manifests;
 mod modules;
@@ -181,6 +182,14 @@ fn every_decoder_has_a_fuzz_target() {
         let table = workspace.document(decoders::TABLE).expect("the table of fuzz targets exists");
         let fuzzed = workspace.sources.iter().flat_map(|source| decoders::are_fuzzed(source, table));
         fuzzed.chain(documents::tests_exist(table, &workspace.sources)).collect()
+    });
+}
+
+#[test]
+fn readme_has_the_figures_of_the_benchmarks() {
+    enforce(|workspace| {
+        let text = |path| &workspace.document(path).expect("the page exists").text;
+        headline_figures::match_benchmarks(text("README.md"), text(headline_figures::PAGE))
     });
 }
 

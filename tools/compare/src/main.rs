@@ -54,8 +54,7 @@ Examples:
   compare --rounds 1 --brokers quorate,floor backlog --bytes 5GB
   compare --rounds 1 --brokers quorate backlog --messages 5000000
   compare --brokers quorate memory
-  compare --brokers quorate,jetstream-always --peers-root /opt/peers failover
-  compare --rounds 0 --out docs/reference --commit 1a2b3c4d    (regenerates the pages from benchmarks.json)";
+  compare --brokers quorate,jetstream-always --peers-root /opt/peers failover";
 
 #[derive(Parser, Debug)]
 #[command(name = "compare", about = "Run the same workloads against several brokers", after_help = EXAMPLES)]
@@ -83,12 +82,12 @@ struct Args {
     seconds: u64,
     #[command(flatten)]
     paths: Paths,
-    /// Directory for the Markdown pages, the charts and benchmarks.json.
+    /// Directory for the charts and benchmarks.json. The results in its benchmarks.md are updated.
     ///
     /// Earlier results of the same commit are retained unless this run measures the same workloads again.
     #[arg(long, global = true, value_name = "DIRECTORY", requires = "commit")]
     out: Option<PathBuf>,
-    /// The commit from which Quorate was built. Each table names it.
+    /// The commit from which Quorate was built. benchmarks.json records it.
     #[arg(long, global = true)]
     commit: Option<String>,
     #[command(subcommand)]

@@ -1,7 +1,6 @@
 //! Renders benchmark results as Markdown, and writes the output directory.
 //!
-//! The output is a summary page (template `head.txt`), a page with all tables (template `details.txt`), two charts, and
-//! a JSON file with every measurement.
+//! The output is two charts, a JSON file with every measurement, and the two measured sections of `benchmarks.md`.
 
 use crate::brokers::Broker;
 use crate::results::{Measurement, RESULTS_FILE, Results, Spread};
@@ -18,23 +17,10 @@ type WorkloadFilter = fn(&Workload) -> bool;
 type TableSpec = (&'static str, MetricFn, usize, WorkloadFilter);
 /// A chart's file name, its title, the workloads that it includes, and its metric.
 type ChartSpec = (&'static str, &'static str, WorkloadFilter, MetricFn);
-/// A summary row's title, the name of its workload, its metric, the number of decimals, and which values are better.
-type SummaryRow = (&'static str, &'static str, MetricFn, usize, Better);
+/// A summary row's title, the name of its workload, its metric, and the number of decimals.
+type SummaryRow = (&'static str, &'static str, MetricFn, usize);
 
-#[derive(Clone, Copy)]
-enum Better {
-    Higher,
-    Lower,
-}
-
-impl Better {
-    fn beats(self, value: f64, other: f64) -> bool {
-        match self {
-            Self::Higher => value > other,
-            Self::Lower => value < other,
-        }
-    }
-}
+const PAGE: &str = "benchmarks.md";
 
 const CONFIRM_RATE: MetricFn = |m| Some(m.report.publish.messages_per_second);
 const DELIVERY_RATE: MetricFn = |m| Some(m.report.deliver.as_ref()?.messages_per_second);
@@ -108,7 +94,7 @@ pub(crate) fn row(title: &str, brokers: &[Broker], cell: impl Fn(Broker) -> Stri
     format!("| {title} | {} |\n", cells.join(" | "))
 }
 
-/// Renders a heading, the commit, and a table with one column per broker. Returns an empty string if all rows are empty.
+/// Renders a heading, the version, and a table with one column per broker. Returns an empty string if all rows are empty.
 pub(crate) fn table(
     results: &Results,
     heading: &str,
@@ -121,9 +107,10 @@ pub(crate) fn table(
     }
     let titles: Vec<_> = brokers.iter().map(|b| b.title()).collect();
     let alignments = "---:|".repeat(brokers.len());
-    let source = match results.commit.as_str() {
-        "" => String::new(),
-        commit => format!("Measured at commit {commit}.\n\n"),
+    let source = if results.commit.is_empty() {
+        ""
+    } else {
+        concat!("Measured with version ", env!("CARGO_PKG_VERSION"), ".\n\n")
     };
 
     format!("### {heading}\n\n{source}| | {} |\n|---|{alignments}\n{rows}\n", titles.join(" | "))
@@ -161,12 +148,8 @@ pub(crate) fn thousands(number: &str) -> String {
     text + rest
 }
 
-/// Merges the results with those stored in `out`, then writes the JSON file, the charts and both pages.
-pub(crate) fn write(mut results: Results, out: &Path) -> Result<()> {
-    // A run without results (`--rounds 0`) only regenerates the pages, so this machine must not be listed.
-    if results.commands().is_empty() {
-        results.about.clear();
-    }
+/// Merges the results with those stored in `out`, then writes the JSON file and the charts, and updates the page.
+pub(crate) fn write(results: Results, out: &Path) -> Result<()> {
     let results = &Results::load(out)?.merge(results);
     let workloads = measured_workloads(results);
     let write_file = |name: &str, bytes: &[u8]| {
@@ -175,7 +158,6 @@ pub(crate) fn write(mut results: Results, out: &Path) -> Result<()> {
     };
     std::fs::create_dir_all(out)?;
     write_file(RESULTS_FILE, results.to_json()?.as_bytes())?;
-    let mut charts = String::new();
     let plots: [ChartSpec; 2] = [
         ("benchmarks-throughput.svg", "Confirmed messages/s", Workload::is_saturated, CONFIRM_RATE),
         ("benchmarks-latency.svg", "End to end p99, ms", |w| !w.is_saturated(), DELIVERY_P99),
@@ -184,28 +166,29 @@ pub(crate) fn write(mut results: Results, out: &Path) -> Result<()> {
         let plotted_workloads: Vec<&Workload> = workloads.iter().filter(|w| includes(w)).collect();
         if !plotted_workloads.is_empty() {
             write_file(name, plot::bar_chart(title, results, &plotted_workloads, metric).as_bytes())?;
-            charts += &format!("![{title}]({name})\n\n");
         }
     }
-    write_file("benchmarks.md", summary_page(results, &charts).as_bytes())?;
-    write_file("benchmarks-details.md", details_page(results).as_bytes())
+
+    let Ok(page) = std::fs::read_to_string(out.join(PAGE)) else { return Ok(()) };
+    let hardware: String = results.about.iter().map(|description| format!("- {description}\n")).collect();
+    let page = replace_section(&page, &summary_table(results))?;
+    write_file(PAGE, replace_section(&page, &format!("## Hardware and versions\n\n{hardware}\n"))?.as_bytes())
 }
 
-/// Renders the summary page. `charts` is the Markdown that embeds the charts.
-fn summary_page(results: &Results, charts: &str) -> String {
-    let hardware: String = results.about.iter().map(|description| format!("- {description}\n")).collect();
-    include_str!("head.txt")
-        .replace("@SUMMARY@", &summary_table(results))
-        .replace("@COMMIT@", &results.commit)
-        .replace("@LOSSES@", &losses(results))
-        .replace("@CHARTS@", charts)
-        .replace("@HARDWARE@", &hardware)
+/// Replaces the text from the heading with which `section` begins to the next heading.
+fn replace_section(page: &str, section: &str) -> Result<String> {
+    let Some(heading) = section.split_inclusive('\n').next() else { return Ok(page.to_owned()) };
+    let (before, rest) =
+        page.split_once(heading).with_context(|| format!("{PAGE} lacks the heading {heading}"))?;
+    let after = rest.find("\n#").map_or("", |end| &rest[end + 1..]);
+
+    Ok([before, section, after].concat())
 }
 
 /// Renders the medians of [`SUMMARY_ROWS`], without their ranges.
 fn summary_table(results: &Results) -> String {
     let brokers = results.brokers();
-    let rows = SUMMARY_ROWS.map(|(title, workload, metric, decimals, _)| {
+    let rows = SUMMARY_ROWS.map(|(title, workload, metric, decimals)| {
         let median = |broker| Some(results.spread(broker, workload, metric)?.median);
         row(title, &brokers, |broker| number_cell(median(broker), decimals))
     });
@@ -216,73 +199,24 @@ fn summary_table(results: &Results) -> String {
     table(results, "Summary", &brokers, [perf_test].into_iter().chain(rows))
 }
 
-/// Renders a table row for each of [`SUMMARY_ROWS`] and each of Quorate's protocols, if another broker is better.
-fn losses(results: &Results) -> String {
-    const PEERS: [Broker; 4] =
-        [Broker::JetstreamAlways, Broker::Jetstream, Broker::RabbitmqQuorum, Broker::RabbitmqStream];
-    let mut text = String::new();
-
-    for (title, workload, metric, decimals, better) in SUMMARY_ROWS {
-        let median = |broker| Some(results.spread(broker, workload, metric)?.median);
-        let number = |broker| number_cell(median(broker), decimals);
-
-        for (quorate, protocol) in [(Broker::Quorate, "gRPC"), (Broker::QuorateAmqp, "AMQP")] {
-            let Some(own) = median(quorate) else { continue };
-            let winners: Vec<String> = PEERS
-                .into_iter()
-                .filter(|peer| median(*peer).is_some_and(|theirs| better.beats(theirs, own)))
-                .map(|peer| format!("{}: {}", peer.title(), number(peer)))
-                .collect();
-
-            if !winners.is_empty() {
-                text +=
-                    &format!("| {title} | {protocol} | {} | {} |\n", number(quorate), winners.join("<br>"));
-            }
-        }
-    }
-    text
-}
-
-/// Renders the page with all tables and the commands that produced them.
-fn details_page(results: &Results) -> String {
-    let commands: String =
-        results.commands().iter().map(|command| format!("{COMPARE_COMMAND} {command}\n")).collect();
-    include_str!("details.txt").replace("@COMMANDS@", &commands) + tables(results).trim_end() + "\n"
-}
-
 /// The rows of the summary table.
 const SUMMARY_ROWS: [SummaryRow; 15] = [
-    ("Publish, window 1, messages/s", "w1", CONFIRM_RATE, 0, Better::Higher),
-    ("Publish, window 64, messages/s", "w64", CONFIRM_RATE, 0, Better::Higher),
-    ("Publish, window 1,024, messages/s", "w1024", CONFIRM_RATE, 0, Better::Higher),
-    ("Publish, window 4,096, messages/s", "w4096", CONFIRM_RATE, 0, Better::Higher),
-    ("Publish 16 KiB, window 64, messages/s", "16k", CONFIRM_RATE, 0, Better::Higher),
-    ("1,000 connections, window 1 each, messages/s", "connections1", CONFIRM_RATE, 0, Better::Higher),
-    ("1,000 connections, window 4 each, messages/s", "connections", CONFIRM_RATE, 0, Better::Higher),
-    ("Publish, deliver and ack, messages/s", "e2e", DELIVERY_RATE, 0, Better::Higher),
-    ("The same with window and prefetch 300, messages/s", "prefetch300", DELIVERY_RATE, 0, Better::Higher),
-    ("Drain a backlog with prefetch 1, messages/s", "prefetch1", DELIVERY_RATE, 0, Better::Higher),
-    ("Fan-out to 50 queues, deliveries/s", "fan50", DELIVERY_RATE, 0, Better::Higher),
-    ("End-to-end p50 at 1,000 messages/s, ms", "open1k", DELIVERY_P50, 2, Better::Lower),
-    ("End-to-end p99 at 1,000 messages/s, ms", "open1k", DELIVERY_P99, 2, Better::Lower),
-    (
-        "Node CPU (publish, deliver and ack), µs per message",
-        "e2e",
-        |m| Some(m.costs.node_cpu_us),
-        1,
-        Better::Lower,
-    ),
-    (
-        "Memory of all nodes (publish, deliver and ack), MB",
-        "e2e",
-        |m| Some(m.costs.memory_megabytes),
-        0,
-        Better::Lower,
-    ),
+    ("Publish, window 1, messages/s", "w1", CONFIRM_RATE, 0),
+    ("Publish, window 64, messages/s", "w64", CONFIRM_RATE, 0),
+    ("Publish, window 1,024, messages/s", "w1024", CONFIRM_RATE, 0),
+    ("Publish, window 4,096, messages/s", "w4096", CONFIRM_RATE, 0),
+    ("Publish 16 KiB, window 64, messages/s", "16k", CONFIRM_RATE, 0),
+    ("1,000 connections, window 1 each, messages/s", "connections1", CONFIRM_RATE, 0),
+    ("1,000 connections, window 4 each, messages/s", "connections", CONFIRM_RATE, 0),
+    ("Publish, deliver and ack, messages/s", "e2e", DELIVERY_RATE, 0),
+    ("The same with window and prefetch 300, messages/s", "prefetch300", DELIVERY_RATE, 0),
+    ("Drain a backlog with prefetch 1, messages/s", "prefetch1", DELIVERY_RATE, 0),
+    ("Fan-out to 50 queues, deliveries/s", "fan50", DELIVERY_RATE, 0),
+    ("End-to-end p50 at 1,000 messages/s, ms", "open1k", DELIVERY_P50, 2),
+    ("End-to-end p99 at 1,000 messages/s, ms", "open1k", DELIVERY_P99, 2),
+    ("Node CPU (publish, deliver and ack), µs per message", "e2e", |m| Some(m.costs.node_cpu_us), 1),
+    ("Memory of all nodes (publish, deliver and ack), MB", "e2e", |m| Some(m.costs.memory_megabytes), 0),
 ];
-
-/// The command that runs this binary, as shown on the details page.
-const COMPARE_COMMAND: &str = "target/dist/compare";
 
 /// Describes the processor and kernel of this machine.
 pub(crate) fn describe_machine() -> String {
@@ -297,7 +231,15 @@ pub(crate) fn describe_machine() -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::thousands;
+    use super::*;
+
+    #[test]
+    fn only_the_named_section_is_replaced() {
+        assert_eq!(
+            replace_section("# A\n\n## B\n\nold\n\n## C\n", "## B\n\nnew\n\n").unwrap(),
+            "# A\n\n## B\n\nnew\n\n## C\n"
+        );
+    }
 
     #[test]
     fn thousands_separators_are_inserted() {

@@ -19,6 +19,8 @@ from support.waiting import DEADLINE_S
 DOCUMENTED_URL = "amqp://localhost"
 GUIDES = [page for page in sorted((ROOT / "docs/guides").glob("*.md")) if "python" in dict(code_blocks(page.read_text()))]
 
+pytestmark = pytest.mark.filterwarnings("error::DeprecationWarning")
+
 
 @pytest.mark.parametrize("page", GUIDES, ids=lambda page: page.name)
 def test_guide_shows_real_output(cluster, page):
