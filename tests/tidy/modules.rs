@@ -11,7 +11,6 @@ const FOLDERS: &[(&str, &[&str])] = &[
         "broker",
         &[
             "config",
-            "auth",
             "environment",
             "observe",
             "net",

@@ -5,7 +5,6 @@
 
 mod admin;
 mod api;
-mod auth;
 mod cluster;
 mod config;
 mod data;
@@ -32,12 +31,6 @@ pub use admin::{Responses, definitions};
 pub use api::{
     Admin, Broker, Handover, HostReplicas, HostSummary, Opened, PeerPortError, Proxy, Relay, VirtualHost,
     connect_as_node, connect_as_node_over, definitions_requirements,
-};
-pub use auth::tags::{KNOWN as KNOWN_TAGS, opens_management, shown_tags};
-pub use auth::{
-    AccessControl, AsNode, AuthLayer, Authenticated, CALLER_HEADER, CachedCaller, Caller, Dialect, LastLogin,
-    Login, LoginCredentials, NameMatcher, Requirement, Rules, TokenKeys, TokenKeysError, VisibleNames,
-    is_health_check, vhost_or_default,
 };
 pub use cluster::drain_wait::WAITING_TO_DRAIN;
 pub use cluster::identity::IdentityError;
@@ -71,6 +64,12 @@ pub use net::{ConnectError, LinkTls, check_secret, check_secret_name, is_secret}
 pub use observe::metrics::AmqpMeter;
 pub use peers::forward::check_forwarded;
 pub use peers::port::Protocols;
+pub use quorate_auth::tags::{KNOWN as KNOWN_TAGS, opens_management, shown_tags};
+pub use quorate_auth::{
+    AccessControl, AsNode, AuthLayer, Authenticated, CALLER_HEADER, CachedCaller, Caller, Dialect, LastLogin,
+    Login, LoginCredentials, NameMatcher, Requirement, Rules, TokenKeys, TokenKeysError, VisibleNames,
+    is_health_check, vhost_or_default,
+};
 pub use vhost::host_settings;
 pub use vhost::links::{
     LinkEnds, LinkMonitor, LinkReport, LinkState, LinkStatus, LinkSummary, LinkSyntax, LinkVersion,

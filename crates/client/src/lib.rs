@@ -35,7 +35,6 @@ pub mod stats;
 pub mod syntax;
 
 mod admin;
-mod backoff;
 mod backup;
 mod changes;
 mod channel;

@@ -3,6 +3,7 @@
 use crate::channel::Channel;
 use crate::credentials::Credentials;
 use crate::options::ClientOptions;
+use quorate_types::Backoff;
 use quorate_wire::{RENEWAL_ID_KEY, v1};
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,13 +61,12 @@ impl Login {
 
     /// Repeats the renewal until it has reached all nodes twice. The first can overtake a stream that opens with the previous token.
     async fn renew(&self, channels: &[Channel]) {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut successes = 0;
 
         while successes < 2 {
             successes += u32::from(self.renew_once(channels).await);
-            sleep(pause).await;
-            pause = (2 * pause).min(PAUSE_MAX);
+            sleep(backoff.next_delay()).await;
         }
     }
 

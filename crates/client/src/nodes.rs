@@ -3,7 +3,6 @@
 //! Every failure of a call or a stream is described by a [`Refusal`], even a timeout or a lost connection. Its reason
 //! decides whether the client tries the next node.
 
-use crate::backoff::Backoff;
 use crate::channel::Channel;
 use crate::error::{CallError, ConnectError};
 use crate::login::Login;
@@ -11,7 +10,7 @@ use crate::options::ClientOptions;
 use crate::transport::{RequestSecrets, connector, open_channel};
 use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use parking_lot::Mutex;
-use quorate_types::{Kind, Reason, Refusal};
+use quorate_types::{Backoff, Kind, Reason, Refusal};
 use quorate_wire::{ChannelOptions, InProcess, is_certificate_error, refusal_of};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +18,11 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
+
+/// The first delay before a retry is about one round trip to another node.
+const DELAY_FIRST: Duration = Duration::from_millis(50);
+/// An election takes a few seconds, and a longer delay would notice its end late.
+const DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// Shown in error messages instead of an address if the node runs in this process.
 const IN_PROCESS_NAME: &str = "this node";
@@ -116,7 +120,7 @@ impl Nodes {
     pub(crate) fn route(self: &Arc<Self>) -> Route {
         let count = self.addresses.len() as u64;
         let index = usize::try_from(self.options.entropy.next_u64() % count).unwrap_or(0);
-        let backoff = Backoff::new(Arc::clone(&self.options.entropy));
+        let backoff = Backoff::new(DELAY_FIRST, DELAY_MAX).with_jitter(Arc::clone(&self.options.entropy));
         Route { nodes: Arc::clone(self), index, backoff, certificate_error: None }
     }
 

@@ -15,4 +15,5 @@ mod supervisor;
 mod task;
 mod webhook;
 
+pub use definition::uri::UriParts;
 pub use hooks::{SYNTAX, runner};

@@ -7,7 +7,7 @@ use crate::plan::Plan;
 use crate::shovel::{alongside, collecting};
 use quorate_broker::{LinkState, LinkTerm, Requirement};
 use quorate_machine::LinkChange;
-use quorate_types::Permission;
+use quorate_types::{Backoff, Permission};
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
@@ -199,15 +199,14 @@ async fn collect(
 ) -> Infallible {
     let source = definition.collecting_source().filter(|_| plan.collects(context.term.vhost()));
 
-    let mut delay = RETRY_DELAY_MIN;
+    let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
 
     // A federated exchange copies its bindings itself.
     while let Some(source) = source.filter(|_| plan.exchange().is_none())
         && collecting::prepare(source, context).await.is_err()
     {
         context.record_preparation();
-        sleep(delay).await;
-        delay = RETRY_DELAY_MAX.min(2 * delay);
+        sleep(backoff.next_delay()).await;
     }
     if source.is_some() || !plan.is_paused {
         for former in &*replaced {

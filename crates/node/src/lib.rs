@@ -15,5 +15,6 @@ pub use quorate_broker::{
     connect_as_node_over, exchange_kind, typed_binding,
 };
 pub use quorate_consensus::ConsensusOptions;
+pub use quorate_links::UriParts;
 pub use quorate_storage::{DiskOpenError, StorageOptions};
 pub use quorate_wire::{ExternalTls, InProcess, TlsError, text_file};

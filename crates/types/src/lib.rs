@@ -4,6 +4,7 @@
 //! Names and filters are newtypes that are validated on construction, so code that receives one need not check it.
 
 mod access;
+mod backoff;
 mod client_label;
 mod failure_text;
 mod fair_shares;
@@ -30,6 +31,7 @@ mod traceparent;
 pub mod units;
 
 pub use access::{Permission, USER_BYTES_MAX, UserName, UserNameError};
+pub use backoff::Backoff;
 pub use client_label::{ClientLabel, ClientLabelError};
 pub use failure_text::{FailureText, FailureTextError};
 pub use fair_shares::fair_shares;

@@ -5,8 +5,8 @@ use crate::admin::definitions::users::{add_permissions, permissions_json, topic_
 use crate::admin::link_admin::LinkAdmin;
 use crate::admin::topology::paging::page_size;
 use crate::admin::{administrators, link_owners, read_system};
-use crate::auth::{Caller, NameMatcher, Passwords, tags};
 use crate::data::gateway::Gateway;
+use quorate_auth::{Caller, NameMatcher, Passwords, tags};
 use quorate_machine::{
     AccessChange, Grant, PasswordHash, RoleRecord, SystemOp, TopicPermission, TopicPermissionChange,
     UserChange, UserRecord,

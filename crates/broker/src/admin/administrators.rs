@@ -1,8 +1,8 @@
 //! Keeps a user from removing the last administrator by accident.
 
 use crate::admin::read_system;
-use crate::auth::{Caller, tags};
 use crate::data::gateway::Gateway;
+use quorate_auth::{Caller, tags};
 use quorate_machine::{AccessChange, RoleRecord, UserRecord};
 use quorate_types::{Permission, Refusal, RoleName, UserName};
 use std::collections::{BTreeMap, BTreeSet};

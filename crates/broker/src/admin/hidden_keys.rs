@@ -3,8 +3,8 @@
 //! A routing key is a part of a message, and can contain a secret. So it needs the same permissions as the payload.
 
 use super::links::LinkList;
-use crate::auth::Caller;
-use crate::auth::Requirement::{self, ChangePolicies, OnAllNames, OnName, Unrestricted};
+use quorate_auth::Caller;
+use quorate_auth::Requirement::{self, ChangePolicies, OnAllNames, OnName, Unrestricted};
 use quorate_types::Permission::Consume;
 use quorate_types::{DEFAULT_EXCHANGE, HIDDEN_NAME, UserName};
 use quorate_wire::v1;

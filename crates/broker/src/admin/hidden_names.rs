@@ -3,7 +3,7 @@
 //! A list omits these objects. Where a permitted object refers to one, the name becomes [`HIDDEN_NAME`] instead. Omitting a
 //! binding or a route would tell the caller that messages go nowhere.
 
-use crate::auth::{Caller, VisibleNames};
+use quorate_auth::{Caller, VisibleNames};
 use quorate_topology::{Arguments, ValueKind, exchange_name, table};
 use quorate_types::{DEFAULT_EXCHANGE, HIDDEN_NAME, Refusal};
 use quorate_wire::v1;

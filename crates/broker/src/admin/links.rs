@@ -3,10 +3,10 @@
 use crate::admin::link_admin::LinkAdmin;
 use crate::admin::outdated_links;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
-use crate::auth::Caller;
-use crate::auth::Requirement::{ChangePolicies, Global, MessagingIn, OnAllNames};
 use crate::net::ConnectError;
 use crate::vhost::links::{LinkReport, LinkServices, LinkState, LinkStatus, VhostLinks};
+use quorate_auth::Caller;
+use quorate_auth::Requirement::{ChangePolicies, Global, MessagingIn, OnAllNames};
 use quorate_machine::{Answer, Link, LinkChange, LinkKey, LinkKind, LinkPause, VhostOp};
 use quorate_topology::stream_topic;
 use quorate_types::Permission::Administer;

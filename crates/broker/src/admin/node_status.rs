@@ -3,7 +3,6 @@
 
 use crate::admin::cluster::connections::LocalConnections;
 use crate::admin::link_admin::LinkAdmin;
-use crate::auth::AccessControl;
 use crate::cluster::drain_wait::DrainWait;
 use crate::cluster::health::{Fault, Health};
 use crate::cluster::leader_clock::LeaderClock;
@@ -21,6 +20,7 @@ use crate::observe::sessions::is_mqtt_session;
 use crate::observe::stats::{GroupStats, NodeStats};
 use crate::vhost::links::{LinkReport, LinkState};
 use parking_lot::Mutex;
+use quorate_auth::AccessControl;
 use quorate_consensus::{Group, Lag, Registry};
 use quorate_journal::Journal;
 use quorate_machine::{DefinitionFiles, Machine, NodeRecord, System, VhostState};

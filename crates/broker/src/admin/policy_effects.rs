@@ -1,8 +1,8 @@
 //! Describes what policies do to the objects of a virtual host: where each applies, and which messages a change removes.
 
 use crate::admin::topology::listing::catalog::Catalog;
-use crate::auth::VisibleNames;
 use crate::vhost::host_settings::HostSettings;
+use quorate_auth::VisibleNames;
 use quorate_machine::Entity;
 use quorate_topology::{Declaration, PolicyKind, stream_name};
 use quorate_wire::v1;

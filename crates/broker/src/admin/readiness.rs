@@ -1,7 +1,7 @@
 //! Finds out why this node is not ready for clients.
 
 use super::node_status::NodeStatus;
-use crate::auth::AccessControl;
+use quorate_auth::AccessControl;
 use quorate_consensus::{Group, Members};
 use quorate_machine::System;
 use quorate_types::{GroupId, NodeId, Voter};

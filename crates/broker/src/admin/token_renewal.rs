@@ -1,9 +1,9 @@
 //! `Access.RenewToken`. The call is passed on to all nodes, because proxies and load balancers spread the streams of one client.
 
 use crate::admin::node_status::NodeStatus;
-use crate::auth::{CALLER_HEADER, Caller};
 use crate::cluster::peer_pool::PeerPool;
 use futures::future::join_all;
+use quorate_auth::{CALLER_HEADER, Caller};
 use quorate_machine::NodeRecord;
 use quorate_types::Refusal;
 use quorate_wire::v1::access_client::AccessClient;

@@ -1,9 +1,9 @@
 //! Calls a running node from another process on its machine, with the node's own identity.
 
-use crate::auth::{AsNode, CALLER_HEADER};
 use crate::cluster::dialler::visit;
 use crate::config::Config;
 use crate::config::tls::host_of;
+use quorate_auth::{AsNode, CALLER_HEADER};
 use quorate_types::NodeId;
 use quorate_wire::{AddressError, ChannelOptions, Connect, InProcess, TcpNet, TlsError, TlsNet};
 use std::net::{Ipv4Addr, SocketAddr};

@@ -4,7 +4,6 @@
 //! serves the connection like any other, and never passes it on again.
 
 use super::{Broker, Services};
-use crate::auth::Caller;
 use crate::cluster::liveness::Liveness;
 use crate::cluster::relays::RelayEnd;
 use crate::cluster::serving::Serving;
@@ -14,6 +13,7 @@ use crate::net::{Admission, Client, Server};
 use bytes::Bytes;
 use futures::future::{Either, select};
 use prost::Message as _;
+use quorate_auth::Caller;
 use quorate_machine::NodeRecord;
 use quorate_types::{CLOSE_PAUSE, NodeId, Reason, Refusal};
 use quorate_wire::{Connection, Dial, RELAY_MARKER, Socket, peer};

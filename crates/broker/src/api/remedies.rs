@@ -1,10 +1,10 @@
 //! The calls that lead out of a failure. They also work on a node that cannot serve, so they are not methods of `Admin`.
 
 use super::Broker;
-use crate::auth::{Caller, Requirement};
 use crate::cluster::recovery::Coordinator;
 use crate::net::Client;
 use futures::future::BoxFuture;
+use quorate_auth::{Caller, Requirement};
 use quorate_types::{Permission, Reason, Refusal};
 use quorate_wire::v1;
 

@@ -3,20 +3,12 @@
 
 use parking_lot::Mutex;
 use quorate_types::{Memory, MemoryUse};
-use std::fs::{self, File};
-use std::io::{self, Read};
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The mount point of the control groups.
-const CGROUPS: &str = "/sys/fs/cgroup";
 /// How often the limit is read again. A container's limit can change, but too rarely to read the files of all parent
 /// control groups every second.
 const LIMIT_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
-/// The buffer size for `/proc` files. They report a size of 0, so a preallocated buffer is needed to read one in a
-/// single call.
-const FILE_BYTES: usize = 4_096;
 
 /// Reads `/proc` and the control group.
 #[derive(Debug, Default)]
@@ -35,7 +27,7 @@ impl SystemMemory {
     fn limit_bytes(&self) -> u64 {
         let mut cached = self.limit.lock();
         if cached.is_none_or(|(read_at, _)| read_at.elapsed() >= LIMIT_REFRESH_INTERVAL)
-            && let Some(bytes) = lowest_limit()
+            && let Some(bytes) = system::lowest_limit()
         {
             *cached = Some((Instant::now(), bytes));
         }
@@ -45,10 +37,7 @@ impl SystemMemory {
 
 impl Memory for SystemMemory {
     fn read(&self) -> MemoryUse {
-        MemoryUse {
-            used_bytes: read_proc_field("/proc/self/status", "VmRSS:").unwrap_or(0),
-            limit_bytes: self.limit_bytes(),
-        }
+        MemoryUse { used_bytes: system::resident_bytes().unwrap_or(0), limit_bytes: self.limit_bytes() }
     }
 
     fn release_unused(&self) {
@@ -93,55 +82,55 @@ fn limit_unused_memory() {}
 #[cfg(not(target_env = "gnu"))]
 fn trim() {}
 
-/// Returns the lowest of the host's memory and the limits of this process's control groups. Returns `None` if the files
-/// cannot be read, because the open file limit is reached or the system is not Linux.
-fn lowest_limit() -> Option<u64> {
-    let host_bytes = read_proc_field("/proc/meminfo", "MemTotal:")?;
-    let groups = match fs::read_to_string("/proc/self/cgroup") {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return None,
-        groups => groups.unwrap_or_default(),
-    };
-    let limits =
-        limit_files(&groups).into_iter().filter_map(|file| parse_limit(&fs::read_to_string(file).ok()?));
-    limits.chain([host_bytes]).min()
-}
-
-fn read_proc_field(file: &str, name: &str) -> Option<u64> {
-    let mut text = String::with_capacity(FILE_BYTES);
-    File::open(file).ok()?.read_to_string(&mut text).ok()?;
-    parse_kb_field(&text, name)
-}
-
-/// Parses a line like `VmRSS:     1234 kB` and returns the value in bytes.
-fn parse_kb_field(text: &str, name: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
-    line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
-}
-
-/// Returns the files that may hold a memory limit for this process: the files of its control group and of all
-/// ancestors. `groups` is the content of `/proc/self/cgroup`. In a container, the process's control group appears as
-/// the root.
-fn limit_files(groups: &str) -> Vec<PathBuf> {
-    let mut files = Vec::new();
-    for line in groups.lines() {
-        let mut parts = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
-        let (root, file) = match controllers {
-            "" => (PathBuf::from(CGROUPS), "memory.max"),
-            named if named.split(',').any(|c| c == "memory") => {
-                (Path::new(CGROUPS).join("memory"), "memory.limit_in_bytes")
-            }
-            _ => continue,
-        };
-        let cgroup_paths = Path::new(path.trim_start_matches('/')).ancestors();
-        files.extend(cgroup_paths.map(|part| root.join(part).join(file)));
+#[cfg(not(target_os = "linux"))]
+mod system {
+    pub(super) fn resident_bytes() -> Option<u64> {
+        None
     }
-    files
+
+    pub(super) fn lowest_limit() -> Option<u64> {
+        None
+    }
 }
 
-/// Parses a limit in bytes. Returns `None` for "unlimited", which cgroup v1 expresses as a huge number.
-fn parse_limit(text: &str) -> Option<u64> {
-    text.trim().parse().ok().filter(|bytes| (1..=1 << 60).contains(bytes))
+#[cfg(target_os = "linux")]
+mod system {
+    use procfs::ProcError;
+    use procfs::process::Process;
+    use std::path::{Path, PathBuf};
+
+    pub(super) fn resident_bytes() -> Option<u64> {
+        Some(Process::myself().ok()?.statm().ok()?.resident * procfs::page_size())
+    }
+
+    /// The lowest of the host's memory and the limits of this process's cgroups. cgroup v1 has a huge number for "unlimited".
+    pub(super) fn lowest_limit() -> Option<u64> {
+        let groups = match Process::myself().ok()?.cgroups() {
+            Err(ProcError::NotFound(_)) => Vec::new(),
+            groups => groups.ok()?.0,
+        };
+        let files = groups.iter().flat_map(|group| limit_files(&group.controllers, &group.pathname));
+        let limits = files.filter_map(|file| std::fs::read_to_string(file).ok()?.trim().parse().ok());
+
+        let host = rustix::system::sysinfo();
+        limits.chain([host.totalram * u64::from(host.mem_unit)]).filter(|bytes| *bytes > 0).min()
+    }
+
+    /// The limits of a cgroup's ancestors apply too. A cgroup of version 2 names no controller.
+    pub(super) fn limit_files(controllers: &[String], path: &str) -> Vec<PathBuf> {
+        let (root, file) = match controllers {
+            [] => ("/sys/fs/cgroup", "memory.max"),
+            named if named.iter().any(|name| name == "memory") => {
+                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+            }
+            _ => return Vec::new(),
+        };
+
+        Path::new(path.trim_start_matches('/'))
+            .ancestors()
+            .map(|part| Path::new(root).join(part).join(file))
+            .collect()
+    }
 }
 
 #[cfg(test)]
@@ -149,28 +138,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_only_valid_kilobyte_fields() {
-        let status = "Name:\tquorate\nVmRSS:\t   10 kB\nVmSize: 99 kB\n";
-        assert_eq!(parse_kb_field(status, "VmRSS:"), Some(10_240));
-        assert_eq!(parse_kb_field(status, "VmSwap:"), None);
-        assert_eq!(parse_kb_field("VmRSS: many kB", "VmRSS:"), None);
-    }
-
-    #[test]
+    #[cfg(target_os = "linux")]
     fn limits_of_ancestor_cgroups_apply() {
-        let files = |text: &str| -> Vec<String> {
-            limit_files(text).into_iter().map(|file| file.display().to_string()).collect()
-        };
+        use std::path::Path;
+
         let second =
             ["/sys/fs/cgroup/a/b/memory.max", "/sys/fs/cgroup/a/memory.max", "/sys/fs/cgroup/memory.max"];
-        assert_eq!(files("0::/a/b\n"), second);
+        assert_eq!(system::limit_files(&[], "/a/b"), second.map(Path::new));
+
         let first =
             ["/sys/fs/cgroup/memory/x/memory.limit_in_bytes", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
-        assert_eq!(files("5:cpu,cpuacct:/x\n4:memory:/x\n"), first);
-        assert_eq!(
-            (parse_limit("1073741824\n"), parse_limit("max\n"), parse_limit("9223372036854771712")),
-            (Some(1 << 30), None, None)
-        );
+        assert_eq!(system::limit_files(&["memory".to_owned()], "/x"), first.map(Path::new));
+        assert!(system::limit_files(&["cpu".to_owned()], "/x").is_empty());
     }
 
     #[test]

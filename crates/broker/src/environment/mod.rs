@@ -9,7 +9,7 @@ pub(crate) mod production;
 pub use files::OpenFiles;
 pub use pauses::Pauses;
 
-use crate::auth::TokenKeys;
+use quorate_auth::TokenKeys;
 use quorate_storage::{Disk, OpenStore};
 use quorate_types::{Clock, Entropy, Memory};
 use quorate_wire::{Connect, Listen, ServerTls};

@@ -2,9 +2,9 @@
 
 use super::files;
 use super::memory::SystemMemory;
-use crate::auth::{TokenKeys, TokenKeysError};
 use crate::config::Config;
 use crate::environment::Environment;
+use quorate_auth::{TokenKeys, TokenKeysError};
 use quorate_storage::{DiskOpenError, OsDisk, STORE_DIR, SledStore};
 use quorate_types::{Clock, Entropy, Millis};
 use quorate_wire::{Connect, ServerTls, TcpNet, TlsError, TlsNet};

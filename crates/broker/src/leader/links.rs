@@ -2,7 +2,6 @@
 
 use super::LeaderParts;
 use super::block_work::LeaderTerm;
-use crate::auth::Caller;
 use crate::config::links::Endpoint;
 use crate::data::gateway::{Gateway, LocalGroup};
 use crate::net::{Client, ConnectError, LinkTls};
@@ -10,6 +9,7 @@ use crate::vhost::host_settings::HostSettings;
 use crate::vhost::links::LinkMonitor;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use quorate_auth::Caller;
 use quorate_consensus::spawn_supervised;
 use quorate_machine::{LinkChange, LinkKey, VhostOp, VhostState};
 use quorate_types::{Millis, Refusal, UserName, VhostName};

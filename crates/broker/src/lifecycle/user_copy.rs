@@ -1,8 +1,8 @@
 //! [`UserCopy`]: gives the users and roles of the system group to the logins of this node.
 
-use crate::auth::{AccessControl, ViewChanges};
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
+use quorate_auth::{AccessControl, ViewChanges};
 use quorate_types::GroupId;
 use std::pin::pin;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The checks of a change that depend on the state of its virtual host, and that the state machine leaves to its callers.
 
-use crate::auth::Requirement::{AllRoutingKeys, OnAllNames, Unrestricted};
-use crate::auth::{Caller, Dialect};
+use quorate_auth::Requirement::{AllRoutingKeys, OnAllNames, Unrestricted};
+use quorate_auth::{Caller, Dialect};
 use quorate_machine::{Entity, OpError, Start, VhostOp, VhostState};
 use quorate_topology::{Owner, Reach, Routing, Settings, is_reserved};
 use quorate_types::Permission::{Administer, Consume};

@@ -2,10 +2,10 @@
 
 use super::VhostClient;
 use super::change_checks::Author;
-use crate::auth::{Dialect, hide_in_refusal};
 use crate::limits::pressure::BudgetReservation;
 use crate::net::audit_object;
 use futures::future::BoxFuture;
+use quorate_auth::{Dialect, hide_in_refusal};
 use quorate_machine::{Answer, DeviceUsage, Entity, Envelope, Op, Origin, VhostOp, VhostState};
 use quorate_types::Refusal;
 

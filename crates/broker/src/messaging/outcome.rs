@@ -1,11 +1,11 @@
 //! Waits for the outcome of a publish or commit, and records it.
 
 use super::VhostClient;
-use crate::auth::hide_in_refusal;
 use crate::data::forwarder::Completion;
 use crate::data::gateway::unexpected_answer;
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Spans;
+use quorate_auth::hide_in_refusal;
 use quorate_machine::{Answer, Appended, Publishes, RenderedReply};
 use quorate_types::Reason;
 use quorate_types::{LogId, Refusal};

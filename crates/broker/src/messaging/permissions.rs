@@ -1,11 +1,11 @@
 //! The permissions of publishers and consumers. A missing permission for a name is written to the audit log.
 
 use super::VhostClient;
-use crate::auth::{Caller, Dialect, Requirement, Rules, VisibleNames};
 use crate::message::amqp_properties;
 use crate::net::audit_object;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use quorate_auth::{Caller, Dialect, Requirement, Rules, VisibleNames};
 use quorate_machine::ConsumerToken;
 use quorate_machine::{Commit, CommitSettle, DEFAULT_EXCHANGE, VhostOp};
 use quorate_types::{Permission, QueueName, Reason, Refusal};

@@ -1,7 +1,6 @@
 //! A virtual host that a client may use.
 
 use super::{OpenOptions, VhostClient};
-use crate::auth::Requirement;
 use crate::cluster::health::Health;
 use crate::cluster::liveness::Liveness;
 use crate::cluster::serving::Serving;
@@ -13,6 +12,7 @@ use crate::net::Client;
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Traces;
 use futures::future::BoxFuture;
+use quorate_auth::Requirement;
 use quorate_journal::Journal;
 use quorate_types::{GroupId, Reason, Refusal, VhostName};
 use std::sync::Arc;

@@ -1,7 +1,6 @@
 //! One client's handle to one virtual host: opening it, reading its replica, and its events.
 
 use super::{MessagingParts, OpenOptions, Vhost};
-use crate::auth::CachedCaller;
 use crate::config::ports::Protocol;
 use crate::data::forwarder::{Completion, Numbering, Operation, Submitted};
 use crate::data::gateway::{Gateway, LocalGroup, RequestLimits, Reservation};
@@ -10,6 +9,7 @@ use crate::net::Client;
 use crate::vhost::host_settings::HostSettings;
 use futures::FutureExt;
 use parking_lot::Mutex;
+use quorate_auth::CachedCaller;
 use quorate_machine::{Machine, QuotaTarget, VhostState};
 use quorate_topology::Owner;
 use quorate_types::mqtt::ClientId;

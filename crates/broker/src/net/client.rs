@@ -1,8 +1,8 @@
 //! The client on whose behalf the broker acts, and the logs that name it.
 
 use super::{Admission, Origin};
-use crate::auth::Caller;
 use crate::config::ports::Protocol;
+use quorate_auth::Caller;
 use quorate_types::{ClientLabel, Reason, Refusal, VhostName};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

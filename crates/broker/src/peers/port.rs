@@ -3,12 +3,12 @@
 use super::PeersService;
 use super::deferred_service::DeferredService;
 use crate::api::{Broker, relay};
-use crate::auth::AuthLayer;
 use crate::cluster::exit_watch;
 use crate::config::ports::Protocol;
 use crate::leader::RunLinks;
 use crate::net::{Admission, ConnectionTable, Port, Server};
 use crate::vhost::links::LinkSyntax;
+use quorate_auth::AuthLayer;
 use quorate_consensus::RaftService;
 use quorate_wire::peer::peers_server::PeersServer;
 use quorate_wire::peer::raft_server::RaftServer;

@@ -12,7 +12,7 @@ use quorate_machine::VhostConfig;
 use quorate_topology::{ObjectType, Policy, PolicyKind};
 use quorate_types::{NamePattern, Reason, Refusal};
 
-use crate::auth::{NameMatcher, RegexCost};
+use quorate_auth::{NameMatcher, RegexCost};
 
 /// The most steps for compiling and matching all patterns that one name can meet. Hostile patterns then take some tenths of a
 /// second. It allows about 10,000 ordinary patterns without a fixed beginning, or 40 with look-around.

@@ -1,10 +1,10 @@
 //! The handle through which a request handler logs a user in and calls the node's services.
 
 use super::server::WebServer;
-use crate::auth::{Caller, Login, LoginCredentials};
 use crate::net::{Admission, Charge, Client};
 use axum::http::{Extensions, HeaderMap};
 use parking_lot::Mutex;
+use quorate_auth::{Caller, Login, LoginCredentials};
 use quorate_types::Refusal;
 use quorate_wire::{ConnectionInfo, InProcess};
 use std::sync::Arc;

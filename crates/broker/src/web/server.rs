@@ -3,7 +3,6 @@
 use super::connection::WebConnection;
 use super::host::{UNKNOWN_HOST, is_known_host};
 use crate::api::Broker;
-use crate::auth::AccessControl;
 use crate::config::ports::Protocol;
 use crate::net::{Admission, Chunk, Client, Server};
 use axum::Router;
@@ -19,6 +18,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use quorate_auth::AccessControl;
 use quorate_wire::{Connection, InProcess, ServerTls};
 use std::convert::Infallible;
 use std::pin::{Pin, pin};

@@ -4,9 +4,9 @@
 
 use crate::admin::read_system;
 use crate::api::Broker;
-use crate::auth::Login;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_auth::Login;
 use quorate_machine::{SignIn, SigningKey, SigningKeys, SystemOp};
 use quorate_types::{Millis, Refusal};
 use ring::digest::{SHA256, digest};

@@ -3,7 +3,6 @@
 use super::connection::ANONYMOUS_KEEP_ALIVE_BYTES_MAX;
 use super::server::{ANONYMOUS_KEEP_ALIVE, HEAD_TIMEOUT, LAST_REQUEST_TIMEOUT};
 use super::{WebConnection, WebServer};
-use crate::auth::LoginCredentials;
 use crate::config::ports::Protocol;
 use crate::net::{ConnectionTable, Port, PortLimits, Server};
 use crate::observe::metrics::Connections;
@@ -12,6 +11,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
+use quorate_auth::LoginCredentials;
 use quorate_types::{Reason, Refusal};
 use quorate_wire::v1::WhoAmIRequest;
 use quorate_wire::v1::access_client::AccessClient;

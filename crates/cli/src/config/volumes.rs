@@ -43,11 +43,12 @@ pub(super) fn data_dir_from_environment() -> Option<PathBuf> {
     find_data_dir(given, &Vec::from_iter(volumes.split(',').map(PathBuf::from))).ok().flatten()
 }
 
-/// Only Linux has this file. The second field of each line is a mount point (`proc_mounts(5)`).
+/// Empty on other systems than Linux.
 pub(super) fn mount_points() -> Vec<PathBuf> {
-    let table = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-
-    table.lines().filter_map(|line| line.split(' ').nth(1)).map(PathBuf::from).collect()
+    cfg_select! {
+        target_os = "linux" => procfs::mounts().into_iter().flatten().map(|mount| mount.fs_file.into()).collect(),
+        _ => Vec::new(),
+    }
 }
 
 fn choose(

@@ -19,8 +19,8 @@ pub(crate) fn readable_payload(payload: &[u8]) -> String {
         Ok(text) => {
             format!("{}... ({size} bytes)", escape_line(&text[..text.floor_char_boundary(TEXT_BYTES_MAX)]))
         }
-        Err(_) if size <= BINARY_BYTES_MAX => format!("{} (binary, {size} bytes)", hex(payload)),
-        Err(_) => format!("{}... (binary, {size} bytes)", hex(&payload[..BINARY_BYTES_MAX])),
+        Err(_) if size <= BINARY_BYTES_MAX => format!("{} (binary, {size} bytes)", hex::encode(payload)),
+        Err(_) => format!("{}... (binary, {size} bytes)", hex::encode(&payload[..BINARY_BYTES_MAX])),
     }
 }
 
@@ -118,11 +118,7 @@ impl<'a> ContentDocument<'a> {
 }
 
 fn hex_if_binary(bytes: &[u8]) -> Option<String> {
-    str::from_utf8(bytes).is_err().then(|| hex(bytes))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    str::from_utf8(bytes).is_err().then(|| hex::encode(bytes))
 }
 
 /// Parses the value of `--header`.

@@ -7,7 +7,6 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_node::text_file;
 use ring::rand::{SecureRandom, SystemRandom};
-use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use std::io::{BufRead, BufReader, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
@@ -86,10 +85,7 @@ pub(crate) fn prompt(question: &str) -> Result<String, Failure> {
 }
 
 fn prompt_without_echo(question: &str) -> Result<String, Failure> {
-    let _guard = EchoGuard::disable_echo();
-    let answer = prompt(question);
-    let _ = writeln!(std::io::stderr());
-    answer
+    rpassword::prompt_password(question).map_err(Failure::cannot_read(Path::new("the terminal")))
 }
 
 fn check_new_password(text: &str, source: &Path) -> Result<String, Failure> {
@@ -103,26 +99,4 @@ fn read_redirected_line() -> Result<String, Failure> {
     BufReader::new(text_file::reader(std::io::stdin())).read_until(b'\n', &mut line).map_err(unreadable)?;
 
     text_file::into_string(line).map_err(unreadable)
-}
-
-/// Disables the terminal's echo until it is dropped.
-struct EchoGuard(Option<Termios>);
-
-impl EchoGuard {
-    fn disable_echo() -> Self {
-        let Ok(original) = tcgetattr(std::io::stdin()) else { return Self(None) };
-        let mut silent = original.clone();
-        silent.local_modes.remove(LocalModes::ECHO);
-        let set = tcsetattr(std::io::stdin(), OptionalActions::Flush, &silent);
-        Self(set.ok().map(|()| original))
-    }
-}
-
-impl Drop for EchoGuard {
-    fn drop(&mut self) {
-        if let Some(original) = &self.0 {
-            // If the terminal was closed, there is nothing to restore.
-            let _ = tcsetattr(std::io::stdin(), OptionalActions::Flush, original);
-        }
-    }
 }

@@ -86,7 +86,7 @@ impl VhostSummary {
                 self.queued_messages = header.queued_messages;
                 self.stored_messages = header.stored_messages;
             }
-            Some(Part::Trailer(trailer)) => self.content_hash = hex(&trailer.content_hash),
+            Some(Part::Trailer(trailer)) => self.content_hash = hex::encode(&trailer.content_hash),
             _ => {}
         }
     }
@@ -178,10 +178,6 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
         let body = serde_json::to_vec(value).map_err(|error| FormatError::Io(error.into()))?;
         self.frames.write_frame(kind, &body).await
     }
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Where a reader is in the sequence of frames.

@@ -1,7 +1,7 @@
 //! Restores virtual hosts from a backup, by sending the parts of each (header, content, trailer) to the cluster in order.
 
 use super::error::RestoreError;
-use super::format::{BackupItem, BackupReader, VhostSummary, hex};
+use super::format::{BackupItem, BackupReader, VhostSummary};
 use crate::client::Client;
 use crate::error::CallError;
 use bytes::Bytes;
@@ -223,8 +223,8 @@ impl RestoreJob<'_> {
             None => Ok(()),
             Some(expected) => Err(RestoreError::HashMismatch {
                 vhost: vhost.clone(),
-                copied: hex(&expected),
-                restored: hex(&response.content_hash),
+                copied: hex::encode(&expected),
+                restored: hex::encode(&response.content_hash),
             }),
         }
     }

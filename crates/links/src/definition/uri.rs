@@ -53,6 +53,43 @@ pub(crate) enum UriError {
     Secret(#[from] ConnectError),
 }
 
+/// The parts of an AMQP URI, as they were written. A missing one is empty.
+pub struct UriParts<'a> {
+    /// Whether the scheme is `amqps`.
+    pub has_tls: bool,
+    /// The user, and the password after a colon.
+    pub login: &'a str,
+    /// The host, and the port after a colon.
+    pub address: &'a str,
+    path: &'a str,
+    /// Without its `?`.
+    pub query: &'a str,
+}
+
+impl<'a> UriParts<'a> {
+    /// `None` unless a link would accept the URI as that of another server.
+    pub fn of_server(text: &'a str) -> Option<Self> {
+        AmqpUri::parse(text, "/").ok()?.remote.and(Self::split(text).ok())
+    }
+
+    fn split(text: &'a str) -> Result<Self, UriError> {
+        let (has_tls, rest) = match text.split_once("://") {
+            Some(("amqp", rest)) => (false, rest),
+            Some(("amqps", rest)) => (true, rest),
+            _ => return Err(UriError::Scheme),
+        };
+        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let (login, address) = authority.rsplit_once('@').unwrap_or(("", authority));
+
+        // A part of the password would otherwise be shown as the host.
+        if path.contains(['@', '/']) || query.contains('@') {
+            return Err(UriError::Authority);
+        }
+        Ok(Self { has_tls, login, address, path, query })
+    }
+}
+
 impl AmqpUri {
     /// See [`quorate_broker::LinkSummary::uses_secrets`].
     pub(crate) fn uses_secrets(&self) -> bool {
@@ -106,19 +143,7 @@ impl AmqpUri {
 
     /// As in RabbitMQ, a URI without a host is local.
     pub(crate) fn parse(text: &str, default_host: &str) -> Result<Self, UriError> {
-        let (has_tls, rest) = match text.split_once("://") {
-            Some(("amqp", rest)) => (false, rest),
-            Some(("amqps", rest)) => (true, rest),
-            _ => return Err(UriError::Scheme),
-        };
-        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-        let (login, address) = authority.rsplit_once('@').unwrap_or(("", authority));
-
-        // A part of the password would otherwise be shown as the host.
-        if path.contains(['@', '/']) || query.contains('@') {
-            return Err(UriError::Authority);
-        }
+        let UriParts { has_tls, login, address, path, query } = UriParts::split(text)?;
         let virtual_host = if path.is_empty() { default_host.to_owned() } else { unescape(path)? };
         if virtual_host.len() > NAME_BYTES_MAX {
             return Err(UriError::Text);

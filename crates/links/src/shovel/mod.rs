@@ -39,6 +39,7 @@ use copy::Copier;
 use problem::{Failure, Problem};
 use quorate_broker::LinkState;
 use quorate_machine::LinkKind;
+use quorate_types::Backoff;
 use source::OpenSource;
 use std::convert::Infallible;
 use std::future::pending;
@@ -186,7 +187,7 @@ impl Runner<'_> {
         let may_flood = is_nack && self.shovel.destination.queue().is_none();
         let delay_max =
             self.shovel.reconnect_delay.max(if may_flood { NACK_DELAY_MAX } else { Duration::ZERO });
-        let delay = RETRY_DELAY_MIN.saturating_mul(2u32.saturating_pow(self.failures - 1)).min(delay_max);
+        let delay = Backoff::new(RETRY_DELAY_MIN, delay_max).after(self.failures);
 
         // Links that have failed together must not all return at the same moment.
         delay - delay / 1_024 * u32::from(term.random().to_le_bytes()[0])

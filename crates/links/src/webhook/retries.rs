@@ -1,7 +1,7 @@
 //! When to send a failed message again, and when to leave a failing server alone.
 
 use super::server::Culprit;
-use quorate_types::Millis;
+use quorate_types::{Backoff, Millis};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::Instant;
 
@@ -24,7 +24,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The delay after a message has failed `failures` times. It doubles each time, and `random` adds up to a quarter.
 pub(super) fn delay_after(failures: u32, random: u64) -> Duration {
-    let delay = DELAY_MIN.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(DELAY_MAX);
+    let delay = Backoff::new(DELAY_MIN, DELAY_MAX).after(failures);
 
     delay + delay * u32::from(random.to_le_bytes()[0]) / 1_024
 }

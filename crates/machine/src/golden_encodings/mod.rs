@@ -25,7 +25,7 @@ use crate::rows::RowKey;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::{Debug, Write as _};
+use std::fmt::Debug;
 use std::fs;
 use variants::Variants;
 
@@ -127,25 +127,14 @@ fn examples() -> Vec<Example> {
     all
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut out, byte| {
-        let _ = write!(out, "{byte:02x}");
-        out
-    })
-}
-
-fn unhex(digits: &str) -> Vec<u8> {
-    let digit = |c: u8| u8::try_from(char::from(c).to_digit(16).expect("a hexadecimal digit")).unwrap();
-    digits.as_bytes().chunks(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
-}
-
 /// The bytes in a file, by title.
 fn read_lines(path: impl AsRef<std::path::Path>) -> BTreeMap<String, Vec<u8>> {
     let text = fs::read_to_string(path).unwrap();
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     let entries = lines.map(|line| line.rsplit_once(' ').expect("kind, name and digits"));
 
-    let golden: Vec<_> = entries.map(|(title, digits)| (title.to_owned(), unhex(digits))).collect();
+    let golden: Vec<_> =
+        entries.map(|(title, digits)| (title.to_owned(), hex::decode(digits).unwrap())).collect();
     let by_title: BTreeMap<_, _> = golden.iter().cloned().collect();
     assert_eq!(by_title.len(), golden.len(), "two lines have the same title");
     by_title
@@ -162,7 +151,8 @@ fn released() -> BTreeMap<String, Vec<u8>> {
 fn unreleased_text() -> String {
     let released = released();
     let new = examples().into_iter().filter(|example| !released.contains_key(&example.title()));
-    let lines: String = new.map(|example| format!("{} {}\n", example.title(), hex(&example.bytes))).collect();
+    let lines: String =
+        new.map(|example| format!("{} {}\n", example.title(), hex::encode(&example.bytes))).collect();
 
     format!("{FILE_HEADER}{lines}")
 }
@@ -181,7 +171,7 @@ fn encodings_match_the_golden_file() {
             ));
             continue;
         };
-        let (was, is) = (hex(&bytes), hex(&example.bytes));
+        let (was, is) = (hex::encode(&bytes), hex::encode(&example.bytes));
         if was != is {
             problems.push(format!("{title} is now encoded as\n  {is}\nbut its line has\n  {was}"));
         }

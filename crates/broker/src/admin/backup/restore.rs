@@ -7,12 +7,12 @@
 use crate::admin::backup::parts::{hash_to_proto, invalid_restore, parse_part, parse_restore_token};
 use crate::admin::topology::vhosts::open_vhost;
 use crate::admin::{links, read_system};
-use crate::auth::Caller;
 use crate::data::forwarder::{Numbering, Operation};
 use crate::data::gateway::{Gateway, unexpected_answer};
 use crate::limits::pressure::Pressure;
 use crate::vhost::links::LinkServices;
 use bytes::Bytes;
+use quorate_auth::Caller;
 use quorate_machine::{
     Answer, Op, Restore, RestoreStep, RestoreToken, SystemOp, VhostOp, VhostRestore, VhostView,
 };

@@ -18,9 +18,9 @@ pub(crate) mod visible_status;
 
 use crate::admin::node_status::NodeStatus;
 use crate::admin::remote_result;
-use crate::auth::AsNode;
 use crate::cluster::survey::Surveyor;
 use crate::leader::Handover;
+use quorate_auth::AsNode;
 use quorate_machine::{OpError, ReplicaCount, SystemOp};
 use quorate_types::{GroupId, NodeId, Reason, Refusal};
 use quorate_wire::v1::cluster_client::ClusterClient;

@@ -6,8 +6,8 @@
 use super::ClusterService;
 use super::problems::{problems, step_advice};
 use crate::admin::hidden_names::HideNames;
-use crate::auth::Requirement::{AllRoutingKeys, AnyInVhost, Global};
-use crate::auth::{Caller, VisibleNames};
+use quorate_auth::Requirement::{AllRoutingKeys, AnyInVhost, Global};
+use quorate_auth::{Caller, VisibleNames};
 use quorate_types::Permission::{Administer, Consume, Observe};
 use quorate_types::{GroupId, HIDDEN_NAME, Millis, Refusal, mqtt};
 use quorate_wire::v1::{Group, Node, Problem, StatusRequest, StatusResponse, Step};

@@ -12,8 +12,8 @@ use super::users::{
 };
 use crate::admin::access::{AccessService, parse_role, roles};
 use crate::admin::read_system;
-use crate::auth::{Digest, Passwords, tags};
 use crate::config::auth::DefaultUser;
+use quorate_auth::{Digest, Passwords, tags};
 use quorate_machine::{
     AccessChange, PasswordHash, Quota, QuotaTarget, RoleRecord, System, SystemOp, UserChange, UserRecord,
 };

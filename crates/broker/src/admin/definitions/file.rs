@@ -3,7 +3,7 @@
 use super::fields::Fields;
 use super::identity::Object;
 use super::steps::Report;
-use crate::auth::Digest;
+use quorate_auth::Digest;
 use quorate_types::{Refusal, VhostName};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;

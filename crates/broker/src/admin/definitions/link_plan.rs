@@ -7,7 +7,7 @@ use super::steps::{self, Report, Step};
 use crate::admin::link_admin::LinkAdmin;
 use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
 use crate::admin::outdated_links;
-use crate::auth::{Caller, Requirement};
+use quorate_auth::{Caller, Requirement};
 use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, LinkPause, VhostOp};
 use quorate_types::{Permission, Reason, Refusal, UserName};
 use serde_json::{Value as Json, json};

@@ -27,9 +27,9 @@ mod vhost_plan;
 mod wanted;
 
 use crate::admin::access::AccessService;
-use crate::auth::Caller;
 use access_plan::Origin;
 use plan::Plan;
+use quorate_auth::Caller;
 use quorate_types::Refusal;
 use quorate_wire::v1;
 

@@ -9,7 +9,7 @@ use super::unknown_names;
 use super::vhost_plan::VhostPlan;
 use crate::admin::access::AccessService;
 use crate::admin::administrators;
-use crate::auth::Caller;
+use quorate_auth::Caller;
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::v1;
 

@@ -7,7 +7,7 @@ use super::file::NATIVE;
 use super::host_plan::OPERATOR_POLICY;
 use super::identity::Object;
 use super::steps::Report;
-use crate::auth::tags;
+use quorate_auth::tags;
 use std::collections::BTreeMap;
 
 /// The fields of the file, apart from lists of objects. The export of one virtual host also has the [`HOST`] fields.

@@ -1,7 +1,7 @@
 //! Users and their permissions in RabbitMQ's JSON form. The three patterns of a permission are three grants of the user's own.
 
 use super::fields::Fields;
-use crate::auth::{Digest, NameMatcher, Passwords, RabbitMqHash};
+use quorate_auth::{Digest, NameMatcher, Passwords, RabbitMqHash};
 use quorate_machine::{Grant, PasswordHash, TopicPermission, TopicPermissionChange, UserChange, UserRecord};
 use quorate_types::{NamePattern, Permission, Refusal, VhostName};
 use serde_json::{Value as Json, json};

@@ -2,11 +2,11 @@
 
 use super::{current_replica, read};
 use crate::admin::topology::paging::page_size;
-use crate::auth::Caller;
 use crate::data::delivery::MessageReader;
 use crate::data::gateway::{Gateway, LocalGroup, unexpected_answer};
 use crate::net::Admission;
 use bytes::Bytes;
+use quorate_auth::Caller;
 use quorate_machine::{Answer, MqttOp, RetainedView, VhostOp};
 use quorate_types::mqtt::{TopicFilter, TopicPath};
 use quorate_types::{Millis, Refusal};

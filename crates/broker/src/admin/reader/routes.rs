@@ -1,6 +1,6 @@
 //! Finds the queues to which one message of a tail was routed.
 
-use crate::auth::VisibleNames;
+use quorate_auth::VisibleNames;
 use quorate_machine::{Cause, EventKind, MessageEvent, MessageRef, Place};
 use quorate_topology::{is_stream_reader, stream_name};
 use quorate_types::HIDDEN_NAME;

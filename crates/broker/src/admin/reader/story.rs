@@ -3,8 +3,8 @@
 use super::inspect::status_to_proto;
 use crate::admin::hidden_keys::may_read_topic;
 use crate::admin::hidden_names::HideNames;
-use crate::auth::Requirement::{AllRoutingKeys, OnName};
-use crate::auth::{Caller, VisibleNames};
+use quorate_auth::Requirement::{AllRoutingKeys, OnName};
+use quorate_auth::{Caller, VisibleNames};
 use quorate_consensus::Group;
 use quorate_journal::{Step, Story};
 use quorate_machine::{Cause, EventKind, MessageRef, PeekedState, VhostState, delayed_topic};

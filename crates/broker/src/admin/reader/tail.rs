@@ -6,7 +6,6 @@
 use super::find_topic;
 use super::routes::routes_of;
 use crate::admin::Responses;
-use crate::auth::{Caller, VisibleNames};
 use crate::cluster::liveness::Liveness;
 use crate::cluster::serving::Serving;
 use crate::data::delivery::{MessageReader, Routing, WatchedTopics, Watcher};
@@ -14,6 +13,7 @@ use crate::data::gateway::{Gateway, LocalGroup};
 use crate::message::amqp_properties::{routing_key_list, without_bcc};
 use crate::net::Client;
 use futures::stream::try_unfold;
+use quorate_auth::{Caller, VisibleNames};
 use quorate_machine::{BlockSlice, MessageEvent, MessageRef, Place, TopicView};
 use quorate_types::{Filter, Reason, Refusal, TopicId, TopicName, routing_keys};
 use quorate_wire::{self as wire, MessageView, v1};

@@ -3,7 +3,7 @@
 use super::story::{Present, StoryView};
 use super::{beyond_end, find_topic};
 use crate::admin::node_status::NodeStatus;
-use crate::auth::Caller;
+use quorate_auth::Caller;
 use quorate_consensus::Group;
 use quorate_journal::{Gap, Position, Search, Target};
 use quorate_machine::{MessageRef, NodeRecord, TopicView, VhostState};

@@ -1,11 +1,11 @@
 //! Makes a change that a request of `quorate.v1.Admin` asks for, on the same path as the changes of other protocols.
 
 use super::operations::{ChangeContext, VhostChange};
-use crate::auth::{Dialect, Requirement};
 use crate::data::delivery::MessageForm;
 use crate::data::gateway::Gateway;
 use crate::messaging::{MessagingParts, OpenOptions, Vhost, session_ids};
 use crate::net::Client;
+use quorate_auth::{Dialect, Requirement};
 use quorate_machine::{Envelope, Origin};
 use quorate_types::{Permission, Refusal, UserName};
 use quorate_wire::v1;

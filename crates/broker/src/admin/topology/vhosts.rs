@@ -6,9 +6,9 @@
 use crate::admin::read_system;
 use crate::admin::topology::convert::vhost_to_proto;
 use crate::admin::topology::paging::page;
-use crate::auth::Caller;
-use crate::auth::Requirement::AnyInVhost;
 use crate::data::gateway::{Gateway, unexpected_answer};
+use quorate_auth::Caller;
+use quorate_auth::Requirement::AnyInVhost;
 use quorate_machine::{Answer, Op, OpError, System, SystemOp, VhostOp, VhostRestore, VhostView};
 use quorate_types::{GroupId, Reason, Refusal, VhostId, VhostName};
 use quorate_wire::v1;

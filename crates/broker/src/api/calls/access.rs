@@ -3,8 +3,8 @@
 use super::calls;
 use crate::admin::access::grant_to_proto;
 use crate::admin::token_renewal;
-use crate::auth::Caller;
-use crate::auth::Requirement::Global;
+use quorate_auth::Caller;
+use quorate_auth::Requirement::Global;
 use quorate_types::Permission::Administer;
 use quorate_types::Refusal;
 use quorate_wire::v1;

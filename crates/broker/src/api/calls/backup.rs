@@ -4,7 +4,7 @@ use super::stream::while_permitted;
 use super::{Admin, calls};
 use crate::admin::Responses;
 use crate::admin::backup::{export, restore};
-use crate::auth::Requirement::{Global, OnAllNames};
+use quorate_auth::Requirement::{Global, OnAllNames};
 use quorate_types::Permission::Administer;
 use quorate_types::Refusal;
 use quorate_wire::v1;

@@ -1,7 +1,7 @@
 //! The calls for nodes, groups and connections.
 
 use super::calls;
-use crate::auth::Requirement::{self, Global, OneOfOnName};
+use quorate_auth::Requirement::{self, Global, OneOfOnName};
 use quorate_types::Permission::{Administer, Configure, Consume, Observe};
 use quorate_wire::v1;
 

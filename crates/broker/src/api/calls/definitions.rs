@@ -2,7 +2,7 @@
 
 use super::calls;
 use crate::admin::definitions;
-use crate::auth::{Caller, Requirement};
+use quorate_auth::{Caller, Requirement};
 use quorate_types::Permission;
 use quorate_wire::v1;
 

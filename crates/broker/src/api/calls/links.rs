@@ -4,7 +4,7 @@ use super::{Admin, VirtualHost};
 use crate::admin::hidden_keys::hide_in_links;
 use crate::admin::links::{self, LinkList, NewLink, Secrets};
 use crate::admin::topology::listing::catalog::Names;
-use crate::auth::Requirement::{ChangePolicies, OnAllNames};
+use quorate_auth::Requirement::{ChangePolicies, OnAllNames};
 use quorate_machine::{Answer, LinkChange, LinkKey, LinkKind, LinkPause, OpError, VhostOp};
 use quorate_topology::Upstreams;
 use quorate_types::Permission::Administer;

@@ -27,10 +27,10 @@ use super::Services;
 use crate::admin::access::AccessService;
 use crate::admin::cluster::ClusterService;
 use crate::admin::link_admin::LinkAdmin;
-use crate::auth::{Caller, Requirement};
 use crate::data::gateway::Gateway;
 use crate::messaging::MessagingParts;
 use crate::net::{Admission, Client};
+use quorate_auth::{Caller, Requirement};
 use quorate_types::{Refusal, UserName};
 use std::sync::Arc;
 

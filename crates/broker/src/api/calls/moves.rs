@@ -6,8 +6,8 @@
 use super::{Admin, VirtualHost};
 use crate::admin::links::{self, Secrets};
 use crate::admin::topology::listing::catalog::{Catalog, Names};
-use crate::auth::Requirement::{self, AllRoutingKeys, Impersonate, OnAllNames, OnName};
 use crate::net::audit_object;
+use quorate_auth::Requirement::{self, AllRoutingKeys, Impersonate, OnAllNames, OnName};
 use quorate_machine::{ConsumerMode, Link, LinkChange, LinkKey, LinkKind, OpError, QueueView, VhostOp};
 use quorate_topology::stream_topic;
 use quorate_types::Permission::{Administer, Consume, Publish};

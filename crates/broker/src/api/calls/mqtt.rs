@@ -3,7 +3,7 @@
 use super::calls;
 use super::topology::audit_name;
 use crate::admin::mqtt::{retained, sessions};
-use crate::auth::Requirement::{AllRoutingKeys, AnyInVhost, AnyOnName, OnName};
+use quorate_auth::Requirement::{AllRoutingKeys, AnyInVhost, AnyOnName, OnName};
 use quorate_types::Permission::Consume;
 use quorate_types::mqtt::{ClientId, TOPIC};
 use quorate_wire::v1;

@@ -2,7 +2,7 @@
 
 use super::calls;
 use crate::admin::quotas;
-use crate::auth::Requirement::Global;
+use quorate_auth::Requirement::Global;
 use quorate_types::Permission::Administer;
 use quorate_wire::v1;
 use quorate_wire::v1::quota::Scope;

@@ -1,9 +1,9 @@
 //! Ends a response stream when its caller loses the permission for it.
 
 use crate::admin::Responses;
-use crate::auth::Caller;
 use futures::StreamExt;
 use futures::future::BoxFuture;
+use quorate_auth::Caller;
 use quorate_types::Refusal;
 
 /// Forwards `responses` while `permitted` succeeds, and then ends with its refusal.

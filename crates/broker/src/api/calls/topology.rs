@@ -4,8 +4,8 @@
 
 use super::calls;
 use crate::admin::topology::{changes, listing, queries, vhosts};
-use crate::auth::Requirement::{AnyInVhost, AnyOnName, OnName};
 use crate::net::audit_object;
+use quorate_auth::Requirement::{AnyInVhost, AnyOnName, OnName};
 use quorate_types::Permission::Configure;
 use quorate_wire::v1;
 

@@ -9,8 +9,8 @@ use crate::admin::topology::convert::vhost_to_proto;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::vhosts::{Creation, close_and_delete_vhost, create_and_open_vhost};
 use crate::admin::{outdated_links, policy_effects, read_system};
-use crate::auth::Requirement::{AnyInVhost, ChangePolicies, OnAllNames};
-use crate::auth::VisibleNames;
+use quorate_auth::Requirement::{AnyInVhost, ChangePolicies, OnAllNames};
+use quorate_auth::VisibleNames;
 use quorate_machine::{
     AccessChange, ConfigureMode, DeleteConditions, LinkChange, Op, OpError, System, SystemOp,
     TopicPermissionChange, UserChange, VhostOp, VhostSetting, VhostView,

@@ -8,7 +8,7 @@ use super::link::{Link, LinkEvents, Request, Route, link_lost};
 use super::queue::{NextStep, Queue};
 use crate::data::batcher::{LinkResponse, Outcome};
 use quorate_machine::{Answer, Envelope, Op, Origin, SessionOp};
-use quorate_types::{Reason, Refusal, Rope, SessionId};
+use quorate_types::{Backoff, Reason, Refusal, Rope, SessionId};
 use quorate_wire::slow_transfer_time;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,9 +19,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The request ID of the `OpenNodeSession` that opens the gateway's session. No queued operation ever has this ID.
 const OPEN_SESSION_ID: u64 = u64::MAX;
-/// How many times the backoff doubles. From 20 ms that gives up to 320 ms between attempts, less than an election
-/// takes.
-const BACKOFF_DOUBLINGS_MAX: u32 = 4;
+/// From 20 ms, the backoff grows to 320 ms between attempts, less than an election takes.
+const BACKOFF_FACTOR_MAX: u32 = 16;
 /// While no answers arrive, operations whose callers are gone are discarded at this interval.
 const DISCARD_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of commands or responses handled per wake-up, so that other events are not starved.
@@ -38,8 +37,7 @@ pub(super) struct Task {
     /// The ID of the current link. Events from earlier links are ignored.
     link_number: u64,
     is_session_requested: bool,
-    /// Number of consecutive failures, which determines the length of the backoff.
-    failures: u32,
+    backoff: Backoff,
     /// The end of the current backoff. The task sends no operation until then.
     wait_until: Option<Instant>,
     /// When the link was opened, last answered, or went from idle to having an operation in flight.
@@ -62,6 +60,7 @@ impl Task {
         let (answers_tx, answers) = mpsc::unbounded_channel();
         let (broken_tx, broken) = mpsc::unbounded_channel();
         Self {
+            backoff: Backoff::new(parts.options.backoff, BACKOFF_FACTOR_MAX * parts.options.backoff),
             parts,
             commands,
             session,
@@ -71,7 +70,6 @@ impl Task {
             link: None,
             link_number: 0,
             is_session_requested: false,
-            failures: 0,
             wait_until: None,
             last_progress: Instant::now(),
             quiet_since: Instant::now(),
@@ -246,7 +244,7 @@ impl Task {
         }
         match self.queue.answer(id, outcome) {
             NextStep::Continue => {
-                self.failures = 0;
+                self.backoff.reset();
                 *self.backlog.advanced_at.lock() = Some(self.last_progress);
             }
             NextStep::Resend(refusal) => self.lose_link(&refusal),
@@ -258,7 +256,7 @@ impl Task {
         match outcome {
             Outcome::Replied(Ok(Answer::SessionOpened { session })) => {
                 tracing::debug!(group = %self.parts.group, %session, "the node's session with the group is open");
-                self.failures = 0;
+                self.backoff.reset();
                 self.queue.session_opened(session);
                 self.session.send_replace(Some(session));
             }
@@ -273,9 +271,7 @@ impl Task {
 
     /// Drops a failed link. After a backoff, the task resends from the oldest unanswered operation.
     fn lose_link(&mut self, refusal: &Refusal) {
-        let doublings = self.failures.min(BACKOFF_DOUBLINGS_MAX);
-        let wait: Duration = self.parts.options.backoff * 2_u32.pow(doublings);
-        self.failures = self.failures.saturating_add(1);
+        let wait = self.backoff.next_delay();
         self.parts.metrics.forward_retries.inc();
         tracing::debug!(group = %self.parts.group, %refusal, ?wait, "resending unanswered operations");
         self.drop_link();

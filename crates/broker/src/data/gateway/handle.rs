@@ -3,7 +3,6 @@
 //! It starts, pauses and stops the data plane of each local group: see [`LocalGroup`].
 
 use super::{LocalGroup, RequestLimits};
-use crate::auth::AccessControl;
 use crate::cluster::identity::BootCounter;
 use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::liveness::Liveness;
@@ -14,6 +13,7 @@ use crate::limits::pressure::Pressure;
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Traces;
 use parking_lot::Mutex;
+use quorate_auth::AccessControl;
 use quorate_consensus::Group;
 use quorate_types::{CLOSE_PAUSE, ClusterId, GroupId, NodeId, Reason, Refusal, SessionId, Voter};
 use std::collections::BTreeMap;

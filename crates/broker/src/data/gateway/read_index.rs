@@ -5,13 +5,10 @@ use super::Gateway;
 use super::calls::group_stopping;
 use futures::future::BoxFuture;
 use quorate_consensus::Group;
-use quorate_types::{GroupId, Reason, Refusal, Voter, simulation};
+use quorate_types::{Backoff, GroupId, Reason, Refusal, Voter, simulation};
 use quorate_wire::peer;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-
-/// The initial and the maximum delay between attempts to get a read index.
-const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(200));
 
 impl Gateway {
     /// Returns the group's local replica once it has applied every operation that was confirmed before the call.
@@ -50,7 +47,7 @@ impl Gateway {
     /// Requests a read index from the current leader, and retries until one answers.
     pub(crate) async fn read_index(&self, replica: &Group) -> u64 {
         let mut leadership = replica.leadership();
-        let (mut wait, wait_max) = RETRY_BACKOFF;
+        let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
         loop {
             let current = leadership.borrow_and_update().clone();
             if simulation::bug_enabled("read without a quorum check") {
@@ -74,9 +71,8 @@ impl Gateway {
                 biased;
                 // If the sender is dropped, this branch is disabled and the caller's deadline ends the loop.
                 Ok(()) = leadership.changed() => {}
-                () = sleep(wait) => {}
+                () = sleep(backoff.next_delay()) => {}
             }
-            wait = (wait * 2).min(wait_max);
         }
     }
 

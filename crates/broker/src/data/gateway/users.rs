@@ -1,7 +1,7 @@
 //! Orders a permission check after the changes of users and roles that have been confirmed.
 
 use super::Gateway;
-use crate::auth::{AccessControl, Caller};
+use quorate_auth::{AccessControl, Caller};
 use quorate_machine::MqttUser;
 use quorate_types::mqtt::ClientId;
 use quorate_types::{GroupId, Reason, Refusal};

@@ -9,7 +9,7 @@ use crate::messaging::VhostClient;
 use futures::future::{BoxFuture, try_join_all};
 use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, OpError, VhostOp, VhostState};
 use quorate_topology::stream_topic;
-use quorate_types::{QueueName, Reason, Refusal};
+use quorate_types::{Backoff, QueueName, Reason, Refusal};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -82,19 +82,19 @@ impl VhostClient {
             drop(waiting);
 
             let mut consumer = vhost.attach(passive_consumer(&queue, token)).await?;
-            let mut pause = PAUSE_MIN;
+            let mut backoff = Backoff::new(PAUSE_MIN, RETRY_PAUSE_MAX);
             while ready > 0 {
                 let runs = consumer.pull(ready.min(limits.messages_max), limits.bytes_max).await?;
                 if !runs.is_empty() {
                     return Ok(Some(Pulled { runs, consumer }));
                 }
+                let pause = backoff.next_delay();
                 if Instant::now() + pause > deadline {
                     sleep_until(deadline).await;
                     break;
                 }
 
                 sleep(pause).await;
-                pause = RETRY_PAUSE_MAX.min(2 * pause);
                 ready = vhost.wait_for_messages(&queue, deadline).await?;
             }
             Ok(None)
@@ -246,10 +246,9 @@ impl Pulled {
             }
 
             let settled = async {
-                let mut pause = PAUSE_MIN;
+                let mut backoff = Backoff::new(PAUSE_MIN, LINGER_MAX);
                 while consumer.outstanding() > 0 {
-                    sleep(pause).await;
-                    pause = LINGER_MAX.min(2 * pause);
+                    sleep(backoff.next_delay()).await;
                 }
             };
 

@@ -3,7 +3,7 @@
 use super::in_flight::InFlight;
 use super::session::{Answered, MqttSession, Source};
 use super::stored;
-use crate::auth::Dialect;
+use quorate_auth::Dialect;
 
 use crate::data::gateway::unexpected_answer;
 use crate::messaging::VhostClient;

@@ -7,9 +7,9 @@
 use super::in_flight::{Acknowledged, Leased};
 use super::session::{MqttSession, Share};
 use super::stored::{self, DecodedMessage};
-use crate::auth::Dialect;
 use crate::messaging::{DeliveryRun, ReadLimits};
 use futures::FutureExt;
+use quorate_auth::Dialect;
 use quorate_machine::{MqttFilters, MqttMatch, PermissionsChecksum, Verdict};
 use quorate_types::mqtt::{Delivery, Qos};
 use quorate_types::{ConsumerId, Millis, Refusal};

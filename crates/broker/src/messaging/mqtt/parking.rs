@@ -1,8 +1,8 @@
 //! Decides which forbidden messages wait in their session, and offers them again when the permissions have changed.
 
 use super::session::MqttSession;
-use crate::auth::Dialect;
 use crate::messaging::VhostClient;
+use quorate_auth::Dialect;
 use quorate_machine::{MqttOp, PermissionsChecksum};
 use quorate_types::mqtt::TopicFilter;
 use quorate_types::{ConsumerId, Refusal};

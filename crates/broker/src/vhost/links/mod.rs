@@ -4,11 +4,11 @@ mod status;
 
 pub use status::{LinkEnds, LinkMonitor, LinkReport, LinkState, LinkStatus, LinkVersion};
 
-use crate::auth::AccessControl;
 use crate::config::links::{Endpoint, LinksConfig};
 use crate::environment::Environment;
 use crate::net::Outgoing;
 use parking_lot::Mutex;
+use quorate_auth::AccessControl;
 use quorate_machine::{Link, LinkId, LinkKey, LinkKind};
 use quorate_types::{Clock, Entropy, GroupId, NodeId, Refusal, VhostName};
 use serde::{Deserialize, Serialize};

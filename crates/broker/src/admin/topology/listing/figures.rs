@@ -2,9 +2,9 @@
 
 use super::catalog::Catalog;
 use super::source::{Source, query};
-use crate::auth::VisibleNames;
 use crate::data::gateway::Gateway;
 use crate::vhost::host_settings::HostSettings;
+use quorate_auth::VisibleNames;
 use quorate_machine::{QueueFigures, VhostTotals};
 use quorate_topology::stream_name;
 use quorate_types::Refusal;

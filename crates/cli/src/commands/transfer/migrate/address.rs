@@ -3,6 +3,7 @@
 use crate::output::failure::Failure;
 use http::Uri;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use quorate_node::UriParts;
 use serde_json::Value as Json;
 use std::net::IpAddr;
 
@@ -31,7 +32,7 @@ pub(super) struct Login {
 
 /// The address at which the nodes reach RabbitMQ's AMQP port.
 pub(super) struct AmqpAddress {
-    scheme: String,
+    scheme: &'static str,
     host_and_port: String,
     /// Empty, or the options for TLS with their `?`.
     query: String,
@@ -48,7 +49,8 @@ impl ApiAddress {
             Some("https") => (true, 443),
             _ => return Err(invalid("the management API has an address with http or https")),
         };
-        let login = login_of(&uri).ok_or_else(|| invalid("it names no user"))?;
+        let login = uri.authority().and_then(|authority| parse_login(authority.as_str().rsplit_once('@')?.0));
+        let login = login.ok_or_else(|| invalid("it names no user"))?;
         let host = uri.host().filter(|host| !host.is_empty()).ok_or_else(|| invalid("it names no host"))?;
 
         let path = uri.path().trim_end_matches('/');
@@ -80,17 +82,15 @@ impl AmqpAddress {
         let invalid =
             || Failure::Usage("invalid --amqp-url: write it like amqps://rabbitmq.internal:5671".to_owned());
 
-        let uri: Uri = text.parse().map_err(|_| invalid())?;
-        let scheme =
-            uri.scheme_str().filter(|scheme| ["amqp", "amqps"].contains(scheme)).ok_or_else(invalid)?;
-        let host = uri.host().filter(|host| !host.is_empty()).ok_or_else(invalid)?;
+        let UriParts { has_tls, login, address, query, .. } =
+            UriParts::of_server(text).ok_or_else(invalid)?;
         let is_own = |login: &Login| login.user != api_login.user || login.password.is_some();
 
         Ok(Self {
-            scheme: scheme.to_owned(),
-            host_and_port: uri.port_u16().map_or(host.to_owned(), |port| format!("{host}:{port}")),
-            query: uri.query().map(|query| format!("?{query}")).unwrap_or_default(),
-            login: login_of(&uri).filter(is_own).unwrap_or_else(|| api_login.clone()),
+            scheme: if has_tls { "amqps" } else { "amqp" },
+            host_and_port: address.to_owned(),
+            query: if query.is_empty() { String::new() } else { format!("?{query}") },
+            login: parse_login(login).filter(is_own).unwrap_or_else(|| api_login.clone()),
         })
     }
 
@@ -134,8 +134,7 @@ pub(super) fn encode(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
-fn login_of(uri: &Uri) -> Option<Login> {
-    let (login, _) = uri.authority()?.as_str().rsplit_once('@')?;
+fn parse_login(login: &str) -> Option<Login> {
     let mut parts =
         login.splitn(2, ':').map(|part| percent_decode_str(part).decode_utf8_lossy().into_owned());
 

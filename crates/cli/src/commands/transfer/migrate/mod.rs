@@ -169,5 +169,5 @@ fn ask_for_consent() -> Result<(), Failure> {
 
 /// A short name for a text, which is the same in every run.
 fn fingerprint(text: &str) -> String {
-    digest(&SHA256, text.as_bytes()).as_ref().iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&digest(&SHA256, text.as_bytes()).as_ref()[..8])
 }

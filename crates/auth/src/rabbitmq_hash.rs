@@ -16,9 +16,12 @@ const OWN_ALGORITHM: &str = "quorate_argon2id";
 
 /// The digests with which RabbitMQ hashes passwords.
 #[derive(Clone, Copy)]
-pub(crate) enum Digest {
+pub enum Digest {
+    /// Before RabbitMQ 3.6.
     Md5,
+    /// The default.
     Sha256,
+    /// Chosen with `password_hashing_module`.
     Sha512,
 }
 
@@ -26,7 +29,7 @@ impl Digest {
     const ALL: [Self; 3] = [Self::Md5, Self::Sha256, Self::Sha512];
 
     /// The value of `hashing_algorithm`.
-    pub(crate) fn algorithm(self) -> &'static str {
+    pub fn algorithm(self) -> &'static str {
         match self {
             Self::Md5 => "rabbit_password_hashing_md5",
             Self::Sha256 => "rabbit_password_hashing_sha256",
@@ -57,14 +60,16 @@ impl Digest {
 }
 
 /// The fields `hashing_algorithm` and `password_hash` of a user.
-pub(crate) struct RabbitMqHash<'a> {
-    pub(crate) algorithm: &'a str,
+pub struct RabbitMqHash<'a> {
+    /// The name of RabbitMQ's hashing module.
+    pub algorithm: &'a str,
     /// Empty if the user has no password.
-    pub(crate) base64: String,
+    pub base64: String,
 }
 
 impl RabbitMqHash<'_> {
-    pub(crate) fn from_stored(hash: Option<&PasswordHash>) -> Self {
+    /// The fields for an export.
+    pub fn from_stored(hash: Option<&PasswordHash>) -> Self {
         let Some(PasswordHash(stored)) = hash else {
             return Self { algorithm: Digest::Sha256.algorithm(), base64: String::new() };
         };
@@ -75,13 +80,14 @@ impl RabbitMqHash<'_> {
         }
     }
 
-    pub(crate) fn is_base64(&self) -> bool {
+    /// Whether the hash can be decoded.
+    pub fn is_base64(&self) -> bool {
         STANDARD.decode(self.base64.trim()).is_ok()
     }
 
     /// # Errors
     /// `INVALID_ARGUMENT` if the algorithm is unknown, or if no password could match the hash.
-    pub(crate) fn to_stored(&self) -> Result<Option<PasswordHash>, Refusal> {
+    pub fn to_stored(&self) -> Result<Option<PasswordHash>, Refusal> {
         let base64 = self.base64.trim();
         if base64.is_empty() {
             return Ok(None);

@@ -5,10 +5,10 @@ use jsonwebtoken::{Algorithm, DecodingKey, Header};
 use ring::digest::{SHA256, digest};
 
 /// The hash of a public key. Unlike the key's `kid`, it always exists, and differs for the key's replacement.
-pub(in crate::auth) type KeyFingerprint = [u8; 32];
+pub(crate) type KeyFingerprint = [u8; 32];
 
 /// A key for a supported algorithm.
-pub(in crate::auth) struct Key {
+pub(crate) struct Key {
     pub(super) fingerprint: KeyFingerprint,
     pub(super) algorithm: Algorithm,
     pub(super) public_key: DecodingKey,
@@ -16,7 +16,7 @@ pub(in crate::auth) struct Key {
 }
 
 /// Returns the keys of a JWKS, with `None` for each key that cannot verify tokens. An empty file has no keys.
-pub(in crate::auth) fn parse_jwks(jwks: &[u8]) -> Result<Vec<Option<Key>>, serde_json::Error> {
+pub(crate) fn parse_jwks(jwks: &[u8]) -> Result<Vec<Option<Key>>, serde_json::Error> {
     if jwks.trim_ascii().is_empty() {
         return Ok(Vec::new());
     }

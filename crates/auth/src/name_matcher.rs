@@ -24,7 +24,8 @@ pub struct NameMatcher {
 }
 
 impl NameMatcher {
-    pub(crate) fn new(pattern: NamePattern) -> Self {
+    /// A regular expression is compiled when it is first needed.
+    pub fn new(pattern: NamePattern) -> Self {
         Self { pattern, regex: OnceLock::new() }
     }
 
@@ -55,7 +56,7 @@ impl NameMatcher {
     }
 
     /// Like [`Self::of_regex`], but does not compile the usual expressions for all names and for none.
-    pub(crate) fn check_regex(text: &str) -> Result<(), Refusal> {
+    pub fn check_regex(text: &str) -> Result<(), Refusal> {
         if text.is_empty() || NamePattern::is_match_all(text) {
             Ok(())
         } else {
@@ -64,7 +65,7 @@ impl NameMatcher {
     }
 
     /// The cost of a regular expression. An invalid one costs nothing, because it is never compiled.
-    pub(crate) fn cost_of_regex(text: &str) -> RegexCost {
+    pub fn cost_of_regex(text: &str) -> RegexCost {
         cost_of(text).unwrap_or_default()
     }
 

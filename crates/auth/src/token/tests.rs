@@ -16,7 +16,7 @@ fn encode_part(value: &Value) -> String {
 }
 
 /// A verifier with the keys of a valid JWKS, for the issuer `idp` and the audience `quorate`.
-pub(in crate::auth) fn verifier(jwks: &[u8]) -> Verifier {
+pub(crate) fn verifier(jwks: &[u8]) -> Verifier {
     Verifier::new(parse_jwks(jwks).unwrap().into_iter().flatten().collect(), "idp", "quorate")
 }
 
@@ -31,27 +31,27 @@ fn claims_with(name: &str, value: Value) -> Value {
 }
 
 /// Signs tokens with a new key.
-pub(in crate::auth) struct Issuer(Ed25519KeyPair);
+pub(crate) struct Issuer(Ed25519KeyPair);
 
 impl Issuer {
-    pub(in crate::auth) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let document = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).unwrap();
         Self(Ed25519KeyPair::from_pkcs8(document.as_ref()).unwrap())
     }
 
-    pub(in crate::auth) fn jwks(&self) -> String {
+    pub(crate) fn jwks(&self) -> String {
         let x = URL_SAFE_NO_PAD.encode(self.0.public_key().as_ref());
         json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "x": x, "kid": "1", "use": "sig" }] }).to_string()
     }
 
     /// Makes a token with a valid signature from any header and payload.
-    pub(in crate::auth) fn sign(&self, header: &[u8], payload: &[u8]) -> String {
+    pub(crate) fn sign(&self, header: &[u8], payload: &[u8]) -> String {
         let message = format!("{}.{}", URL_SAFE_NO_PAD.encode(header), URL_SAFE_NO_PAD.encode(payload));
         let signature = URL_SAFE_NO_PAD.encode(self.0.sign(message.as_bytes()).as_ref());
         format!("{message}.{signature}")
     }
 
-    pub(in crate::auth) fn issue(&self, header: &Value, claims: &Value) -> String {
+    pub(crate) fn issue(&self, header: &Value, claims: &Value) -> String {
         self.sign(header.to_string().as_bytes(), claims.to_string().as_bytes())
     }
 

@@ -6,32 +6,27 @@
 use super::name_matcher::NameMatcher;
 use super::simple_regex;
 use super::variables::Variables;
+use lru::LruCache;
 use parking_lot::Mutex;
 use quorate_types::NamePattern;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The estimated memory of one generation. It holds about a thousand usual expressions.
-const GENERATION_BYTES_MAX: usize = 24 << 20;
+/// The estimated memory of the cache. It holds about two thousand usual expressions.
+const BYTES_MAX: usize = 48 << 20;
 
 /// The memory that the engine adds to an expression when it first matches it.
 const MATCH_CACHE_BYTES: usize = 16 << 10;
 
-/// A cache with two generations. When the newer one is full, the older one is dropped.
-#[derive(Default)]
-pub(super) struct Expressions(Mutex<Generations>);
+/// The matchers with their estimated memory, and the sum of that.
+pub(super) struct Expressions(Mutex<(LruCache<String, Entry>, usize)>);
 
-#[derive(Default)]
-struct Generations {
-    newer: BTreeMap<String, Entry>,
-    newer_bytes: usize,
-    older: BTreeMap<String, Entry>,
-}
+type Entry = (Arc<NameMatcher>, usize);
 
-struct Entry {
-    matcher: Arc<NameMatcher>,
-    bytes: usize,
+impl Default for Expressions {
+    fn default() -> Self {
+        Self(Mutex::new((LruCache::unbounded(), 0)))
+    }
 }
 
 impl Expressions {
@@ -47,28 +42,21 @@ impl Expressions {
 
     /// The matcher for a regular expression. It is compiled by its first match, while the cache is not locked.
     fn get(&self, regex: &str) -> Arc<NameMatcher> {
-        let older = {
-            let mut generations = self.0.lock();
-            if let Some(entry) = generations.newer.get(regex) {
-                return Arc::clone(&entry.matcher);
-            }
-            generations.older.remove(regex)
-        };
-
-        let entry = older.unwrap_or_else(|| Entry {
-            matcher: Arc::new(NameMatcher::new(NamePattern::Regex(regex.to_owned()))),
-            bytes: NameMatcher::cost_of_regex(regex).bytes.saturating_add(MATCH_CACHE_BYTES),
-        });
-        let matcher = Arc::clone(&entry.matcher);
-
-        let mut generations = self.0.lock();
-        if generations.newer_bytes >= GENERATION_BYTES_MAX {
-            generations.older = std::mem::take(&mut generations.newer);
-            generations.newer_bytes = 0;
+        if let Some((matcher, _)) = self.0.lock().0.get(regex) {
+            return Arc::clone(matcher);
         }
-        generations.newer_bytes = generations.newer_bytes.saturating_add(entry.bytes);
-        generations.newer.insert(regex.to_owned(), entry);
+        let matcher = Arc::new(NameMatcher::new(NamePattern::Regex(regex.to_owned())));
+        let bytes = NameMatcher::cost_of_regex(regex).bytes.min(BYTES_MAX) + MATCH_CACHE_BYTES;
 
+        let (cache, sum) = &mut *self.0.lock();
+        while *sum + bytes > BYTES_MAX
+            && let Some((_, (_, freed))) = cache.pop_lru()
+        {
+            *sum -= freed;
+        }
+        *sum += bytes;
+        *sum -=
+            cache.put(regex.to_owned(), (Arc::clone(&matcher), bytes)).map_or(0, |(_, replaced)| replaced);
         matcher
     }
 }

@@ -49,7 +49,7 @@ impl Login {
     ///
     /// # Errors
     /// As [`AccessControl::authenticate`].
-    pub(crate) async fn new(
+    pub async fn new(
         access: Option<&AccessControl>,
         credentials: LoginCredentials<'_>,
         connection: &ConnectionInfo,
@@ -73,11 +73,12 @@ impl Login {
     }
 
     /// The login in Base64. Anybody could forge this text, so it needs a signature.
-    pub(crate) fn to_text(&self) -> String {
+    pub fn to_text(&self) -> String {
         self.0.to_header().and_then(|header| header.to_str().map(str::to_owned).ok()).unwrap_or_default()
     }
 
-    pub(crate) fn from_text(access: &AccessControl, text: &str) -> Self {
+    /// Reads the text that another node has sent.
+    pub fn from_text(access: &AccessControl, text: &str) -> Self {
         Self(access.caller_from_header(text.as_bytes()))
     }
 
@@ -112,7 +113,7 @@ impl Login {
     ///
     /// # Errors
     /// `UNAUTHENTICATED` if the login is no longer valid.
-    pub(crate) fn caller_at(&self, remote: SocketAddr) -> Result<Caller, Refusal> {
+    pub fn caller_at(&self, remote: SocketAddr) -> Result<Caller, Refusal> {
         if !self.is_valid() {
             return Err(unauthenticated());
         }

@@ -29,11 +29,11 @@ const FOLDS_MAX: usize = 12;
 
 /// Upper bounds for one expression.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct RegexCost {
+pub struct RegexCost {
     /// The steps of matching one name, and of folding the case of classes.
-    pub(crate) steps: usize,
+    pub steps: usize,
     /// The memory of the compiled expression. Compiling takes about one step for each byte.
-    pub(crate) bytes: usize,
+    pub bytes: usize,
     pub(super) backtracks: usize,
     /// The number of parts that are compiled separately.
     pub(super) parts: usize,

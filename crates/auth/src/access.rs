@@ -63,7 +63,7 @@ struct Inner {
 
 impl AccessControl {
     /// Accepts passwords, and tokens that are signed by one of `tokens`.
-    pub(crate) fn new(tokens: Option<TokenKeys>, clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> Self {
+    pub fn new(tokens: Option<TokenKeys>, clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> Self {
         Self(Arc::new(Inner {
             view: RwLock::new(None),
             revision: watch::Sender::new(0),
@@ -80,17 +80,17 @@ impl AccessControl {
     }
 
     /// The hasher for new passwords. It shares its concurrency limit with the password checks of logins.
-    pub(crate) fn passwords(&self) -> Passwords {
+    pub fn passwords(&self) -> Passwords {
         self.0.password_logins.passwords.clone()
     }
 
     /// Compares the view with the state of group 0.
-    pub(crate) fn changes_to(&self, system: &System) -> ViewChanges {
+    pub fn changes_to(&self, system: &System) -> ViewChanges {
         self.0.view.read().as_ref().unwrap_or(&AccessView::default()).changes_to(system)
     }
 
     /// Changes the view, and wakes the callers that the changes may concern.
-    pub(crate) fn update(&self, changes: &ViewChanges) {
+    pub fn update(&self, changes: &ViewChanges) {
         // The lock makes a check that sees the new view also see the new revisions.
         let mut view = self.0.view.write();
         view.get_or_insert_default().apply(changes);
@@ -109,13 +109,13 @@ impl AccessControl {
     }
 
     /// Whether this node has only the users from before its restart.
-    pub(crate) fn is_outdated(&self) -> bool {
+    pub fn is_outdated(&self) -> bool {
         self.0.view.read().as_ref().is_some_and(|view| view.is_outdated)
     }
 
     /// # Errors
     /// `NOT_READY` until this node [is ready](Self::is_ready).
-    pub(crate) fn check_ready(&self) -> Result<(), Refusal> {
+    pub fn check_ready(&self) -> Result<(), Refusal> {
         if !self.view()?.is_outdated {
             return Ok(());
         }
@@ -125,7 +125,7 @@ impl AccessControl {
     }
 
     /// Follows the changes of the token keys, so that the removal of a key ends the streams that it has signed in.
-    pub(crate) async fn follow_token_keys(self) {
+    pub async fn follow_token_keys(self) {
         if let Some(keys) = &self.0.tokens {
             keys.follow_file(|| self.0.revision.send_modify(|revision| *revision += 1)).await;
         }
@@ -291,19 +291,19 @@ impl AccessControl {
     }
 
     /// A caller that has the current permissions of a stored user, whatever happens to its password.
-    pub(crate) fn stored_user(&self, user: &quorate_types::UserName) -> Caller {
+    pub fn stored_user(&self, user: &quorate_types::UserName) -> Caller {
         self.caller(user.to_string(), Proof::Certificate, None)
     }
 
     /// A caller that has the current permissions of an MQTT client, which may have left.
-    pub(crate) fn device(&self, user: &MqttUser, client_id: &ClientId) -> Caller {
+    pub fn device(&self, user: &MqttUser, client_id: &ClientId) -> Caller {
         let proof =
             user.roles.as_deref().map_or(Proof::Certificate, |roles| Proof::FormerToken(roles.into()));
         self.caller_with_client_id(user.name.clone(), proof, None, Some(client_id.to_string()))
     }
 
     /// Whether the caller has exactly the permissions of a stored user. A token can name fewer roles than its user has.
-    pub(crate) fn is_stored_user(&self, caller: &Caller) -> bool {
+    pub fn is_stored_user(&self, caller: &Caller) -> bool {
         caller
             .as_user()
             .is_some_and(|identity| self.account_of(identity).is_ok_and(|account| account.user.is_some()))

@@ -28,7 +28,7 @@ const CONCURRENT_HASHES_MAX: usize = 2;
 
 /// Computes password hashes, a few at a time. Source addresses take turns, so one cannot lock out the others. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Passwords(Arc<Inner>);
+pub struct Passwords(Arc<Inner>);
 
 struct Inner {
     permits: Arc<Semaphore>,
@@ -40,7 +40,7 @@ struct Inner {
 
 impl Passwords {
     /// `entropy` provides the salts.
-    pub(crate) fn new(entropy: Arc<dyn Entropy>) -> Self {
+    pub fn new(entropy: Arc<dyn Entropy>) -> Self {
         let permits = Arc::new(Semaphore::new(CONCURRENT_HASHES_MAX));
         Self(Arc::new(Inner {
             permits,
@@ -65,7 +65,7 @@ impl Passwords {
     /// # Errors
     /// `INVALID_ARGUMENT` if the password is too short or too long; `UNAVAILABLE` if hashing fails or the node is
     /// stopping.
-    pub(crate) async fn hash_new_password(&self, password: &str) -> Result<PasswordHash, Refusal> {
+    pub async fn hash_new_password(&self, password: &str) -> Result<PasswordHash, Refusal> {
         check_length(password, BYTES_MIN)?;
         self.hash_password(password).await
     }
@@ -74,7 +74,7 @@ impl Passwords {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the password is too short or too long.
-    pub(crate) fn hash_random_password(&self, password: &str) -> Result<PasswordHash, Refusal> {
+    pub fn hash_random_password(&self, password: &str) -> Result<PasswordHash, Refusal> {
         check_length(password, RANDOM_BYTES_MIN)?;
 
         let random = self.0.entropy.next_u64().to_le_bytes();
@@ -86,7 +86,7 @@ impl Passwords {
     ///
     /// # Errors
     /// As [`Self::hash_new_password`].
-    pub(crate) async fn hash_imported_password(
+    pub async fn hash_imported_password(
         &self,
         password: &str,
         current: Option<&PasswordHash>,
@@ -102,7 +102,7 @@ impl Passwords {
     }
 
     /// Compares a password that an administrator has sent with a hash.
-    pub(crate) async fn matches(&self, password: &str, hash: &PasswordHash) -> Result<bool, Refusal> {
+    pub async fn matches(&self, password: &str, hash: &PasswordHash) -> Result<bool, Refusal> {
         self.acquire_permit(None).await?.verify(password.into(), Some(hash.clone())).await
     }
 
@@ -112,11 +112,7 @@ impl Passwords {
     }
 
     /// The same password and salt always give the same hash.
-    pub(crate) async fn hash_with_salt(
-        &self,
-        password: &str,
-        salt: [u8; 16],
-    ) -> Result<PasswordHash, Refusal> {
+    pub async fn hash_with_salt(&self, password: &str, salt: [u8; 16]) -> Result<PasswordHash, Refusal> {
         let password = password.as_bytes().to_vec();
         let hashed =
             self.acquire_permit(None).await?.run(move |memory| hash(&password, salt, memory)).await?;

@@ -4,7 +4,7 @@ use super::Caller;
 use quorate_types::{Reason, Refusal};
 
 /// Rewords a refusal of a publish or of a topic's deletion that names another object, unless the caller may see all names.
-pub(crate) fn hide_in_refusal(refusal: &mut Refusal, caller: &Caller, vhost: &str) {
+pub fn hide_in_refusal(refusal: &mut Refusal, caller: &Caller, vhost: &str) {
     let without_names = match refusal.reason {
         Reason::BacklogFull => {
             "nothing was stored, because the backlog or the dead letters of a queue are at their limit: publish again when it has room, or publish less at a time"

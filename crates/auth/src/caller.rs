@@ -58,7 +58,7 @@ pub enum Requirement<'a> {
 
 impl<'a> Requirement<'a> {
     /// The topic or queue that the requirement names.
-    pub(crate) fn object(self) -> Option<&'a str> {
+    pub fn object(self) -> Option<&'a str> {
         match self {
             Self::OnName(_, _, name)
             | Self::AnyOnName(_, name)
@@ -92,7 +92,7 @@ impl<'a> Requirement<'a> {
     }
 
     /// The requirements to receive the messages of a topic or queue. The default exchange also feeds exclusive queues.
-    pub(crate) fn to_receive(vhost: &'a str, name: &'a str) -> impl Iterator<Item = Self> {
+    pub fn to_receive(vhost: &'a str, name: &'a str) -> impl Iterator<Item = Self> {
         let administer =
             (name == DEFAULT_EXCHANGE).then_some(Self::OnAllNames(Permission::Administer, vhost));
 
@@ -100,7 +100,7 @@ impl<'a> Requirement<'a> {
     }
 
     /// The requirements to read a topic, which shows the messages of all routing keys.
-    pub(crate) fn to_read(vhost: &'a str, topic: &'a str) -> impl Iterator<Item = Self> {
+    pub fn to_read(vhost: &'a str, topic: &'a str) -> impl Iterator<Item = Self> {
         Self::to_receive(vhost, topic).chain([Self::AllRoutingKeys(Permission::Consume, vhost, topic)])
     }
 }
@@ -256,7 +256,7 @@ impl Caller {
     }
 
     /// The user as an MQTT session stores it.
-    pub(crate) fn mqtt_user(&self) -> Option<MqttUser> {
+    pub fn mqtt_user(&self) -> Option<MqttUser> {
         let identity = self.as_user()?;
         Some(MqttUser {
             name: identity.user.clone(),
@@ -265,14 +265,14 @@ impl Caller {
     }
 
     /// Whether the caller is neither a stored user, nor has a role with a grant.
-    pub(crate) fn is_deleted(&self) -> bool {
+    pub fn is_deleted(&self) -> bool {
         self.as_user().is_some_and(|identity| {
             !identity.access.is_stored_user(self) && self.grants().unwrap_or_default().is_empty()
         })
     }
 
     /// The ID of the caller, if it is an MQTT client with a user.
-    pub(crate) fn client_id(&self) -> Option<ClientId> {
+    pub fn client_id(&self) -> Option<ClientId> {
         ClientId::parse(self.as_user()?.client_id.as_deref()?).ok()
     }
 
@@ -280,7 +280,7 @@ impl Caller {
     ///
     /// # Errors
     /// As [`Self::check`].
-    pub(crate) fn authorize(
+    pub fn authorize(
         &self,
         vhost: &str,
         action: impl FnOnce(&Rules<'_, Refusal>) -> Result<(), Refusal>,
@@ -299,7 +299,7 @@ impl Caller {
     }
 
     /// Whether the caller logged in with the password of `user`. A token is not enough: it may carry fewer roles than its user has.
-    pub(crate) fn logged_in_with_password_of(&self, user: &str) -> bool {
+    pub fn logged_in_with_password_of(&self, user: &str) -> bool {
         self.as_user().is_some_and(|identity| {
             identity.user == user && matches!(*identity.proof.read(), Proof::Password(_))
         })
@@ -332,14 +332,14 @@ impl Caller {
     }
 
     /// The checksum of the caller's current permissions in a virtual host.
-    pub(crate) fn permissions_checksum(&self, vhost: &str) -> PermissionsChecksum {
+    pub fn permissions_checksum(&self, vhost: &str) -> PermissionsChecksum {
         let account = self.as_user().and_then(|identity| identity.access.account_of(identity).ok());
 
         account.map(|account| account.checksum(vhost)).unwrap_or_default()
     }
 
     /// Whether the caller currently has the required permission.
-    pub(crate) fn may(&self, required: Requirement<'_>) -> bool {
+    pub fn may(&self, required: Requirement<'_>) -> bool {
         self.check(required).is_ok()
     }
 
@@ -443,7 +443,7 @@ impl CachedCaller {
     }
 
     /// Like [`Caller::check`], but caches the results that each message needs. Always pass the same virtual host.
-    pub(crate) fn require(&mut self, required: Requirement<'_>) -> Result<(), Refusal> {
+    pub fn require(&mut self, required: Requirement<'_>) -> Result<(), Refusal> {
         let (vhost, topic, routing_key) = match required {
             _ if self.caller.user().is_none() => return self.caller.check(required),
             Requirement::OnName(permission, vhost, name) => return self.check(permission, vhost, name),
@@ -510,7 +510,7 @@ impl CachedCaller {
 
     /// Completes when the caller must be checked again: users, roles or token keys have changed since the last [`Self::check`]
     /// (or since this value was created), or its token was renewed or has expired.
-    pub(crate) fn changed(&self) -> BoxFuture<'static, ()> {
+    pub fn changed(&self) -> BoxFuture<'static, ()> {
         let (caller, revision) = (self.caller.clone(), self.revision);
         Box::pin(async move {
             match caller {

@@ -16,7 +16,7 @@ pub(super) struct AccessView {
 
 /// The difference between a view and a newer state of group 0.
 #[derive(Debug, Default)]
-pub(crate) struct ViewChanges {
+pub struct ViewChanges {
     /// The new and the changed users.
     pub(super) stored: Vec<Arc<UserRecord>>,
     pub(super) deleted: Vec<UserName>,
@@ -28,15 +28,17 @@ pub(crate) struct ViewChanges {
 
 impl ViewChanges {
     /// The same changes from a replica that may lack newer ones.
-    pub(crate) fn outdated(self) -> Self {
+    pub fn outdated(self) -> Self {
         Self { is_outdated: true, ..self }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether no user and no role has changed.
+    pub fn is_empty(&self) -> bool {
         self.roles.is_none() && self.user_names().next().is_none()
     }
 
-    pub(crate) fn stores_users(&self) -> bool {
+    /// Whether a user is added or replaced.
+    pub fn stores_users(&self) -> bool {
         !self.stored.is_empty()
     }
 

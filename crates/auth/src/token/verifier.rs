@@ -16,7 +16,7 @@ const ROLES_MAX: usize = 32;
 
 /// Why a token was rejected. The reason is logged, but not returned to the client.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub(in crate::auth) enum TokenError {
+pub(crate) enum TokenError {
     #[error("the token is malformed, or its header has an unsupported algorithm (alg) or extension (crit)")]
     Format,
     #[error("the token is not signed by any configured key")]
@@ -37,16 +37,16 @@ pub(in crate::auth) enum TokenError {
 
 /// The verified claims of a token.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::auth) struct Claims {
-    pub(in crate::auth) user: String,
+pub(crate) struct Claims {
+    pub user: String,
     /// The expiry, in seconds since 1970.
-    pub(in crate::auth) expires_at: u64,
-    pub(in crate::auth) roles: Option<Vec<String>>,
-    pub(in crate::auth) signed_by: KeyFingerprint,
+    pub expires_at: u64,
+    pub roles: Option<Vec<String>>,
+    pub(crate) signed_by: KeyFingerprint,
 }
 
 /// The keys that may sign a token, and the issuer and audience that it must name.
-pub(in crate::auth) struct Verifier {
+pub(crate) struct Verifier {
     pub(super) keys: Vec<Key>,
     validation: Validation,
 }
@@ -65,7 +65,7 @@ impl Verifier {
     }
 
     /// `now_s` is the current time in seconds since 1970.
-    pub(in crate::auth) fn verify(&self, token: &str, now_s: u64) -> Result<Claims, TokenError> {
+    pub(crate) fn verify(&self, token: &str, now_s: u64) -> Result<Claims, TokenError> {
         // The parser's message is dropped, because it would copy text from an unknown sender into the log.
         let header = jsonwebtoken::decode_header(token).map_err(|_| TokenError::Format)?;
 

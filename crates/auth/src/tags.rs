@@ -7,7 +7,7 @@ use quorate_types::{NamePattern, Permission, RoleName};
 use std::collections::BTreeSet;
 
 /// May administer the cluster. As in RabbitMQ, publishing and consuming still need permissions.
-pub(crate) const ADMINISTRATOR: &str = "administrator";
+pub const ADMINISTRATOR: &str = "administrator";
 /// May observe all virtual hosts.
 const MONITORING: &str = "monitoring";
 /// May observe the virtual hosts in which the user has grants of its own.
@@ -26,7 +26,7 @@ pub fn opens_management(tag: &str) -> bool {
 }
 
 /// A user's own grants, and the grants of the user's tags.
-pub(crate) fn personal_grants(user: &UserRecord) -> Vec<Grant> {
+pub fn personal_grants(user: &UserRecord) -> Vec<Grant> {
     let mut grants = grants_of_tags(user);
     grants.extend_from_slice(&user.grants);
     grants
@@ -68,7 +68,8 @@ pub(super) fn permit(user: &UserRecord, required: Requirement<'_>) -> bool {
     }
 }
 
-pub(crate) fn is_administrator(tags: &[String]) -> bool {
+/// Whether the tags include `administrator`.
+pub fn is_administrator(tags: &[String]) -> bool {
     tags.iter().any(|tag| tag == ADMINISTRATOR)
 }
 
@@ -82,7 +83,7 @@ pub fn shown_tags(user: &UserRecord) -> Vec<String> {
 }
 
 /// The reverse of [`shown_tags`], for a tool that sends back what it has read. A stored tag would outlive the role.
-pub(crate) fn stored_tags(user: &UserRecord, mut shown: Vec<String>) -> Vec<String> {
+pub fn stored_tags(user: &UserRecord, mut shown: Vec<String>) -> Vec<String> {
     if shown_tags(user) != user.tags {
         shown.retain(|tag| tag != ADMINISTRATOR);
     }
@@ -90,7 +91,7 @@ pub(crate) fn stored_tags(user: &UserRecord, mut shown: Vec<String>) -> Vec<Stri
 }
 
 /// The new roles of a user, if RabbitMQ's tools take away the [tag](shown_tags) that stands for the admin role.
-pub(crate) fn roles_after_demotion(user: &UserRecord, tags: &[String]) -> Option<Vec<RoleName>> {
+pub fn roles_after_demotion(user: &UserRecord, tags: &[String]) -> Option<Vec<RoleName>> {
     let others = Vec::from_iter(user.roles.iter().filter(|role| !is_admin_role(role)).cloned());
 
     (others != user.roles && !is_administrator(tags)).then_some(others)

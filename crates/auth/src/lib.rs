@@ -1,7 +1,7 @@
 //! Authentication and authorization.
 //!
 //! [`AuthLayer`] identifies the caller before any service sees a call. [`Rules`] says what each operation of a
-//! virtual host requires, and `api::calls` does so for queries and for the administration of the cluster.
+//! virtual host requires, and the broker's `api::calls` does so for queries and for the administration of the cluster.
 //! Users and roles are stored in the system group (group 0), and each node keeps a copy in memory (`view`).
 
 mod access;
@@ -32,7 +32,7 @@ mod renewal;
 #[cfg(test)]
 mod renewal_tests;
 mod simple_regex;
-pub(crate) mod tags;
+pub mod tags;
 mod token;
 mod variables;
 mod view;
@@ -44,13 +44,13 @@ pub use account::{VisibleNames, vhost_or_default};
 pub use caller::{CachedCaller, Caller, Requirement};
 pub use credential_cache::LastLogin;
 pub use forwarded_identity::{AsNode, CALLER_HEADER};
-pub(crate) use hidden_refusals::hide_in_refusal;
+pub use hidden_refusals::hide_in_refusal;
 pub use layer::{AuthLayer, Authenticated, is_health_check};
 pub use login::{Login, LoginCredentials};
 pub use name_matcher::NameMatcher;
 pub use operations::{Dialect, Rules};
-pub(crate) use password::Passwords;
-pub(crate) use rabbitmq_hash::{Digest, RabbitMqHash};
-pub(crate) use regex_cost::RegexCost;
+pub use password::Passwords;
+pub use rabbitmq_hash::{Digest, RabbitMqHash};
+pub use regex_cost::RegexCost;
 pub use token::{TokenKeys, TokenKeysError};
-pub(crate) use view::ViewChanges;
+pub use view::ViewChanges;

@@ -65,18 +65,18 @@ impl TokenKeys {
     }
 
     /// Verifies a token's signature and claims. `now_s` is the current time in seconds since 1970.
-    pub(in crate::auth) fn verify(&self, token: &str, now_s: u64) -> Result<Claims, TokenError> {
+    pub(crate) fn verify(&self, token: &str, now_s: u64) -> Result<Claims, TokenError> {
         self.verifier.read().verify(token, now_s)
     }
 
-    pub(in crate::auth) fn contains(&self, fingerprint: &KeyFingerprint) -> bool {
+    pub(crate) fn contains(&self, fingerprint: &KeyFingerprint) -> bool {
         self.verifier.read().keys.iter().any(|key| key.fingerprint == *fingerprint)
     }
 
     /// Reloads the file whenever it changes, and then calls `on_change`. Never returns.
     ///
     /// A change counts only when two reads agree. A file is empty for a moment while it is overwritten, which must not end all streams.
-    pub(in crate::auth) async fn follow_file(&self, on_change: impl Fn()) {
+    pub(crate) async fn follow_file(&self, on_change: impl Fn()) {
         let mut previous = None;
         let mut handled = None;
 

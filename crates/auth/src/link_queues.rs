@@ -11,7 +11,7 @@ use quorate_types::Permission::Administer;
 
 impl Caller {
     /// Records that the caller is a link, which collects its messages in the queue with this name.
-    pub(crate) fn set_link_queue(&self, queue: String) {
+    pub fn set_link_queue(&self, queue: String) {
         if let Some(identity) = self.as_user() {
             identity.link_queue.get_or_init(|| queue);
         }
@@ -19,7 +19,7 @@ impl Caller {
 
     /// Marks the declaration of a collecting queue as untrusted, unless the caller is the link of that queue, or administers the
     /// virtual host. A link also declares its source and destination, but a tenant can choose their names.
-    pub(crate) fn mark_if_untrusted(&self, vhost: &str, declare: &mut Declare) {
+    pub fn mark_if_untrusted(&self, vhost: &str, declare: &mut Declare) {
         let Entity::Queue(name) = &declare.object else { return };
         if !is_collecting_queue(name.as_str()) {
             return;

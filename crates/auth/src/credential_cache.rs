@@ -5,11 +5,12 @@ use quorate_types::Entropy;
 use parking_lot::Mutex;
 use ring::hmac;
 
-use std::collections::BTreeMap;
+use lru::LruCache;
+use std::num::NonZero;
 use std::sync::Arc;
 
-/// A cache keeps at least this many entries: the default limit on a node's client connections.
-const GENERATION_ENTRIES: usize = 10_000;
+/// Twice the default limit on a node's client connections.
+const ENTRIES_MAX: NonZero<usize> = NonZero::new(20_000).unwrap();
 
 /// A keyed hash of credentials.
 pub(super) type Fingerprint = [u8; 32];
@@ -36,18 +37,18 @@ impl Fingerprints {
     }
 }
 
-/// A map that keeps its most recent entries, in two generations. When the newer one is full, the older one is dropped.
-pub(super) struct Recent<V>(Mutex<[BTreeMap<Fingerprint, V>; 2]>);
+/// A map that keeps its most recently used entries.
+pub(super) struct Recent<V>(Mutex<LruCache<Fingerprint, V>>);
 
 impl<V> Default for Recent<V> {
     fn default() -> Self {
-        Self(Mutex::default())
+        Self(Mutex::new(LruCache::sparse(ENTRIES_MAX)))
     }
 }
 
 impl<V: Clone> Recent<V> {
     pub(super) fn get(&self, fingerprint: &Fingerprint) -> Option<V> {
-        self.0.lock().iter().find_map(|generation| generation.get(fingerprint)).cloned()
+        self.0.lock().get(fingerprint).cloned()
     }
 
     pub(super) fn contains(&self, fingerprint: &Fingerprint) -> bool {
@@ -55,12 +56,7 @@ impl<V: Clone> Recent<V> {
     }
 
     pub(super) fn insert(&self, fingerprint: Fingerprint, value: V) {
-        let [newer, older] = &mut *self.0.lock();
-
-        if newer.len() >= GENERATION_ENTRIES {
-            *older = std::mem::take(newer);
-        }
-        newer.insert(fingerprint, value);
+        self.0.lock().put(fingerprint, value);
     }
 }
 

@@ -244,7 +244,7 @@ pub struct VisibleNames {
 
 impl VisibleNames {
     /// `grants` must include the caller's grants for this virtual host.
-    pub(crate) fn new(caller: &Caller, mut grants: Vec<Grant>, vhost: &str) -> Self {
+    pub fn new(caller: &Caller, mut grants: Vec<Grant>, vhost: &str) -> Self {
         let vhost = vhost_or_default(vhost);
         grants.retain(|grant| {
             Permission::ALL.into_iter().any(|permission| grant.applies_in(permission, vhost))

@@ -158,7 +158,7 @@ impl<E> Rules<'_, E> {
     }
 
     /// Checks that an MQTT client may keep a session. As in RabbitMQ, these are permissions for its queue.
-    pub(crate) fn session(&self) -> Result<(), E> {
+    pub fn session(&self) -> Result<(), E> {
         let Some(queue) = self.client_id.map(ClientId::queue_name) else {
             return self.need(Global(Administer));
         };
@@ -168,7 +168,7 @@ impl<E> Rules<'_, E> {
     }
 
     /// Checks that an MQTT client may receive a name. `None` stands for all names.
-    pub(crate) fn receive(&self, name: Option<&TopicPath>) -> Result<(), E> {
+    pub fn receive(&self, name: Option<&TopicPath>) -> Result<(), E> {
         self.on(Consume, TOPIC)?;
 
         match name {
@@ -179,7 +179,7 @@ impl<E> Rules<'_, E> {
 
     /// Checks a name for a subscriber with these matching filters. An expression that spells out a wildcard, as `^cmd\.#$` does,
     /// stands for the names of that filter.
-    pub(crate) fn receive_through<'f>(
+    pub fn receive_through<'f>(
         &self,
         name: &TopicPath,
         filters: impl Iterator<Item = &'f TopicFilter>,
@@ -201,7 +201,7 @@ impl<E> Rules<'_, E> {
 
     /// Checks an MQTT subscription. A session can leave out single names later. A member of a shared subscription takes its messages
     /// from the other members, so it needs all of them.
-    pub(crate) fn subscription(&self, filter: &TopicFilter) -> Result<(), E> {
+    pub fn subscription(&self, filter: &TopicFilter) -> Result<(), E> {
         self.session()?;
         self.on(Consume, TOPIC)?;
 
@@ -300,7 +300,7 @@ impl<E> Rules<'_, E> {
     }
 
     /// Checks that the messages which these selectors match may be read.
-    pub(crate) fn select(&self, topic: &str, selectors: &[Selector]) -> Result<(), E> {
+    pub fn select(&self, topic: &str, selectors: &[Selector]) -> Result<(), E> {
         self.read(topic)?;
         selectors.iter().try_for_each(|selector| self.filter(topic, &selector.filter))
     }

@@ -97,7 +97,7 @@ impl Caller {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the ID has the wrong length, or the caller has no token.
-    pub(crate) fn renew_calls(&self, renewal_id: &str) -> Result<(), Refusal> {
+    pub fn renew_calls(&self, renewal_id: &str) -> Result<(), Refusal> {
         if !ID_BYTES.contains(&renewal_id.len()) {
             let text = format!("renewal_id must have {} to {} characters", ID_BYTES.start(), ID_BYTES.end());
             return Err(Refusal::invalid(text));
