@@ -16,6 +16,7 @@
 mod access;
 mod ack_order;
 mod addresses;
+mod administration;
 mod advice;
 mod amqp;
 mod amqp10;

@@ -151,6 +151,7 @@ async fn promoted_standby_lacks_only_its_lag_and_moves_back() -> Result<()> {
     let traffic = Traffic::start(cluster.client(0)?);
     traffic.wait_for_progress().await?;
 
+    ensure!(cluster.client_of(STANDBY)?.describe_queue(ORDERS).await?.name() == ORDERS);
     restore_backup_of_standby(&cluster).await.context("the drill")?;
     expect_refused_recovery(&cluster.nodes[STANDBY], REGION, "needs no recovery").await?;
     traffic.wait_for_progress().await?;

@@ -6,11 +6,10 @@ use parking_lot::Mutex;
 use ring::hmac;
 
 use lru::LruCache;
-use std::num::NonZero;
 use std::sync::Arc;
 
 /// Twice the default limit on a node's client connections.
-const ENTRIES_MAX: NonZero<usize> = NonZero::new(20_000).unwrap();
+const ENTRIES_MAX: usize = 20_000;
 
 /// A keyed hash of credentials.
 pub(super) type Fingerprint = [u8; 32];
@@ -42,7 +41,7 @@ pub(super) struct Recent<V>(Mutex<LruCache<Fingerprint, V>>);
 
 impl<V> Default for Recent<V> {
     fn default() -> Self {
-        Self(Mutex::new(LruCache::sparse(ENTRIES_MAX)))
+        Self(Mutex::new(LruCache::unbounded()))
     }
 }
 
@@ -56,7 +55,11 @@ impl<V: Clone> Recent<V> {
     }
 
     pub(super) fn insert(&self, fingerprint: Fingerprint, value: V) {
-        self.0.lock().put(fingerprint, value);
+        let mut cache = self.0.lock();
+        cache.put(fingerprint, value);
+        if cache.len() > ENTRIES_MAX {
+            cache.pop_lru();
+        }
     }
 }
 

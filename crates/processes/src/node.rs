@@ -39,11 +39,6 @@ impl NodeProcess {
         Self { spec, process }
     }
 
-    /// Sets the command for later starts: `binary`, with the spec's arguments followed by `extra_arguments`.
-    pub fn set_binary_and_arguments(&mut self, binary: &Path, extra_arguments: &[String]) {
-        self.process.set_command(command(binary, &self.spec, extra_arguments));
-    }
-
     /// Returns the node's configuration.
     pub fn spec(&self) -> &NodeSpec {
         &self.spec

@@ -4,7 +4,7 @@
 pub(crate) mod changes;
 pub(crate) mod convert;
 pub(crate) mod listing;
-pub(super) mod operations;
+pub(crate) mod operations;
 pub(super) mod paging;
 pub(crate) mod parse;
 pub(crate) mod queries;

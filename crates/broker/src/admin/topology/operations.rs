@@ -220,7 +220,7 @@ fn dead_letter_result(answer: &Answer) -> Result<(u64, Option<v1::DeadLetterRang
     Ok((messages, remaining.map(|range| v1::DeadLetterRange { first: range.first, last: range.last })))
 }
 
-fn configure_mode(dry_run: bool, allow_deletion: bool) -> ConfigureMode {
+pub(crate) fn configure_mode(dry_run: bool, allow_deletion: bool) -> ConfigureMode {
     match (dry_run, allow_deletion) {
         (true, _) => ConfigureMode::DryRun,
         (false, true) => ConfigureMode::AllowDeletion,

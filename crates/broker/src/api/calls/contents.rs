@@ -4,8 +4,8 @@
 
 use super::{Admin, VirtualHost};
 use crate::admin::topology::listing::catalog::{Catalog, Names};
-use crate::admin::topology::listing::figures::{fetch_figures, fetch_names, fetch_summary};
-use crate::admin::topology::listing::source::unless_deleted;
+use crate::admin::topology::listing::figures::{figures, names, summary};
+use crate::admin::topology::listing::source::{Source, unless_deleted};
 use crate::vhost::host_settings::HostSettings;
 use futures::{FutureExt, StreamExt, stream};
 use quorate_machine::{QueueFigures, VhostTotals};
@@ -59,7 +59,7 @@ impl Admin {
 
     /// The sorted names of the visible queues and streams, without the queues of the broker.
     pub async fn queue_names(&self, host: &VirtualHost) -> Result<Vec<String>, Refusal> {
-        self.read_host(host, || fetch_names(self.gateway(), host.name.as_str(), &host.visible)).await
+        self.read_host(host, || async { names(&self.source(host).await?, &host.visible).await }).await
     }
 
     /// The figures of those queues and streams that exist.
@@ -68,7 +68,7 @@ impl Admin {
         host: &VirtualHost,
         names: &[String],
     ) -> Result<Vec<(String, QueueFigures)>, Refusal> {
-        self.read_host(host, || fetch_figures(self.gateway(), host.name.as_str(), names)).await
+        self.read_host(host, || async { figures(&self.source(host).await?, names).await }).await
     }
 
     /// Sums up virtual hosts, and leaves out those that have been deleted.
@@ -86,15 +86,18 @@ impl Admin {
     }
 
     async fn summary(&self, host: VirtualHost) -> Option<HostSummary> {
-        let vhost = host.name.as_str();
-        let read =
-            unless_deleted(self.gateway(), vhost, || fetch_summary(self.gateway(), vhost, &host.visible));
+        let read = || async { summary(&self.source(&host).await?, &host.visible).await };
+        let read = unless_deleted(self.gateway(), host.name.as_str(), read);
 
         let contents = match timeout(SUMMARY_TIMEOUT, read).await {
             Ok(Ok(found)) => Some(found?),
             Ok(Err(_)) | Err(_) => None,
         };
         Some(HostSummary { host, contents })
+    }
+
+    async fn source(&self, host: &VirtualHost) -> Result<Source<'_>, Refusal> {
+        Source::find(self.gateway(), host.name.as_str()).await
     }
 
     pub(super) async fn read_host<T: Default, F: Future<Output = Result<T, Refusal>>>(

@@ -8,10 +8,11 @@ use crate::admin::definitions::policies::{check_single_policy, checked, parse_de
 use crate::admin::policy_effects;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::listing::search;
+use crate::admin::topology::operations::configure_mode;
 use crate::admin::topology::vhosts::close_and_delete_vhost;
 use crate::net::audit_object;
 use quorate_auth::Requirement::{AnyInVhost, OnAllNames};
-use quorate_machine::{ConfigureMode, VhostSetting};
+use quorate_machine::VhostSetting;
 use quorate_topology::{Policy, PolicyKind, QueueType, is_reserved, is_stream_reader, is_stream_topic};
 use quorate_types::Permission::{Administer, Observe};
 use quorate_types::Refusal;
@@ -190,11 +191,7 @@ async fn change_policy(
         Some(parse_policy(kind, given)?)
     };
 
-    let mode = match (request.dry_run, request.allow_deletion) {
-        (true, _) => ConfigureMode::DryRun,
-        (false, true) => ConfigureMode::AllowDeletion,
-        (false, false) => ConfigureMode::KeepMessages,
-    };
+    let mode = configure_mode(request.dry_run, request.allow_deletion);
     let is_renamed = !request.delete && !request.former_name.is_empty();
     let name = if is_renamed { &request.former_name } else { &given.name };
 

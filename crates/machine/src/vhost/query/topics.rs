@@ -63,11 +63,6 @@ impl VhostState {
             .collect()
     }
 
-    /// The topics with these names, in the same order. Unknown names are skipped.
-    pub fn topics_named<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<TopicView> {
-        names.filter_map(|name| self.find_topic(name)).map(|topic| self.view_topic(topic)).collect()
-    }
-
     /// The names of all topics, in order of creation.
     pub fn topic_names(&self) -> impl Iterator<Item = &TopicName> {
         self.live_topics().map(|topic| topic.name())

@@ -2,7 +2,6 @@
 
 use super::catalog::Catalog;
 use super::source::{Source, query};
-use crate::data::gateway::Gateway;
 use crate::vhost::host_settings::HostSettings;
 use quorate_auth::VisibleNames;
 use quorate_machine::{QueueFigures, VhostTotals};
@@ -19,13 +18,8 @@ struct Contents {
 }
 
 /// The sorted names of the visible queues and streams.
-pub(crate) async fn fetch_names(
-    gateway: &Gateway,
-    vhost: &str,
-    visible: &VisibleNames,
-) -> Result<Vec<String>, Refusal> {
-    let Contents { mut queues, streams, .. } =
-        contents(&Source::find(gateway, vhost).await?, visible).await?;
+pub(crate) async fn names(source: &Source<'_>, visible: &VisibleNames) -> Result<Vec<String>, Refusal> {
+    let Contents { mut queues, streams, .. } = contents(source, visible).await?;
 
     if !streams.is_empty() {
         queues.extend(streams);
@@ -34,25 +28,8 @@ pub(crate) async fn fetch_names(
     Ok(queues)
 }
 
-/// The figures of those queues and streams that exist.
-pub(crate) async fn fetch_figures(
-    gateway: &Gateway,
-    vhost: &str,
-    names: &[String],
-) -> Result<Vec<(String, QueueFigures)>, Refusal> {
-    figures(&Source::find(gateway, vhost).await?, names).await
-}
-
 /// The settings of a virtual host, and the sums of its visible objects.
-pub(crate) async fn fetch_summary(
-    gateway: &Gateway,
-    vhost: &str,
-    visible: &VisibleNames,
-) -> Result<(HostSettings, VhostTotals), Refusal> {
-    summary(&Source::find(gateway, vhost).await?, visible).await
-}
-
-pub(super) async fn summary(
+pub(crate) async fn summary(
     source: &Source<'_>,
     visible: &VisibleNames,
 ) -> Result<(HostSettings, VhostTotals), Refusal> {
@@ -68,7 +45,8 @@ pub(super) async fn summary(
     Ok((catalog.into_settings(), VhostTotals { queues, streams, exchanges }))
 }
 
-pub(super) async fn figures(
+/// The figures of those queues and streams that exist.
+pub(crate) async fn figures(
     source: &Source<'_>,
     names: &[String],
 ) -> Result<Vec<(String, QueueFigures)>, Refusal> {

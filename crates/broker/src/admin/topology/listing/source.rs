@@ -16,7 +16,7 @@ const START_WAIT_MAX: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Where a query reads a virtual host.
-pub(super) enum Source<'a> {
+pub(crate) enum Source<'a> {
     Local(Group),
     /// Another node, which answers from its own replica and never forwards the query.
     Remote(&'a Gateway, NodeRecord, GroupId),
@@ -24,7 +24,7 @@ pub(super) enum Source<'a> {
 
 impl<'a> Source<'a> {
     /// The answers reflect every change that was confirmed before this call.
-    pub(super) async fn find(gateway: &'a Gateway, vhost: &str) -> Result<Self, Refusal> {
+    pub(crate) async fn find(gateway: &'a Gateway, vhost: &str) -> Result<Self, Refusal> {
         let source = Self::of_group(gateway, Box::pin(gateway.group_of(vhost)).await?)?;
 
         if let Self::Local(replica) = &source {

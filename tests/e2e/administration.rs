@@ -1,0 +1,164 @@
+//! Tests that the administration gives the same answers through every node, and what it says about all virtual hosts.
+
+use crate::access::{ADMIN_PASSWORD, expect_refusal, no_extra_arguments, start_with_auth};
+use crate::harness::amqp::{self, CHANNEL};
+use crate::harness::{Cluster, HttpClient, WAIT_TIMEOUT, group, wait_until};
+use anyhow::{Context, Result, ensure};
+use quorate_amqp::client::ConnectOptions;
+use quorate_amqp::codec::method::QueueDeclare;
+use quorate_client::{Client, ConfigureMode, Message, PublisherOptions, Reason, Settings};
+use serde_json::{Value as Json, json};
+
+const LISTS: [&str; 7] = ["overview", "vhosts", "queues", "exchanges", "bindings", "policies", "definitions"];
+
+fn api(cluster: &Cluster, node: usize) -> HttpClient {
+    HttpClient::new(cluster.nodes[node].ports.dashboard, "admin", ADMIN_PASSWORD)
+}
+
+async fn get(api: &HttpClient, path: &str) -> Result<Json> {
+    api.send("GET", &format!("/api/{path}"), b"").await?.json().with_context(|| path.to_owned())
+}
+
+async fn topic_names(client: &Client) -> Result<Vec<String>> {
+    Ok(client.topics().await?.into_iter().map(|topic| topic.name).collect())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_without_a_replica_and_draining_nodes_answer_like_the_others() -> Result<()> {
+    // The default virtual host is on the first three nodes.
+    let cluster = start_with_auth(4, no_extra_arguments).await?;
+    let remote = cluster.client_of(3)?;
+    remote.create_queue("packing", Settings::new(), &[("orders", "new")]).await?;
+    remote.bind("orders", "packing", "#").await?;
+    remote.publisher(PublisherOptions::default()).publish("orders", Message::new("book")).await?;
+
+    for node in [0, 3] {
+        let api = api(&cluster, node);
+        assert_eq!(get(&api, "overview").await?["queue_totals"]["messages"], 1);
+        assert_eq!(get(&api, "vhosts").await?[0]["messages"], 1);
+        assert_eq!(get(&api, "queues?page=1&sort=messages").await?["items"][0]["name"], "packing");
+        assert_eq!(get(&api, "bindings/%2F/e/orders/q/packing/new").await?["routing_key"], "new");
+    }
+    assert_eq!(remote.purge_queue("packing").await?, 1);
+
+    cluster.client(0)?.drain(3, WAIT_TIMEOUT, 2 * WAIT_TIMEOUT).await?;
+    for client in [remote, cluster.client_of(2)?] {
+        assert_eq!(client.describe_topic("orders").await?.bindings.len(), 2);
+        assert_eq!(client.describe_queue("packing").await?.name(), "packing");
+        assert_eq!(client.queues().await?.len(), 1);
+    }
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn standard_exchanges_exist_before_any_amqp_client_has_connected() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let client = cluster.client(0)?;
+    client.create_queue("heating", Settings::new(), &[("amq.direct", "#")]).await?;
+    client.create_vhost("shop").await?;
+
+    let standard = ["amq.direct", "amq.fanout", "amq.headers", "amq.match", "amq.topic"];
+    for names in [topic_names(&client).await?, topic_names(&client.vhost("shop")).await?] {
+        ensure!(standard.iter().all(|name| names.iter().any(|found| found == name)), "{names:?}");
+    }
+
+    // They do not count as contents.
+    client.delete_vhost("shop").await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_an_administrator_changes_the_exclusive_queue_of_another_client() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    let clerk = cluster.create_clerk(&[(&["configure", "consume", "publish"], "#")]).await?;
+    let login = ConnectOptions { user: "admin", password: ADMIN_PASSWORD, ..ConnectOptions::default() };
+    let mut owner = amqp::connect(&cluster, 0, login).await?;
+    owner.call(CHANNEL, QueueDeclare { exclusive: true, ..amqp::queue("replies") }).await?;
+
+    expect_refusal(Reason::WrongOwner, clerk.purge_queue("replies").await)?;
+    expect_refusal(Reason::WrongOwner, clerk.bind("amq.topic", "replies", "#").await)?;
+    expect_refusal(Reason::WrongOwner, clerk.delete_queue("replies").await)?;
+    cluster.client(0)?.delete_queue("replies").await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn redirecting_dead_letters_needs_the_permission_for_their_topic() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    let clerk = cluster.create_clerk(&[(&["configure", "consume"], "inbox")]).await?;
+    let admin = cluster.client(0)?;
+    admin.create_topic("pay", Settings::new()).await?;
+    admin.create_queue("inbox", Settings::new().dead_letter_exchange("pay"), &[]).await?;
+
+    let redirect = Settings::new().dead_letter_routing_key("refund");
+    let changed = clerk.configure_queue("inbox", redirect, ConfigureMode::KeepMessages).await;
+    expect_refusal(Reason::PermissionDenied, changed)?;
+    clerk.configure_queue("inbox", Settings::new().max_length(5), ConfigureMode::KeepMessages).await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lists_answer_while_virtual_hosts_are_created_and_deleted() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    let api = api(&cluster, 0);
+    let backup = cluster.directory()?.join("all.backup").display().to_string();
+
+    let changes = async {
+        for number in 0..10 {
+            let path = format!("/api/vhosts/review-{number}");
+            ensure!(api.send("PUT", &path, b"{}").await?.status == 201);
+            ensure!(api.send("DELETE", &path, b"").await?.status == 204);
+        }
+        Ok(())
+    };
+    let reads = async {
+        loop {
+            for path in LISTS {
+                let answer = get(&api, path).await?;
+                ensure!(answer.get("unavailable_vhosts").is_none_or(|names| *names == json!([])), "{answer}");
+            }
+            cluster.nodes[0].run_command(&["backup", "--all", "--force", "--file", &backup]).await?;
+        }
+    };
+    tokio::select! {
+        result = changes => result?,
+        result = reads => return result,
+    }
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unavailable_virtual_host_is_marked_and_never_left_out() -> Result<()> {
+    let mut cluster = start_with_auth(3, no_extra_arguments).await?;
+    let client = cluster.client(0)?;
+    let lone = client.create_vhost("lone").await?.group;
+    client.set_replicas(Some("lone"), 1).await?;
+    let holder = wait_until("one replica", async || {
+        let status = cluster.status().await?;
+        let group = group(&status, lone)?;
+        ensure!(group.replicas.len() == 1 && group.leader > 0, "{group:?}");
+        Ok(usize::try_from(group.leader)? - 1)
+    })
+    .await?;
+    cluster.nodes[holder].kill().await?;
+
+    let api = api(&cluster, (holder + 1) % 3);
+    wait_until("the others to answer", async || {
+        let overview = get(&api, "overview").await?;
+        ensure!(overview["unavailable_vhosts"] == json!(["lone"]), "{overview}");
+        Ok(())
+    })
+    .await?;
+
+    let hosts = get(&api, "vhosts").await?;
+    ensure!(
+        hosts[1]["name"] == "lone" && hosts[1]["cluster_state"].to_string().contains("stopped"),
+        "{hosts}"
+    );
+    for path in ["/api/queues", "/api/definitions"] {
+        ensure!(api.send("GET", path, b"").await?.status == 503, "{path} has left the virtual host out");
+    }
+
+    cluster.nodes[holder].start()?;
+    cluster.finish().await
+}
