@@ -91,9 +91,9 @@ async fn redirecting_dead_letters_needs_the_permission_for_their_topic() -> Resu
     admin.create_queue("inbox", Settings::new().dead_letter_exchange("pay"), &[]).await?;
 
     let redirect = Settings::new().dead_letter_routing_key("refund");
-    let changed = clerk.configure_queue("inbox", redirect, ConfigureMode::KeepMessages).await;
+    let changed = clerk.configure_queue("inbox", &redirect, ConfigureMode::KeepMessages).await;
     expect_refusal(Reason::PermissionDenied, changed)?;
-    clerk.configure_queue("inbox", Settings::new().max_length(5), ConfigureMode::KeepMessages).await?;
+    clerk.configure_queue("inbox", &Settings::new().max_length(5), ConfigureMode::KeepMessages).await?;
     cluster.finish().await
 }
 
