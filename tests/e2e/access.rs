@@ -289,12 +289,12 @@ async fn regular_expression_in_a_grant_selects_names() -> Result<()> {
         |regex: &str| vec![v1::Grant { name_regex: Some(regex.to_owned()), ..grant(&(&["publish"], "")) }];
 
     expect_refusal(Reason::InvalidArgument, admin.put_role("clerk", grants("(orders")).await)?;
-    admin.put_role("clerk", grants("^(?!sal)")).await?;
+    admin.put_role("clerk", grants("^(?!sal|amq)")).await?;
 
     wait_until("the new grant to apply", async || Ok(publish_one(&clerk, "eu.orders").await?)).await?;
     expect_refusal(Reason::PermissionDenied, publish_one(&clerk, "salaries").await)?;
     assert_eq!(clerk.list_topics(v1::ListTopicsRequest::default()).await?.total, 1);
-    assert_eq!(clerk.who_am_i().await?.grants, grants("^(?!sal)"));
+    assert_eq!(clerk.who_am_i().await?.grants, grants("^(?!sal|amq)"));
     cluster.finish().await
 }
 

@@ -2,7 +2,7 @@
 
 use crate::access::{ADMIN_PASSWORD, expect_refusal, no_extra_arguments, start_with_auth};
 use crate::harness::amqp::{self, CHANNEL};
-use crate::harness::{Cluster, HttpClient, WAIT_TIMEOUT, group, wait_until};
+use crate::harness::{Cluster, DEFAULT_GROUP, HttpClient, WAIT_TIMEOUT, group, wait_until};
 use anyhow::{Context, Result, ensure};
 use quorate_amqp::client::ConnectOptions;
 use quorate_amqp::codec::method::QueueDeclare;
@@ -28,6 +28,7 @@ async fn nodes_without_a_replica_and_draining_nodes_answer_like_the_others() -> 
     // The default virtual host is on the first three nodes.
     let cluster = start_with_auth(4, no_extra_arguments).await?;
     let remote = cluster.client_of(3)?;
+    remote.create_topic("orders", Settings::new()).await?;
     remote.create_queue("packing", Settings::new(), &[("orders", "new")]).await?;
     remote.bind("orders", "packing", "#").await?;
     remote.publisher(PublisherOptions::default()).publish("orders", Message::new("book")).await?;
@@ -117,7 +118,7 @@ async fn lists_answer_while_virtual_hosts_are_created_and_deleted() -> Result<()
                 let answer = get(&api, path).await?;
                 ensure!(answer.get("unavailable_vhosts").is_none_or(|names| *names == json!([])), "{answer}");
             }
-            cluster.nodes[0].run_command(&["backup", "--all", "--force", "--file", &backup]).await?;
+            cluster.nodes[0].run_command(&["backup", "--all", "--overwrite", "--file", &backup]).await?;
         }
     };
     tokio::select! {
@@ -129,36 +130,31 @@ async fn lists_answer_while_virtual_hosts_are_created_and_deleted() -> Result<()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unavailable_virtual_host_is_marked_and_never_left_out() -> Result<()> {
-    let mut cluster = start_with_auth(3, no_extra_arguments).await?;
-    let client = cluster.client(0)?;
-    let lone = client.create_vhost("lone").await?.group;
-    client.set_replicas(Some("lone"), 1).await?;
-    let holder = wait_until("one replica", async || {
-        let status = cluster.status().await?;
-        let group = group(&status, lone)?;
-        ensure!(group.replicas.len() == 1 && group.leader > 0, "{group:?}");
-        Ok(usize::try_from(group.leader)? - 1)
-    })
-    .await?;
-    cluster.nodes[holder].kill().await?;
+    // The system group has a replica on each node, and keeps its majority.
+    let mut cluster = start_with_auth(5, no_extra_arguments).await?;
+    let status = cluster.status().await?;
+    let voters = Vec::from_iter(group(&status, DEFAULT_GROUP)?.replicas.iter().map(|replica| replica.node));
+    ensure!(voters == [1, 2, 3], "{voters:?}");
+    for node in &mut cluster.nodes[1..3] {
+        node.kill().await?;
+    }
 
-    let api = api(&cluster, (holder + 1) % 3);
+    let api = api(&cluster, 0);
     wait_until("the others to answer", async || {
         let overview = get(&api, "overview").await?;
-        ensure!(overview["unavailable_vhosts"] == json!(["lone"]), "{overview}");
+        ensure!(overview["unavailable_vhosts"] == json!(["/"]), "{overview}");
         Ok(())
     })
     .await?;
 
     let hosts = get(&api, "vhosts").await?;
-    ensure!(
-        hosts[1]["name"] == "lone" && hosts[1]["cluster_state"].to_string().contains("stopped"),
-        "{hosts}"
-    );
+    ensure!(hosts[0]["name"] == "/" && hosts[0]["cluster_state"].to_string().contains("stopped"), "{hosts}");
     for path in ["/api/queues", "/api/definitions"] {
         ensure!(api.send("GET", path, b"").await?.status == 503, "{path} has left the virtual host out");
     }
 
-    cluster.nodes[holder].start()?;
+    for node in &mut cluster.nodes[1..3] {
+        node.start()?;
+    }
     cluster.finish().await
 }

@@ -109,7 +109,6 @@ async fn tail_sees_the_first_mqtt_message_of_a_virtual_host() -> Result<()> {
     let filter = quorate_client::syntax::parse_key_filter("amq.topic", "rooms/+/temperature")
         .map_err(anyhow::Error::msg)?;
     let mut tail = client.tail("amq.topic", Some(&filter)).await?;
-    ensure!(client.find_topic("amq.topic").await?.is_none(), "the tail has created its topic");
 
     let mut device =
         mqtt::connect(&cluster, 0, ConnectOptions { client_id: "sensor", ..Default::default() }).await?;

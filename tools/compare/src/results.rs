@@ -188,24 +188,6 @@ impl Results {
         self
     }
 
-    /// Returns the distinct command lines that produced these results.
-    pub(crate) fn commands(&self) -> Vec<&str> {
-        let mut commands = Vec::new();
-        let all = self.measurements.iter().map(|m| &m.command);
-        let all = all.chain(self.backlogs.iter().map(|b| &b.command));
-        let all = all.chain(self.memory.iter().map(|m| &m.command));
-        let all = all.chain(self.failovers.iter().map(|f| &f.command));
-        let all = all.chain(self.perf_test.iter().map(|result| &result.command));
-        let all = all.chain(self.everyday.iter().map(|result| &result.command));
-        let all = all.chain(self.mqtt.iter().map(|result| &result.command));
-        for command in all.chain(self.amqp.iter().map(|result| &result.command)) {
-            if !commands.contains(&command.as_str()) {
-                commands.push(command);
-            }
-        }
-        commands
-    }
-
     /// Returns the median and range of a metric over all rounds.
     pub(crate) fn spread(
         &self,

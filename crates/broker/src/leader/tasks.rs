@@ -186,10 +186,13 @@ impl LeaderTasks {
 /// Gives `/` its standard exchanges, and every virtual host from the data or the backup of release 0.1.0.
 async fn create_standard_exchanges(term: &LeaderTerm) {
     let group = term.group.id();
+    if group == GroupId::SYSTEM {
+        return;
+    }
     let is_usable =
         |system: &System| system.vhost_of(group).is_some_and(|view| !system.is_restoring(view.id));
 
-    while group != GroupId::SYSTEM {
+    loop {
         // A restore needs an empty virtual host.
         let system = term.gateway.local_group(GroupId::SYSTEM);
         if system.is_ok_and(|local| local.group.read(|machine| machine.system().is_some_and(is_usable))) {

@@ -90,7 +90,7 @@ impl NodeFile<'_> {
             if !record(self.service, file, DefinitionsEvent::ImportBegan).await?.is_due(file) {
                 return Err(overtaken());
             }
-            let report = Box::pin(plan.apply(&self.service)).await?;
+            let report = Box::pin(plan.apply(self.service)).await?;
 
             passes += 1;
             match report.check_valid() {

@@ -3,6 +3,7 @@
 
 use crate::message::cause::Removals;
 use crate::vhost::{Queue, QueueActivity, QueueLength, QueueStats, Topic, VhostState};
+use quorate_topology::{STANDARD_EXCHANGES, is_standard_exchange};
 use quorate_types::{QueueName, TopicName};
 
 /// Point-in-time statistics of a virtual host.
@@ -10,7 +11,7 @@ use quorate_types::{QueueName, TopicName};
 pub struct VhostStats {
     /// The oldest topics, up to the requested number.
     pub topics: Vec<TopicStats>,
-    /// Total number of topics.
+    /// Total number of topics. A standard exchange counts from its first message.
     pub topics_total: usize,
     /// Total number of queues.
     pub queues_total: usize,
@@ -47,12 +48,20 @@ pub struct TopicStats {
     pub message_ids: u64,
 }
 
+/// Every virtual host has the standard exchanges. Unused ones would take the places of other topics in the metrics.
+fn is_reported(topic: &Topic) -> bool {
+    topic.published() > 0 || !is_standard_exchange(topic.name().as_str())
+}
+
 impl VhostState {
     /// Returns the virtual host's statistics, with details for at most `topics_max` topics.
     pub fn stats(&self, topics_max: usize) -> VhostStats {
+        let standard = STANDARD_EXCHANGES.iter().filter_map(|(name, _)| self.find_topic(name));
+        let unused = standard.filter(|topic| !is_reported(topic));
+
         let mut stats = VhostStats {
             topics: self.oldest_topic_stats(topics_max),
-            topics_total: self.topic_names.len(),
+            topics_total: self.topic_names.len() - unused.count(),
             queues_total: self.queue_names.len(),
             live_blocks: self.entries.len(),
             removals: self.removals,
@@ -74,7 +83,7 @@ impl VhostState {
 
     /// Statistics of the oldest topics, at most `max` of them.
     pub fn oldest_topic_stats(&self, max: usize) -> Vec<TopicStats> {
-        self.live_topics().take(max).map(Topic::stats).collect()
+        self.live_topics().filter(|topic| is_reported(topic)).take(max).map(Topic::stats).collect()
     }
 
     /// Statistics of one topic. It takes no time for the topic's bindings.
