@@ -2,7 +2,7 @@
 
 use crate::access::{ADMIN_PASSWORD, expect_refusal, no_extra_arguments, start_with_auth};
 use crate::harness::amqp::{self, CHANNEL};
-use crate::harness::{Cluster, DEFAULT_GROUP, HttpClient, WAIT_TIMEOUT, group, wait_until};
+use crate::harness::{Cluster, HttpClient, WAIT_TIMEOUT, group, wait_until};
 use anyhow::{Context, Result, ensure};
 use quorate_amqp::client::ConnectOptions;
 use quorate_amqp::codec::method::QueueDeclare;
@@ -130,11 +130,15 @@ async fn lists_answer_while_virtual_hosts_are_created_and_deleted() -> Result<()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unavailable_virtual_host_is_marked_and_never_left_out() -> Result<()> {
-    // The system group has a replica on each node, and keeps its majority.
+    // The default virtual host is on the first three nodes.
     let mut cluster = start_with_auth(5, no_extra_arguments).await?;
-    let status = cluster.status().await?;
-    let voters = Vec::from_iter(group(&status, DEFAULT_GROUP)?.replicas.iter().map(|replica| replica.node));
-    ensure!(voters == [1, 2, 3], "{voters:?}");
+    wait_until("the system group to tolerate two failures", async || {
+        let status = cluster.status().await?;
+        let voters = group(&status, 0)?.voters.len();
+        ensure!(voters == 5, "it has {voters} voters");
+        Ok(())
+    })
+    .await?;
     for node in &mut cluster.nodes[1..3] {
         node.kill().await?;
     }

@@ -127,7 +127,7 @@ fn name_places(events: &[&v1::TraceEvent]) -> Option<String> {
 
     match places.len() {
         0 => None,
-        ..=NAMED_MAX => Some(join_with_and(places)),
+        1..=NAMED_MAX => Some(join_with_and(places)),
         count => Some((count as u64).counted("queue")),
     }
 }

@@ -7,7 +7,7 @@ use crate::visit::{Failure, Visit};
 use askama::Template;
 use quorate_client::stats::{Counter, Key};
 use quorate_client::v1;
-use quorate_topology::{Routing, is_stream_topic};
+use quorate_topology::{Routing, is_standard_exchange, is_stream_topic};
 use quorate_types::Permission::Configure;
 use std::time::Duration;
 
@@ -38,20 +38,23 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let pager = Pager::new(visit.url.clone(), names, (list.skipped, list.total), "topic");
     let create = Button::link("Create a topic", visit.link("/actions/create-topic"));
     let create = visit.viewer.may_some(Configure, &visit.vhost).then_some(create);
-    let mut verdict = verdict(visit, list.total == 0 && !is_filtered);
+    let has_own_topics = list.topics.len() < list.total as usize
+        || list.topics.iter().any(|topic| !is_standard_exchange(&topic.name));
+    let is_unused = !is_filtered && !has_own_topics && tracked(visit, &visit.vhost).next().is_none();
+    let mut verdict = verdict(visit, is_unused);
     verdict.evidence = verdict.evidence.text(visit.read_only_note(create.is_some()));
     Page::new(verdict, &Topics { visit, list, pager, create })
 }
 
-fn verdict(visit: &Visit, is_empty: bool) -> Verdict {
+fn verdict(visit: &Visit, is_unused: bool) -> Verdict {
     let question = "What arrives, and who receives it?";
     let link = |topic: &v1::TopicStats| {
         Sentence::default().link(topic_label(&topic.name), visit.link_to("/topic", &topic.name))
     };
-    if is_empty {
+    if is_unused {
         return Verdict::new(
             question,
-            "There is no topic yet.",
+            "No topic is in use yet.",
             "Publishers send messages to a topic, and its queues receive them.",
         );
     }
