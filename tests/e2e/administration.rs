@@ -48,6 +48,7 @@ async fn nodes_without_a_replica_and_draining_nodes_answer_like_the_others() -> 
         assert_eq!(client.describe_queue("packing").await?.name(), "packing");
         assert_eq!(client.queues().await?.len(), 1);
     }
+    cluster.client(0)?.undrain(3).await?;
     cluster.finish().await
 }
 
@@ -102,7 +103,11 @@ async fn redirecting_dead_letters_needs_the_permission_for_their_topic() -> Resu
 async fn lists_answer_while_virtual_hosts_are_created_and_deleted() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
     let api = api(&cluster, 0);
-    let backup = cluster.directory()?.join("all.backup").display().to_string();
+    let path = |name| anyhow::Ok(cluster.directory()?.join(name).display().to_string());
+    let file = path("all.backup")?;
+    let password = path("admin.txt")?;
+    let backup =
+        ["backup", "--all", "--overwrite", "--file", &file, "--user=admin", "--password-file", &password];
 
     let changes = async {
         for number in 0..10 {
@@ -118,7 +123,7 @@ async fn lists_answer_while_virtual_hosts_are_created_and_deleted() -> Result<()
                 let answer = get(&api, path).await?;
                 ensure!(answer.get("unavailable_vhosts").is_none_or(|names| *names == json!([])), "{answer}");
             }
-            cluster.nodes[0].run_command(&["backup", "--all", "--overwrite", "--file", &backup]).await?;
+            cluster.nodes[0].run_command(&backup).await?;
         }
     };
     tokio::select! {

@@ -61,7 +61,7 @@ pub(crate) fn describe_fates(fates: &[String]) -> String {
 
     let sentences = groups.iter().take(SENTENCES_MAX).map(|(fate, members)| match members.len() {
         1 => format!("Message {}: {fate}", members[0].1),
-        ..=NAMED_MAX => {
+        2..=NAMED_MAX => {
             format!("Messages {}: {fate}", join_with_and(members.iter().map(|(_, number)| number)))
         }
         count => format!("{count} of them: {fate}"),
