@@ -42,6 +42,13 @@ async fn nodes_without_a_replica_and_draining_nodes_answer_like_the_others() -> 
     }
     assert_eq!(remote.purge_queue("packing").await?, 1);
 
+    // Some of these get no replica on the node that creates them.
+    for number in 0..8 {
+        let path = format!("/api/vhosts/shop-{number}");
+        assert_eq!(api(&cluster, 0).send("PUT", &path, b"{}").await?.status, 201);
+        assert_eq!(api(&cluster, 1).send("DELETE", &path, b"").await?.status, 204);
+    }
+
     cluster.client(0)?.drain(3, WAIT_TIMEOUT, 2 * WAIT_TIMEOUT).await?;
     for client in [remote, cluster.client_of(2)?] {
         assert_eq!(client.describe_topic("orders").await?.bindings.len(), 2);
@@ -155,6 +162,10 @@ async fn unavailable_virtual_host_is_marked_and_never_left_out() -> Result<()> {
         Ok(())
     })
     .await?;
+
+    let remote = cluster.client_of(4)?;
+    ensure!(!remote.summarize_vhosts().await?[0].is_available);
+    ensure!(remote.search("amq", 0).await?.unavailable_vhosts == ["/"]);
 
     let hosts = get(&api, "vhosts").await?;
     ensure!(hosts[0]["name"] == "/" && hosts[0]["cluster_state"].to_string().contains("stopped"), "{hosts}");

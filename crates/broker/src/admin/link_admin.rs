@@ -14,7 +14,7 @@ use tokio::time::Instant;
 /// A list of links waits this long for their statuses, so that a failed leader does not hide the links themselves.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the administration of links uses. Cheap to clone.
+/// The handles that the administration of links uses. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct LinkAdmin {
     pub(crate) gateway: Gateway,

@@ -9,7 +9,7 @@ use crate::output::failure::Failure;
 use crate::output::suggest;
 use quorate_client::syntax::Command;
 use quorate_client::{Reason, Refusal};
-use quorate_topology::is_standard_exchange;
+use quorate_topology::{is_reserved, is_standard_exchange};
 use quorate_types::VhostName;
 use std::time::Duration;
 
@@ -117,11 +117,18 @@ impl Kind {
         let is_non_default_vhost = is_in_vhost && vhost != VhostName::DEFAULT;
         let vhost_suffix =
             if is_non_default_vhost { format!(" in virtual host `{vhost}`") } else { String::new() };
+
+        // The standard exchanges exist everywhere, and would crowd out the user's own names.
+        let is_relevant = |other: &&String| is_reserved(name) || !is_standard_exchange(other);
+        let existing = existing.map(|all| Vec::from_iter(all.iter().filter(is_relevant).cloned()));
+        let existing = existing.as_deref();
+
         let mut parts = vec![format!("{} `{name}` does not exist{vhost_suffix}", self.noun)];
         parts.extend(existing.map(|existing| suggest::alternatives(self.noun, name, existing)));
         let is_typo = existing.is_some_and(|existing| suggest::closest(name, existing).is_some());
-        if let Some(create) =
-            self.create.filter(|_| !is_typo && COMMANDS_SUGGESTING_CREATE.contains(&command))
+        if let Some(create) = self
+            .create
+            .filter(|_| !is_typo && !is_reserved(name) && COMMANDS_SUGGESTING_CREATE.contains(&command))
         {
             let mut create = Command::new(create).argument(name);
             match self.reason {
@@ -141,11 +148,7 @@ impl Kind {
 async fn list_existing_names(reason: Reason, args: &ClientArgs) -> Result<Vec<String>, Failure> {
     let client = args.lazy_client()?;
     Ok(match reason {
-        Reason::TopicNotFound => {
-            // The standard exchanges exist everywhere, and would crowd out the user's own names.
-            let names = client.topics().await?.into_iter().map(|topic| topic.name);
-            names.filter(|name| !is_standard_exchange(name)).collect()
-        }
+        Reason::TopicNotFound => client.topics().await?.into_iter().map(|topic| topic.name).collect(),
         Reason::QueueNotFound => client.queues().await?.iter().map(|queue| queue.name().to_owned()).collect(),
         Reason::ProducerNotFound => client.producers().await?.into_iter().map(|p| p.name).collect(),
         Reason::VhostNotFound => client.vhosts().await?.into_iter().map(|n| n.name).collect(),

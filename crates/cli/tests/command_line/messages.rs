@@ -18,6 +18,7 @@ fn missing_object_is_reported_with_existing_names_and_fitting_advice() {
     }
     for (command, ending) in [
         ("topic describe odrers", "TOPIC_NOT_FOUND: topic `odrers` does not exist; did you mean `orders`?"),
+        ("read amq.topc", "topic `amq.topc` does not exist; did you mean `amq.topic`?"),
         ("topic delete nope", "topic `nope` does not exist; existing topics: `orders`"),
         ("read orders --vhost shop", "does not exist in virtual host `shop`; there are no topics"),
         ("consume pakcing", "queue `pakcing` does not exist; did you mean `packing`?"),

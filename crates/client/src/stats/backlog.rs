@@ -188,7 +188,7 @@ impl Backlog {
             .reduce(|one, other| format!("{one} and {other}"))
     }
 
-    /// "refuses" if the publishers were told about all [drops](Backlog::drops), and otherwise "drops".
+    /// "refuses" if the publishers got a refusal for all [drops](Backlog::drops), and otherwise "drops".
     pub fn verb_for_drops(&self) -> &'static str {
         if self.drops == ["refused"] { "refuses" } else { "drops" }
     }

@@ -24,7 +24,7 @@ pub(super) struct Dialog {
     pub(super) folded_from: Option<usize>,
     /// For a dangerous action: a description such as "name of the topic", and the text that the viewer must type.
     typed_name: Option<(&'static str, String)>,
-    /// What the action would affect now.
+    /// The effect that the action would have now.
     preview: Preview,
     /// The action runs only if the viewer has seen this dialog, and not only an earlier form.
     is_confirmation: bool,

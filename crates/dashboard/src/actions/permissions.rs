@@ -1,7 +1,7 @@
 //! Sets and removes the permissions and the topic permissions of a user. The request parameter `name` is the user.
 //!
 //! The viewer first chooses the place, and only then sees the patterns that the user has there. In a single form, the patterns of one
-//! virtual host would replace those of another.
+//! virtual host would replace the patterns of another.
 
 use super::Done;
 use super::dialog::Dialog;

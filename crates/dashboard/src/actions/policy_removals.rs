@@ -32,7 +32,7 @@ impl Removals {
         self.total.saturating_sub(moved.map(|(removal, _)| removal.messages).sum())
     }
 
-    /// A new kind of loss makes the preview outdated, also for a viewer who has included later messages.
+    /// A new kind of loss makes the preview outdated, even if the viewer has included later messages.
     pub(super) fn add_to(&self, preview: Preview) -> Preview {
         let losses = self.largest.iter().filter(|(_, fate)| fate.is_loss()).map(|(_, fate)| fate.describe());
         let preview = preview.and(&BTreeSet::from_iter(losses)).counting(&[self.total, self.lost()]);

@@ -14,7 +14,7 @@ use std::fmt::Debug;
 /// The object of an action, and how much the action would affect.
 #[derive(Debug, Default)]
 pub(super) struct Preview {
-    /// A hash of the identity of the object, and of those of its properties that matter.
+    /// A hash of the identity of the object, and of its relevant properties.
     object: String,
     /// Such as the number of deleted messages, by what is counted. Each may shrink until the action runs.
     amounts: BTreeMap<String, u64>,

@@ -21,7 +21,7 @@ pub(super) struct Edits {
     pub(super) options: Vec<(&'static str, String)>,
 }
 
-/// What submitted edits would do.
+/// The effect of submitted edits.
 struct Review {
     edits: Edits,
     deleted: v1::Deletion,

@@ -12,7 +12,7 @@ const NAMED_MAX: usize = 3;
 /// The most sentences of one kind, and the most different fates of the messages with one ID.
 const SENTENCES_MAX: usize = 4;
 
-/// What only the caller knows about the events of a story.
+/// The facts about the events of a story that only the caller knows.
 pub(crate) struct Wording<'a> {
     /// Whether a waiting copy is a dead letter.
     pub(crate) is_dead_letter: &'a dyn Fn(&v1::TraceEvent) -> bool,

@@ -4,7 +4,7 @@ use super::*;
 use proptest::prelude::*;
 use quorate_client::v1::PeekState;
 
-/// What happens to the message in one queue.
+/// The fate of the message in one queue.
 #[derive(Clone, Debug)]
 enum Fate {
     Acked,

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn limit_that_sets_nothing_aside_is_refused() {
+    fn ineffective_limit_is_refused() {
         assert!(SettingRemedy::SetAside.changes(&Declaration::NONE, "-1").is_err());
     }
 }

@@ -38,7 +38,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let pager = Pager::new(visit.url.clone(), names, (list.skipped, list.total), "topic");
     let create = Button::link("Create a topic", visit.link("/actions/create-topic"));
     let create = visit.viewer.may_some(Configure, &visit.vhost).then_some(create);
-    let has_own_topics = list.topics.len() < list.total as usize
+    let has_own_topics = (list.topics.len() as u64) < list.total
         || list.topics.iter().any(|topic| !is_standard_exchange(&topic.name));
     let is_unused = !is_filtered && !has_own_topics && tracked(visit, &visit.vhost).next().is_none();
     let mut verdict = verdict(visit, is_unused);

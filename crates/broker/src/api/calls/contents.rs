@@ -5,17 +5,12 @@
 use super::{Admin, VirtualHost};
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::listing::figures::{figures, names, summary};
-use crate::admin::topology::listing::source::{Source, unless_deleted};
+use crate::admin::topology::listing::source::{HOST_TIMEOUT, HOSTS_AT_ONCE, Source, unless_deleted};
 use crate::vhost::host_settings::HostSettings;
 use futures::{FutureExt, StreamExt, stream};
 use quorate_machine::{QueueFigures, VhostTotals};
 use quorate_types::Refusal;
-use std::time::Duration;
 use tokio::time::timeout;
-
-/// A summary waits for an election, but no longer.
-const SUMMARY_TIMEOUT: Duration = Duration::from_secs(3);
-const SUMMARIES_AT_ONCE: usize = 64;
 
 /// A virtual host in an overview.
 pub struct HostSummary {
@@ -71,12 +66,12 @@ impl Admin {
         self.read_host(host, || async { figures(&self.source(host).await?, names).await }).await
     }
 
-    /// Sums up virtual hosts, and leaves out those that have been deleted.
+    /// Sums up virtual hosts, and leaves out the deleted ones.
     pub async fn summaries(&self, hosts: Vec<VirtualHost>) -> Vec<HostSummary> {
         let summaries = Vec::from_iter(hosts.into_iter().map(|host| self.summary(host).boxed()));
 
         stream::iter(summaries)
-            .buffered(SUMMARIES_AT_ONCE)
+            .buffered(HOSTS_AT_ONCE)
             .boxed()
             .collect::<Vec<_>>()
             .await
@@ -89,7 +84,7 @@ impl Admin {
         let read = || async { summary(&self.source(&host).await?, &host.visible).await };
         let read = unless_deleted(self.gateway(), host.name.as_str(), read);
 
-        let contents = match timeout(SUMMARY_TIMEOUT, read).await {
+        let contents = match timeout(HOST_TIMEOUT, read).await {
             Ok(Ok(found)) => Some(found?),
             Ok(Err(_)) | Err(_) => None,
         };

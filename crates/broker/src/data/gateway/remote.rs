@@ -8,7 +8,11 @@ use crate::data::group_version::check_supported;
 use quorate_machine::{Answer, Envelope, NodeRecord, Op, RenderedReply, SessionOp, System, entry};
 use quorate_types::{GroupId, NodeId, Refusal};
 use quorate_wire::peer;
+use std::time::Duration;
 use tokio::time::Instant;
+
+/// A new virtual host, or one that moves, has a running replica within this time.
+pub(crate) const START_WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl Gateway {
     /// Picks another node that has a replica of `group`. Returns `None` if this node has one, or if no node does.
@@ -100,6 +104,9 @@ impl Gateway {
             return Err(Refusal::invalid(text));
         }
         let deadline = self.deadline();
+        if self.local_group(group).is_err() {
+            self.wait_serving(group, Instant::now() + START_WAIT_MAX).await.ok();
+        }
         self.serving_group(group)?;
         match self.call_local(group, envelope, deadline).await {
             Err(refusal) if refusal.is_retryable() => Err(refusal),

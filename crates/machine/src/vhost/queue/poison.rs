@@ -1,4 +1,4 @@
-//! Counts the *poison messages* of a queue: those that have failed at least five times, and are still in the queue.
+//! Counts the *poison messages* of a queue, which have failed at least five times, and are still in the queue.
 
 use super::Queue;
 use super::run::QueuedRun;
@@ -18,7 +18,7 @@ pub struct Poison {
     pub failures: u32,
 }
 
-/// Number of messages by their deliveries, without those that had too few. It has no entry for each message, so an outage of the
+/// Number of messages by their deliveries, without the messages that had too few. It has no entry for each message, so an outage of the
 /// consumers that makes millions fail adds little memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Redeliveries(BTreeMap<Deliveries, u64>);

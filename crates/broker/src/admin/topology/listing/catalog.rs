@@ -33,7 +33,7 @@ const SIZE_BLOCKS_MAX: usize = 10_000;
 pub struct Catalog {
     /// The topics that were read, by name.
     pub topics: BTreeMap<TopicName, TopicEntry>,
-    /// The queues that were read, by name. Those of another node have no activity, bindings or backfills. The bindings are in
+    /// The queues that were read, by name. Queues from another node have no activity, bindings or backfills. The bindings are in
     /// [`TopicEntry::routes`].
     pub queues: BTreeMap<QueueName, QueueView>,
     /// The size of the messages in each of these queues.
@@ -139,7 +139,7 @@ impl Catalog {
         Ok(Box::pin(source.part(query(Kind::VhostCatalog))).await?.into_settings())
     }
 
-    /// What a virtual host contains after its creation.
+    /// The contents of a virtual host after its creation.
     pub(crate) fn of_new_vhost() -> Self {
         let topics = STANDARD_EXCHANGES.into_iter().filter_map(|(name, _)| {
             let declaration = Declaration::of_standard_exchange(name)?;
@@ -281,7 +281,7 @@ impl TopicEntry {
     }
 }
 
-/// Number of messages that a topic holds until they are due. Those that are due count as dead letters until they are routed.
+/// Number of messages that a topic holds until they are due. A due message counts as a dead letter until it is routed.
 pub(in crate::admin::topology) fn delayed_messages(state: &VhostState, topic: &str) -> u64 {
     let holder = delay_queue(topic).and_then(|queue| state.queue_stats(queue.as_str()));
 

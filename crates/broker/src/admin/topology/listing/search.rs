@@ -3,7 +3,7 @@
 //! It reads each replica as it is. Asking a majority first would wake a thousand idle groups for one search.
 
 use super::figures::{figures, summary};
-use super::source::{Source, query, unless_deleted};
+use super::source::{HOST_TIMEOUT, HOSTS_AT_ONCE, Source, query, unless_deleted};
 use crate::admin::read_system;
 use crate::admin::topology::paging::PAGE_MAX;
 use crate::data::gateway::Gateway;
@@ -20,9 +20,7 @@ use quorate_wire::peer::ListQuery;
 use quorate_wire::peer::list_query::Kind;
 use quorate_wire::v1::{self, ObjectKind};
 use std::collections::BTreeMap;
-
-/// The virtual hosts that are read at the same time. It hides the latency of other nodes, and bounds the memory.
-const IN_FLIGHT_MAX: usize = 8;
+use tokio::time::timeout;
 
 /// A search text is cut to this length before it is sent to other nodes. No name is as long, so the result is the same.
 const SEARCH_BYTES_MAX: usize = 256;
@@ -108,13 +106,16 @@ async fn scan<'a, T: Send + 'static>(
             tokio::task::yield_now().await;
             let attempt =
                 || async { read(&Source::of_group(gateway, group)?, name.as_str(), &visible, text).await };
-            let found = unless_deleted(gateway, name.as_str(), attempt).await.transpose()?;
-            Some((name.to_string(), found.ok()))
+            let found = match timeout(HOST_TIMEOUT, unless_deleted(gateway, name.as_str(), attempt)).await {
+                Ok(Ok(found)) => Some(found?),
+                Ok(Err(_)) | Err(_) => None,
+            };
+            Some((name.to_string(), found))
         }));
         tokio::task::consume_budget().await;
     }
 
-    Ok(stream::iter(scans).buffered(IN_FLIGHT_MAX).filter_map(std::future::ready).boxed())
+    Ok(stream::iter(scans).buffered(HOSTS_AT_ONCE).filter_map(std::future::ready).boxed())
 }
 
 async fn find(

@@ -2,7 +2,7 @@
 //! because no proxy takes their calls to a node with a replica.
 
 use super::catalog::Catalog;
-use crate::data::gateway::Gateway;
+use crate::data::gateway::{Gateway, START_WAIT_MAX};
 use quorate_consensus::{Group, run_blocking};
 use quorate_machine::{NodeRecord, VhostState};
 use quorate_types::{GroupId, Reason, Refusal, TextFilter};
@@ -11,8 +11,12 @@ use quorate_wire::peer::{ListQuery, ListResponse};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A new virtual host, or one that moves, has a running replica within this time.
-const START_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The virtual hosts that are read at the same time. It hides the latency of other nodes, and bounds the memory.
+pub(crate) const HOSTS_AT_ONCE: usize = 64;
+
+/// A summary or a search waits for an election, but no longer. Then it marks the virtual host as unavailable.
+pub(crate) const HOST_TIMEOUT: Duration = Duration::from_secs(3);
+
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Where a query reads a virtual host.
