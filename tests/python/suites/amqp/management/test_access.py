@@ -211,5 +211,7 @@ def test_outdated_form_restores_no_revoked_tag(admin):
     admin.command("user tags leaver management")
 
     target = html.unescape(re.search(r'class="confirm" method="post" action="([^"]+)"', page)[1])
-    admin.fetch("POST", target, urlencode({"tags": "administrator, monitoring", "token": token_in(page)}), session)
+    carried = html.unescape(re.search(r'name="carried" value="([^"]*)"', page)[1])
+    form = {"tags": "administrator, monitoring", "token": token_in(page), "carried": carried}
+    admin.fetch("POST", target, urlencode(form), session)
     assert admin.get("users/leaver")["tags"] == ["monitoring"]
