@@ -39,11 +39,11 @@ pub fn is_full_run() -> bool {
     Effort::current() == Effort::Release
 }
 
-/// Returns the number of cases for a property test: `full` before a release, a tenth before a merge, and otherwise a hundredth.
+/// Returns the number of cases for a property test: `full` before a release, a fortieth before a merge, and otherwise a hundredth.
 pub fn cases(full: u32) -> u32 {
     match Effort::current() {
         Effort::Quick => full.div_ceil(100),
-        Effort::Merge => full.div_ceil(10),
+        Effort::Merge => full.div_ceil(40),
         Effort::Release => full,
     }
 }

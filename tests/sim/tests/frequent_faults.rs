@@ -12,7 +12,7 @@ fn seeds_for(faults: &[(FaultKind, Duration)], count: u64) -> impl Iterator<Item
     first_seeds(count).map(move |seed| offset + seed)
 }
 
-/// Runs five seeds in a full run, and one seed with a third of the time before a merge. Only the given faults happen, for
+/// Runs five seeds in a full run, and one seed with a third of the time otherwise. Only the given faults happen, for
 /// `chaos_seconds` of simulated time. `faults` contains each kind with the mean number of milliseconds between two of its faults.
 /// The simulation runs on a thread of this process, because no traces are compared.
 fn run_with_faults(faults: &[(FaultKind, u64)], chaos_seconds: u64) {

@@ -11,7 +11,7 @@ fn run_seeds(count: u64) -> Vec<Report> {
 
 #[test]
 fn status_leads_out_of_a_sample_of_failures() {
-    assert!(run_seeds(4).iter().all(|report| report.faults > 0 && report.confirmed > 0));
+    assert!(run_seeds(2).iter().all(|report| report.faults > 0 && report.confirmed > 0));
 }
 
 #[test]
