@@ -116,7 +116,7 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "sim-sample",
-        checks: "The simulated scenarios, four seeds and two planted bugs",
+        checks: "The simulated scenarios, five seeds and two planted bugs",
         due: Due::Sample,
         minutes: 4,
         tools: &[],

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// The first seed. The [`FULL`] seeds that start here reach every probe.
 const FIRST: u64 = 1_001;
 /// Seeds before a merge.
-const SAMPLE: u64 = 4;
+const SAMPLE: u64 = 5;
 /// Seeds in a full run.
 const FULL: u64 = 300;
 /// Minimum average number of confirmed messages per seed. A workload that confirms fewer tests too little.
