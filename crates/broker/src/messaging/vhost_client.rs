@@ -92,7 +92,11 @@ impl VhostClient {
         }
 
         // The leader has usually done this, unless it has just started or runs release 0.1.0.
-        vhost.gateway.create_standard_exchanges(group).await?;
+        let created = vhost.gateway.create_standard_exchanges(group).await;
+        // Without room for them, the commands must still be able to delete and consume.
+        if !options.client_retries {
+            created?;
+        }
 
         // An operator can use the dashboard while applications hold all connections.
         if options.is_long_lived && vhost.client.protocol != Protocol::WEB {
