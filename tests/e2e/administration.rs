@@ -2,11 +2,12 @@
 
 use crate::access::{ADMIN_PASSWORD, expect_refusal, no_extra_arguments, start_with_auth};
 use crate::harness::amqp::{self, CHANNEL};
-use crate::harness::{Cluster, HttpClient, WAIT_TIMEOUT, group, wait_until};
+use crate::harness::{Cluster, DEFAULT_GROUP, HttpClient, WAIT_TIMEOUT, group, wait_until};
 use anyhow::{Context, Result, ensure};
 use quorate_amqp::client::ConnectOptions;
 use quorate_amqp::codec::method::QueueDeclare;
 use quorate_client::{Client, ConfigureMode, Message, PublisherOptions, Reason, Settings};
+use quorate_wire::peer::{Link, ListQuery, ListRequest, Member, QueryRequest, peers_client::PeersClient};
 use serde_json::{Value as Json, json};
 
 const LISTS: [&str; 7] = ["overview", "vhosts", "queues", "exchanges", "bindings", "policies", "definitions"];
@@ -175,6 +176,29 @@ async fn unavailable_virtual_host_is_marked_and_never_left_out() -> Result<()> {
 
     for node in &mut cluster.nodes[1..3] {
         node.start()?;
+    }
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn query_of_another_release_gets_a_retryable_refusal() -> Result<()> {
+    /// Release 0.1.0 asks for the unsettled messages with this kind.
+    const REMOVED_KIND: i32 = 13;
+
+    let cluster = Cluster::start(1).await?;
+    let status = cluster.status().await?;
+    let node = &status.nodes[0];
+    let target = Some(Member { node: node.id, incarnation: u64::from_str_radix(&node.incarnation, 16)? });
+    let link = Some(Link { cluster_id: status.cluster_id.clone(), source: None, target });
+    let mut peer =
+        PeersClient::new(cluster.options.connect.channel(&node.peer_address, &cluster.options.channel)?);
+
+    let query = Some(ListQuery { kind: REMOVED_KIND, ..ListQuery::default() });
+    let listed = peer.list(ListRequest { link: link.clone(), group: DEFAULT_GROUP, query }).await;
+    let queried = peer.query(QueryRequest { link, group: DEFAULT_GROUP, target: None }).await;
+    for error in [listed.err(), queried.err()] {
+        let refusal = quorate_wire::refusal_of(&error.context("the query was answered")?);
+        ensure!(refusal.is_retryable(), "{refusal}");
     }
     cluster.finish().await
 }

@@ -24,6 +24,7 @@ use crate::cluster::liveness::has_fresh_quorum;
 use crate::cluster::node_version::own_version;
 use crate::cluster::recovery::Coordinator;
 use crate::cluster::survey::Surveyor;
+use crate::data::gateway::unknown_query;
 use crate::limits::pressure::Shortage;
 use forward::forward;
 use futures::stream::BoxStream;
@@ -354,8 +355,7 @@ impl Peers for PeersService {
     async fn query(&self, request: Request<peer::QueryRequest>) -> RpcResult<peer::QueryResponse> {
         let request = request.into_inner();
         let (local, _) = self.admit(request.link.as_ref())?;
-        let unknown = || refuse(Reason::Upgrading, "this node does not support the query");
-        let target = request.target.ok_or_else(unknown)?;
+        let target = request.target.ok_or_else(|| status_of(&unknown_query()))?;
         let response = local.links.answer_peer(GroupId::new(request.group), target).await;
         response.map(Response::new).map_err(|r| status_of(&r))
     }

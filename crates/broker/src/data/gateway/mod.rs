@@ -21,5 +21,5 @@ pub(crate) use calls::unexpected_answer;
 pub(crate) use handle::{Gateway, GatewayParts};
 pub use limits::{CREDIT_DEFAULT, PUBLISH_BYTES_MAX, RequestLimits};
 pub(crate) use local_group::LocalGroup;
-pub(crate) use remote::START_WAIT_MAX;
+pub(crate) use remote::{START_WAIT_MAX, unknown_query};
 pub(crate) use vhost_rules::Reservation;

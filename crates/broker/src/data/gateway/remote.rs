@@ -6,7 +6,7 @@ use crate::cluster::peers::await_remote;
 use crate::data::forwarder::reply_from_peer;
 use crate::data::group_version::check_supported;
 use quorate_machine::{Answer, Envelope, NodeRecord, Op, RenderedReply, SessionOp, System, entry};
-use quorate_types::{GroupId, NodeId, Refusal};
+use quorate_types::{GroupId, NodeId, Reason, Refusal};
 use quorate_wire::peer;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -127,8 +127,18 @@ impl Gateway {
         let link = Some(self.inner.parts.peers.link(remote.voter()));
         let request = peer::ListRequest { link, group: group.get(), query: Some(query) };
         let mut client = self.inner.parts.peers.client(remote.node);
-        await_remote(remote.node, group, self.deadline(), client.list(request)).await
+        let answer = await_remote(remote.node, group, self.deadline(), client.list(request)).await;
+
+        answer.map_err(|refusal| if refusal.reason == Reason::Upgrading { unknown_query() } else { refusal })
     }
+}
+
+/// The refusal for a query between nodes of different releases.
+pub(crate) fn unknown_query() -> Refusal {
+    Refusal::new(
+        Reason::Unavailable,
+        "the nodes run different releases: use a node that stores the virtual host, or finish the upgrade",
+    )
 }
 
 /// Sorts items by their rank, lowest first. `turn` selects which of those with the lowest rank comes first.

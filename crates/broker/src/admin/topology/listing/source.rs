@@ -2,7 +2,7 @@
 //! because no proxy takes their calls to a node with a replica.
 
 use super::catalog::Catalog;
-use crate::data::gateway::{Gateway, START_WAIT_MAX};
+use crate::data::gateway::{Gateway, START_WAIT_MAX, unknown_query};
 use quorate_consensus::{Group, run_blocking};
 use quorate_machine::{NodeRecord, VhostState};
 use quorate_types::{GroupId, Reason, Refusal, TextFilter};
@@ -69,14 +69,12 @@ pub(super) fn query(kind: Kind) -> ListQuery {
 /// Answers the query of another node.
 ///
 /// # Errors
-/// `UPGRADING` if this version does not know the kind of query.
+/// `UNAVAILABLE` if this version does not know the kind of query.
 pub(crate) fn answer(replica: &Group, query: &ListQuery) -> Result<ListResponse, Refusal> {
     let mut response = ListResponse::default();
 
     match query.kind() {
-        Kind::Unspecified => {
-            return Err(Refusal::new(Reason::Upgrading, "this node does not support the query"));
-        }
+        Kind::Unspecified => return Err(unknown_query()),
         Kind::QueueNames | Kind::TopicNames => response.names = names_in(replica, query),
         Kind::TopicCatalog | Kind::QueueCatalog | Kind::VhostCatalog | Kind::Figures => {
             let catalog = Catalog::read(replica, query);
