@@ -135,7 +135,7 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "fuzz",
-        checks: "The fuzz targets, with a fortieth of their inputs",
+        checks: "The fuzz targets, with a tenth of their inputs",
         due: Due::Sample,
         minutes: 1,
         tools: &[],

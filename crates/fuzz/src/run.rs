@@ -1,15 +1,12 @@
 //! Runs a fuzz target, and checks that enough of its inputs were useful.
 
-use crate::effort::cases;
+use crate::effort::Effort;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The longest input. A target needs far fewer bytes for most values.
 pub const INPUT_BYTES_MAX: usize = 1_024;
-
-/// The inputs of one target before a release.
-const INPUTS_FULL: u32 = 20_000;
 
 /// Whether bolero chooses the inputs, because a fuzzer or one of its variables asks for that.
 pub fn uses_bolero() -> bool {
@@ -20,8 +17,13 @@ pub fn uses_bolero() -> bool {
 pub fn seeded_inputs() -> impl Iterator<Item = Vec<u8>> {
     let seed = std::env::var("PROPTEST_RNG_SEED").ok().and_then(|seed| seed.parse().ok());
     let mut random = SmallRng::seed_from_u64(seed.unwrap_or(1));
+    let count = match Effort::current() {
+        Effort::Quick => 200,
+        Effort::Merge => 2_000,
+        Effort::Release => 20_000,
+    };
 
-    (0..cases(INPUTS_FULL)).map(move |_| {
+    (0..count).map(move |_| {
         let mut input = vec![0; random.random_range(0..=INPUT_BYTES_MAX)];
         random.fill(&mut input[..]);
         input
