@@ -18,7 +18,7 @@ use std::sync::Arc;
 use tonic::codegen::http;
 use tower::{Layer, ServiceExt, service_fn};
 
-struct FixedClockAndEntropy;
+pub(super) struct FixedClockAndEntropy;
 
 impl Clock for FixedClockAndEntropy {
     fn now(&self) -> Millis {

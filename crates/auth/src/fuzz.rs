@@ -6,10 +6,11 @@ use super::credentials::Credentials;
 use super::password::{hash, matches_hash};
 use super::token::parse_jwks;
 use super::token::tests::{Issuer, verifier};
+use crate::access_tests::FixedClockAndEntropy;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use quorate_fuzz::{Source, peak_bytes, run};
-use quorate_types::{Clock, Entropy, Millis, UserName};
+use quorate_types::UserName;
 use serde_json::json;
 use std::sync::{Arc, LazyLock};
 
@@ -96,20 +97,6 @@ fn fuzz_jwks() {
             let _ = verifier(&jwks).verify(&token, 0);
         }
     });
-}
-
-struct FixedClockAndEntropy;
-
-impl Clock for FixedClockAndEntropy {
-    fn now(&self) -> Millis {
-        Millis::new(1)
-    }
-}
-
-impl Entropy for FixedClockAndEntropy {
-    fn next_u64(&self) -> u64 {
-        1
-    }
 }
 
 /// Fuzzes the header in which one node forwards a caller's identity to another.

@@ -4,17 +4,13 @@
 use crate::admin::cluster::connections::LocalConnections;
 use crate::admin::link_admin::LinkAdmin;
 use crate::cluster::drain_wait::DrainWait;
-use crate::cluster::health::{Fault, Health};
-use crate::cluster::leader_clock::LeaderClock;
-use crate::cluster::liveness::Liveness;
-use crate::cluster::peers::Peers;
-use crate::cluster::serving::Serving;
+use crate::cluster::health::Fault;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use crate::environment::OpenFiles;
-use crate::limits::pressure::Pressure;
+use crate::leader::NodeParts;
 use crate::messaging::SessionCheck;
-use crate::observe::metrics::{DataMetrics, LinkStats};
+use crate::observe::metrics::LinkStats;
 use crate::observe::queue_selection::{QueueSelection, SelectedQueues};
 use crate::observe::sessions::is_mqtt_session;
 use crate::observe::stats::{GroupStats, NodeStats};
@@ -37,13 +33,7 @@ pub(crate) struct NodeStatus {
     /// The ID and the addresses that this node advertises.
     pub(crate) record: NodeRecord,
     pub(crate) gateway: Gateway,
-    pub(crate) serving: Serving,
-    pub(crate) peers: Peers,
-    pub(crate) leader_clock: LeaderClock,
-    pub(crate) liveness: Liveness,
-    pub(crate) health: Arc<Health>,
-    pub(crate) pressure: Arc<Pressure>,
-    pub(crate) metrics: DataMetrics,
+    pub(crate) parts: Arc<NodeParts>,
     pub(crate) journal: Arc<Journal>,
     pub(crate) links: LinkAdmin,
     pub(crate) sessions: SessionCheck,
@@ -102,7 +92,7 @@ impl NodeStatus {
 
     /// This node's wall clock.
     pub(crate) fn wall_clock(&self) -> Millis {
-        self.leader_clock.wall()
+        self.parts.leader_clock.wall()
     }
 
     /// Why the node refuses its current certificate files, if it does.
@@ -135,7 +125,7 @@ impl NodeStatus {
 
     /// The current statistics, with at most `shown_max` topics and as many queues.
     pub(crate) fn stats(&self, shown_max: usize) -> NodeStats {
-        let (gateway, pressure) = (&self.gateway, &self.pressure);
+        let (gateway, pressure) = (&self.gateway, &self.parts.pressure);
         let mut topics_max = shown_max;
         let vhosts = self.vhosts();
         let mut selected = if shown_max > 0 { self.select_queues(shown_max) } else { BTreeMap::new() };
@@ -164,7 +154,7 @@ impl NodeStatus {
         }
         let (pending_bytes, pending_bytes_max) = gateway.pending_bytes();
         let shortage = pressure.own();
-        let fault = self.health.fault_of(self.me());
+        let fault = self.parts.health.fault_of(self.me());
         NodeStats {
             cluster: gateway.cluster().to_string(),
             node: self.me().get(),
@@ -218,7 +208,7 @@ impl NodeStatus {
 
     pub(crate) fn vhosts_over_share(&self) -> Vec<String> {
         let vhosts = self.vhosts();
-        let groups = self.pressure.groups_over_share();
+        let groups = self.parts.pressure.groups_over_share();
 
         let mut names: Vec<String> = groups.iter().filter_map(|group| vhosts.get(group).cloned()).collect();
         names.dedup();

@@ -41,8 +41,8 @@ impl RabbitMqReporter {
         }
         queues.keep_longest();
 
-        let queue_churn = *status.metrics.queue_churn.lock();
-        let clients = *status.metrics.amqp.lock();
+        let queue_churn = *status.parts.metrics.queue_churn.lock();
+        let clients = *status.parts.metrics.amqp.lock();
         RabbitMqScrape {
             endpoint,
             cluster: status.gateway.cluster().to_string(),
@@ -70,7 +70,7 @@ impl RabbitMqReporter {
     }
 
     fn resources(&self, status: &NodeStatus) -> Resources {
-        let pressure = &status.pressure;
+        let pressure = &status.parts.pressure;
         let shortage = pressure.own();
 
         Resources {
@@ -81,7 +81,7 @@ impl RabbitMqReporter {
             disk_free_bytes_min: pressure.disk_free_bytes_min(),
             is_disk_low: shortage.disk,
             files: (status.open_files)(),
-            sockets: status.metrics.node_stats().client_connections,
+            sockets: status.parts.metrics.node_stats().client_connections,
             sockets_max: status.connections.table.established_max() as u64,
         }
     }

@@ -21,8 +21,8 @@ impl NodeStatus {
     /// has nearly caught up with the leaders, and both reaches them and is reached. A node without virtual hosts needs only
     /// group 0: it forwards calls to other nodes. A virtual host that has lost its majority does not count.
     pub(crate) fn unready_reason(&self) -> Option<String> {
-        if self.serving.is_draining() {
-            let why = if self.serving.is_shutting_down() { "stopping" } else { "being drained" };
+        if self.parts.serving.is_draining() {
+            let why = if self.parts.serving.is_shutting_down() { "stopping" } else { "being drained" };
             return Some(format!("the node is {why}"));
         }
         let (groups, me) = (self.registry.groups(), self.me());
@@ -52,7 +52,7 @@ impl NodeStatus {
     }
 
     fn group_unready_reason(&self, group: &Group) -> Option<String> {
-        let (id, me, liveness) = (group.id(), self.gateway.me(), &self.liveness);
+        let (id, me, liveness) = (group.id(), self.gateway.me(), &self.parts.liveness);
         let must_vote = self.should_vote(group).unwrap_or(true);
         if !must_vote && id != GroupId::SYSTEM {
             // The replica is being built or removed, and other nodes serve the group.
@@ -65,7 +65,7 @@ impl NodeStatus {
         {
             return Some(reason);
         }
-        if self.health.is_stalled(id) {
+        if self.parts.health.is_stalled(id) {
             return Some(format!("this node makes no progress in group {id}"));
         }
         if !liveness.may_deliver(id) {
@@ -73,7 +73,8 @@ impl NodeStatus {
             let is_vhost_down = id != GroupId::SYSTEM && !self.hears_majority_of(group);
 
             let silence = || format!("the leader of group {id} does not answer this node");
-            return (!is_vhost_down).then(|| self.peers.pool.dialler().refusal().unwrap_or_else(silence));
+            return (!is_vhost_down)
+                .then(|| self.parts.peers.pool.dialler().refusal().unwrap_or_else(silence));
         }
         // After a restart with a new address, this node reaches the leader long before the leader reaches this node.
         if !group.is_reached_by_leader(liveness.session_timeout() / 2) {
@@ -103,7 +104,7 @@ impl NodeStatus {
     /// Answers count as well as heartbeats, because the others may not know this node's new address yet. A node that has returned
     /// with an empty disk is not the voter that the group needs.
     fn hears_majority_of(&self, group: &Group) -> bool {
-        let liveness = &self.liveness;
+        let liveness = &self.parts.liveness;
         let voters = group.members().voters;
         let intact = voters
             .iter()
@@ -111,7 +112,7 @@ impl NodeStatus {
         let heard = intact.map(|voter| voter.node).filter(|&node| {
             node == self.me()
                 || liveness.silence_of(node) < liveness.silence_max()
-                || self.health.report_of(node).is_some()
+                || self.parts.health.report_of(node).is_some()
         });
 
         2 * heard.count() > voters.len()

@@ -32,8 +32,9 @@ pub(crate) async fn renew_token(
 
     let mut others = local.state.read(|system| system.serving_nodes()).unwrap_or_default();
     others.retain(|record| record.node != local.me());
-    let calls =
-        others.iter().map(|record| renew_on(&local.peers.pool, record, &request.renewal_id, headers.clone()));
+    let calls = others
+        .iter()
+        .map(|record| renew_on(&local.parts.peers.pool, record, &request.renewal_id, headers.clone()));
     let outcomes = join_all(calls).await;
 
     let missed = others.iter().zip(outcomes).filter(|(_, is_renewed)| !is_renewed);

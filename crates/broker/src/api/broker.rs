@@ -230,7 +230,7 @@ impl Broker {
 
     /// Whether the node is a standby, which serves no applications even when it is ready.
     pub fn is_standby(&self) -> bool {
-        self.0.services.get().is_some_and(|services| services.cluster.local.serving.is_standby())
+        self.0.services.get().is_some_and(|services| services.cluster.local.parts.serving.is_standby())
     }
 
     /// When a periodic task should run next. The tasks of an idle node wake up together, which saves CPU time.

@@ -28,8 +28,8 @@ use tokio::time::sleep;
 /// The delay after a failed step.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// The parts of a node that the tasks of a leader use.
-pub(crate) struct LeaderParts {
+/// The parts of a node that a leader's tasks use, and that its status reports on.
+pub(crate) struct NodeParts {
     pub(crate) serving: Serving,
     pub(crate) peers: Peers,
     pub(crate) leader_clock: LeaderClock,
@@ -43,7 +43,7 @@ pub(crate) struct LeaderParts {
 /// One term in which this node leads a group.
 pub(super) struct LeaderTerm {
     pub(super) gateway: Gateway,
-    pub(super) parts: Arc<LeaderParts>,
+    pub(super) parts: Arc<NodeParts>,
     pub(super) group: Group,
     /// The Raft term.
     pub(super) number: u64,

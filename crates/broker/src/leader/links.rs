@@ -1,6 +1,6 @@
 //! Hands a virtual host that has links to the crate `links`, for one term of its leader.
 
-use super::LeaderParts;
+use super::NodeParts;
 use super::block_work::LeaderTerm;
 use crate::config::links::Endpoint;
 use crate::data::gateway::{Gateway, LocalGroup};
@@ -35,7 +35,7 @@ pub struct LinkTerm(Arc<Term>);
 
 struct Term {
     gateway: Gateway,
-    parts: Arc<LeaderParts>,
+    parts: Arc<NodeParts>,
     local_group: LocalGroup,
     vhost: VhostName,
     ended: CancellationToken,

@@ -21,7 +21,7 @@ mod tasks;
 mod unfit;
 mod wills;
 
-pub(crate) use block_work::LeaderParts;
+pub(crate) use block_work::NodeParts;
 pub(crate) use cooldown::Cooldown;
 pub(crate) use handover::Handover;
 pub use links::{LinkTerm, RunLinks};

@@ -8,8 +8,8 @@ use super::block_work::LeaderTerm;
 use super::cooldown::Cooldown;
 use super::queue_churn::QueueChurn;
 use super::{
-    Handover, LeaderParts, RunLinks, backfill, dead_letters, links, machine_version, membership,
-    node_sessions, policies, rewrite, wills,
+    Handover, NodeParts, RunLinks, backfill, dead_letters, links, machine_version, membership, node_sessions,
+    policies, rewrite, wills,
 };
 use crate::cluster::leader_clock::SKEW_MAX;
 use crate::config::Config;
@@ -40,7 +40,7 @@ pub(super) fn next_maintenance(group: &Group, schedule: TickSchedule) -> Instant
 /// Runs the background work of every group that this node leads.
 pub(crate) struct LeaderTasks {
     pub(crate) gateway: Gateway,
-    pub(crate) parts: Arc<LeaderParts>,
+    pub(crate) parts: Arc<NodeParts>,
     pub(crate) handover: Handover,
     pub(crate) tick_schedule: TickSchedule,
     pub(crate) config: Config,

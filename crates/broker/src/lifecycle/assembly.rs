@@ -37,7 +37,7 @@ use crate::config::Config;
 use crate::data::delivery::{BlockCache, EffectRouter, WatchedTopics};
 use crate::data::gateway::{Gateway, GatewayParts, RequestLimits};
 use crate::environment::Environment;
-use crate::leader::{Cooldown, Handover, LeaderParts, LeaderTasks};
+use crate::leader::{Cooldown, Handover, LeaderTasks, NodeParts};
 use crate::limits::pressure::{Pressure, Watermarks};
 use crate::limits::quotas::Quotas;
 use crate::messaging::{MessagingParts, SessionCheck};
@@ -81,7 +81,7 @@ struct DataPlane {
     registry: Registry,
     state: ClusterState,
     messaging: Arc<MessagingParts>,
-    leader: Arc<LeaderParts>,
+    parts: Arc<NodeParts>,
     links: LinkAdmin,
     watched_topics: Arc<WatchedTopics>,
 }
@@ -151,7 +151,7 @@ impl Startup {
         );
         // Serve Raft RPCs early: other nodes may need entries from this node's log before they can start.
         self.services.raft.set(plane.registry.service());
-        let liveness = plane.leader.liveness.clone();
+        let liveness = plane.parts.liveness.clone();
         let handover = Handover { me: self.me.node, state: plane.state.clone(), liveness };
         let replicas = self.replicas(&plane, &handover);
         replicas.start_system(&self.identity).await?;
@@ -203,7 +203,7 @@ impl Startup {
         let access = self.broker.access_control().cloned();
         let links =
             LinkServices::new(me.node, config.links.clone(), self.services.link_syntax, access, environment);
-        let leader = Arc::new(LeaderParts {
+        let parts = Arc::new(NodeParts {
             serving: Serving::default(),
             peers: peers.clone(),
             leader_clock: LeaderClock::new(Arc::clone(&environment.clock)),
@@ -213,7 +213,7 @@ impl Startup {
             metrics: self.services.pages.metrics.clone(),
             links: Arc::new(links),
         });
-        let LeaderParts { serving, leader_clock, liveness, health, pressure, metrics, .. } = &*leader;
+        let NodeParts { serving, leader_clock, liveness, health, pressure, metrics, .. } = &*parts;
         let traces = Traces::start(config, peers.cluster, environment, metrics.clone(), stop.clone());
 
         let gateway = Gateway::new(GatewayParts {
@@ -253,15 +253,15 @@ impl Startup {
             journal: Arc::clone(&effects.journal),
         });
 
-        let links = LinkAdmin { gateway: gateway.clone(), peers, services: Arc::clone(&leader.links) };
+        let links = LinkAdmin { gateway: gateway.clone(), peers, services: Arc::clone(&parts.links) };
         let watched_topics = Arc::clone(&effects.watched_topics);
-        DataPlane { gateway, registry, state, messaging, leader, links, watched_topics }
+        DataPlane { gateway, registry, state, messaging, parts, links, watched_topics }
     }
 
     fn replicas(&self, plane: &DataPlane, handover: &Handover) -> Replicas {
         let leader_tasks = LeaderTasks {
             gateway: plane.gateway.clone(),
-            parts: Arc::clone(&plane.leader),
+            parts: Arc::clone(&plane.parts),
             handover: handover.clone(),
             tick_schedule: plane.registry.tick_schedule(),
             config: self.config.clone(),
@@ -272,7 +272,7 @@ impl Startup {
         };
         Replicas {
             gateway: plane.gateway.clone(),
-            serving: plane.leader.serving.clone(),
+            serving: plane.parts.serving.clone(),
             journal: Arc::clone(&plane.messaging.journal),
             registry: plane.registry.clone(),
             storage: self.storage.clone(),
@@ -284,18 +284,12 @@ impl Startup {
 
     /// Gives the services their dependencies, so that they start to answer requests.
     fn start_services(&self, plane: &DataPlane, handover: Handover) {
-        let DataPlane { gateway, registry, state, messaging, leader, links, .. } = plane;
-        let LeaderParts { serving, peers, .. } = &**leader;
+        let DataPlane { gateway, registry, state, messaging, parts, links, .. } = plane;
+        let NodeParts { serving, peers, .. } = &**parts;
         let status = Arc::new(NodeStatus {
             record: self.me.clone(),
             gateway: gateway.clone(),
-            serving: serving.clone(),
-            peers: peers.clone(),
-            leader_clock: leader.leader_clock.clone(),
-            liveness: leader.liveness.clone(),
-            health: Arc::clone(&leader.health),
-            pressure: Arc::clone(&leader.pressure),
-            metrics: leader.metrics.clone(),
+            parts: Arc::clone(parts),
             journal: Arc::clone(&messaging.journal),
             links: links.clone(),
             sessions: messaging.sessions.clone(),
@@ -402,8 +396,8 @@ impl Startup {
 
     /// Spawns the background tasks that every node runs.
     fn spawn_tasks(&self, plane: DataPlane) {
-        let DataPlane { gateway, registry, state, messaging, leader, .. } = plane;
-        let LeaderParts { serving, peers, leader_clock, liveness, health, pressure, .. } = &*leader;
+        let DataPlane { gateway, registry, state, messaging, parts, .. } = plane;
+        let NodeParts { serving, peers, leader_clock, liveness, health, pressure, .. } = &*parts;
         if let Some(access) = self.broker.access_control().cloned() {
             let follow_keys = self.stop.clone().run_until_cancelled_owned(access.follow_token_keys());
             spawn_supervised("token keys", follow_keys.map(drop));

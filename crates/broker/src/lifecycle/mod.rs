@@ -129,7 +129,7 @@ impl RunningBroker {
         let deadline = Instant::now() + time_limit;
         if let Some(serving) = self.serving() {
             let clients_deadline = Instant::now() + time_limit / CLIENT_DRAIN_DIVISOR;
-            serving.local.serving.begin_shutdown();
+            serving.local.parts.serving.begin_shutdown();
             serving.local.gateway.pause(clients_deadline).await;
             hand_over_all(serving, deadline.min(Instant::now() + HANDOVER_TIMEOUT)).await;
         }

@@ -189,7 +189,7 @@ impl Provisioning {
 
     /// `None` for a standby, which must become ready without a majority.
     async fn read_is_new_cluster(&self) -> Result<Option<bool>, Refusal> {
-        if self.status.serving.is_standby() {
+        if self.status.parts.serving.is_standby() {
             return Ok(None);
         }
 

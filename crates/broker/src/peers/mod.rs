@@ -140,7 +140,7 @@ fn check_link(local: &NodeStatus, link: Option<&peer::Link>) -> Result<NodeId, R
         let text = format!("node {} was removed from the cluster", source.node);
         return Err(Refusal::new(Reason::NodeRemoved, text));
     }
-    local.health.record_call(source.node);
+    local.parts.health.record_call(source.node);
     Ok(source.node)
 }
 
@@ -257,21 +257,21 @@ impl Peers for PeersService {
     ) -> RpcResult<peer::HeartbeatResponse> {
         let request = request.into_inner();
         let (local, from) = self.admit(request.link.as_ref())?;
-        local.liveness.record_heartbeat(from);
+        local.parts.liveness.record_heartbeat(from);
         if local.state.is_within_region(local.me(), from) {
-            local.health.record_heartbeat(from, request.health.unwrap_or_default());
+            local.parts.health.record_heartbeat(from, request.health.unwrap_or_default());
         }
         let shortage = Shortage {
             disk: request.disk_low,
             memory: request.memory_high,
             critical: request.shortage_critical,
         };
-        local.pressure.record_node(from, shortage);
+        local.parts.pressure.record_node(from, shortage);
 
         Ok(Response::new(peer::HeartbeatResponse {
             led: request.groups.iter().filter_map(|group| renew_session(local, group, from)).collect(),
             clock_ms: local.wall_clock().get(),
-            health: Some(local.health.own_report()),
+            health: Some(local.parts.health.own_report()),
         }))
     }
 
@@ -402,7 +402,7 @@ fn renew_session(local: &NodeStatus, request: &peer::HeartbeatGroup, node: NodeI
     let answer = led_group(local, &local.registry.group(group)?, node)?;
 
     if !request.is_stalled {
-        local.liveness.record_renewal(group, node);
+        local.parts.liveness.record_renewal(group, node);
         simulation::record(|| Fact::HeartbeatReceived { by: local.me(), group, node });
     }
     Some(answer)
@@ -415,8 +415,8 @@ fn led_group(local: &NodeStatus, group: &Group, from: NodeId) -> Option<peer::Le
     if !group.has_member(from) {
         return None;
     }
-    let shortage = local.pressure.shortage_as_leader(local.gateway.me().node, group);
-    has_fresh_quorum(group, local.liveness.session_timeout()).then(|| peer::LedGroup {
+    let shortage = local.parts.pressure.shortage_as_leader(local.gateway.me().node, group);
+    has_fresh_quorum(group, local.parts.liveness.session_timeout()).then(|| peer::LedGroup {
         group: group.id().get(),
         applied_index: *group.applied().borrow(),
         has_session: group.read(|m| m.node_sessions().iter().any(|s| s.node == from && !s.has_exited())),

@@ -41,7 +41,7 @@ impl ClusterService {
             return remote_result(self.client_for(NodeId::new(request.node))?.drain(*request).await);
         }
         // No client and no majority needs a standby, so it can stop at any time.
-        if self.local.serving.is_standby() {
+        if self.local.parts.serving.is_standby() {
             return Ok(v1::DrainResponse { node: me.get(), handed_over: 0 });
         }
 
@@ -120,7 +120,7 @@ impl ClusterService {
     /// # Errors
     /// Retryable, if group 0 does not answer. The drain then ends when it expires.
     async fn undo_drain(&self) -> Result<(), Refusal> {
-        self.local.serving.resume();
+        self.local.parts.serving.resume();
         end_drain(&self.local.gateway, self.local.me()).await
     }
 
@@ -208,6 +208,7 @@ impl ClusterService {
         let (caught_up_voters, lagging_voters): (Vec<NodeId>, Vec<NodeId>) = others.partition(|node| {
             reports.replica(**node, id).is_some_and(|replica| {
                 self.local
+                    .parts
                     .health
                     .fault_of(**node)
                     .is_none_or(|fault| matches!(fault, Fault::Slow | Fault::ShortOfCpu))

@@ -46,7 +46,7 @@ impl ClusterService {
     fn client_for(&self, node: NodeId) -> Result<RemoteCluster, Refusal> {
         let record = self.local.record_of(node).ok_or(OpError::NodeNotFound(node))?;
         Ok(ClusterClient::with_interceptor(
-            self.local.peers.pool.channel(record.node, Traffic::Control),
+            self.local.parts.peers.pool.channel(record.node, Traffic::Control),
             AsNode,
         )
         .max_decoding_message_size(PEER_BYTES_MAX))

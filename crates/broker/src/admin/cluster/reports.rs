@@ -27,7 +27,7 @@ pub(crate) async fn collect_reports(local: &NodeStatus) -> Reports {
 
 /// Like [`collect_reports`], but also asks the standbys that have sent a heartbeat recently.
 pub(crate) async fn collect_reports_with_standbys(local: &NodeStatus) -> Reports {
-    let liveness = &local.liveness;
+    let liveness = &local.parts.liveness;
     let mut records = local.state.read(System::nodes).unwrap_or_default();
 
     records.retain(|record| {
@@ -61,8 +61,8 @@ pub(super) async fn call_peer<R, F: Future<Output = RpcResult<R>>>(
     record: &NodeRecord,
     call: impl FnOnce(PeersClient<Channel>, Option<peer::Link>) -> F,
 ) -> Result<R, Option<Reason>> {
-    let client = local.peers.client(record.node);
-    let answer = timeout(REPORT_TIMEOUT, call(client, Some(local.peers.link(record.voter())))).await;
+    let client = local.parts.peers.client(record.node);
+    let answer = timeout(REPORT_TIMEOUT, call(client, Some(local.parts.peers.link(record.voter())))).await;
     remote_result(answer.map_err(|_| None)?).map_err(|refusal| Some(refusal.reason))
 }
 
@@ -122,7 +122,7 @@ const FULL_QUEUES_LISTED_MAX: usize = 10;
 
 /// This node's report.
 pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
-    let pressure = &status.pressure;
+    let pressure = &status.parts.pressure;
     let (shortage, memory) = (pressure.own(), pressure.memory());
     let standbys = status.state.read(System::standbys).unwrap_or_default();
     let replicas = status.registry.groups().into_iter().map(|group| {
@@ -165,7 +165,7 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
     peer::ReportResponse {
         open_files: files.used,
         open_files_max: files.limit,
-        client_connections: status.metrics.node_stats().client_connections,
+        client_connections: status.parts.metrics.node_stats().client_connections,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         uptime_ms: millis(status.uptime()),
         free_bytes: pressure.free_bytes(),

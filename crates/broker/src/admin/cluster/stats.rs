@@ -57,7 +57,7 @@ pub(crate) fn stats_to_proto(status: &NodeStatus, limit: u32) -> v1::NodeStats {
         log_bytes: stats.storage.log_bytes,
         log_live_bytes: stats.storage.live_bytes,
         groups,
-        ..status.metrics.node_stats()
+        ..status.parts.metrics.node_stats()
     }
 }
 

@@ -102,7 +102,7 @@ impl ClusterService {
         let drain = system.drain().filter(|drain| drain.node == record.node);
         let remaining_ms = drain.map(|drain| drain.until.get().saturating_sub(self.local.wall_clock().get()));
         let silence = self.handover.liveness.last_heartbeat_at(record.node).map(|at| at.elapsed());
-        let dialled = self.local.peers.pool.dialler().address_of(record.node);
+        let dialled = self.local.parts.peers.pool.dialler().address_of(record.node);
         v1::Node {
             id: record.node.get(),
             incarnation: format!("{:x}", record.incarnation.get()),
@@ -124,7 +124,14 @@ impl ClusterService {
             damaged_entries: report.damaged_entries,
             lost_entries: report.lost_entries,
             diverged_groups: report.diverged_groups,
-            fault: self.local.health.fault_of(record.node).map(Fault::code).unwrap_or_default().to_owned(),
+            fault: self
+                .local
+                .parts
+                .health
+                .fault_of(record.node)
+                .map(Fault::code)
+                .unwrap_or_default()
+                .to_owned(),
             machine_version: report.machine_version,
             zone: system.zone(record.node).to_owned(),
             leaving: system.is_leaving(record.node),

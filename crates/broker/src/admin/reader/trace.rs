@@ -192,7 +192,7 @@ impl<'a> Tracer<'a> {
     }
 
     async fn ask(&mut self, peer: &NodeRecord, names_only: bool) {
-        let peers = &self.local.peers;
+        let peers = &self.local.parts.peers;
         let request = peer::JournalSearch {
             link: Some(peers.link(peer.voter())),
             search: self.search.encode(),
