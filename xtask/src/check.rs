@@ -112,7 +112,9 @@ fn prepare(suite: &Suite, arguments: &[&str]) -> io::Result<Command> {
                 .arg("test")
                 .args(words.split(' '))
                 .envs(given_binary()?.map(|path| (BINARY_VARIABLE, path)));
-            set_effort(&mut prepared, suite.due);
+            if suite.due == Due::Release {
+                select_all_cases(&mut prepared);
+            }
         }
         Program::Clippy(words) => {
             // Cargo locks a target directory during a build, so Clippy needs its own.
@@ -157,15 +159,15 @@ fn cargo(schedule: Schedule) -> Command {
     nice
 }
 
-/// Selects the number of cases (`crates/fuzz/src/effort.rs`). Before a release, the cases are new ones, unless the user has chosen a seed.
-fn set_effort(tests: &mut Command, due: Due) {
+/// See `crates/fuzz/src/effort.rs`. The cases are new ones, unless the user has chosen a seed.
+fn select_all_cases(tests: &mut Command) {
     const SEED_VARIABLE: &str = "PROPTEST_RNG_SEED";
     /// The value in `.cargo/config.toml`.
     const SEED_DEFAULT: &str = "1";
 
-    tests.env("TEST_EFFORT", if due == Due::Release { "release" } else { "merge" });
+    tests.env("TEST_EFFORT", "release");
 
-    if due == Due::Release && env::var(SEED_VARIABLE).is_ok_and(|seed| seed == SEED_DEFAULT) {
+    if env::var(SEED_VARIABLE).is_ok_and(|seed| seed == SEED_DEFAULT) {
         let seed = RandomState::new().hash_one(());
         println!("To repeat the random cases of the next suite, set {SEED_VARIABLE}={seed}");
         tests.env(SEED_VARIABLE, seed.to_string());

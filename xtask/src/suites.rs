@@ -50,7 +50,8 @@ pub(crate) enum Program {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Schedule {
     Alone,
-    /// At the same time as its neighbours of this kind, because they spend much of their time waiting.
+    /// At the same time as its neighbours of this kind, because they spend much of their time waiting. More than two
+    /// would miss their deadlines on two cores.
     Together,
     /// With the CPU time that the later suites leave. It must not depend on real time.
     Background,
@@ -116,30 +117,22 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "sim-sample",
-        checks: "The simulated scenarios, five seeds and two planted bugs",
+        checks: "Five seeds, two planted bugs, and the scenarios of messaging and upgrades",
         due: Due::Sample,
-        minutes: 4,
-        tools: &[],
-        program: Test(Schedule::Background, "--workspace --test sim -- --skip frequent_faults"),
-    },
-    Suite {
-        name: "properties",
-        checks: "The state machine and the storage, with a fortieth of their cases",
-        due: Due::Sample,
-        minutes: 2,
+        minutes: 3,
         tools: &[],
         program: Test(
             Schedule::Background,
-            "--workspace --test suite -- --include-ignored --skip fresh_seeds",
+            "--workspace --test sim -- seeds:: bugs:: messaging:: upgrades::",
         ),
     },
     Suite {
-        name: "fuzz",
-        checks: "The fuzz targets, with a tenth of their inputs",
+        name: "machine-sample",
+        checks: "The state machine with very large states, and with the logs of all releases",
         due: Due::Sample,
-        minutes: 1,
+        minutes: 2,
         tools: &[],
-        program: Test(Schedule::Background, "--workspace --tests fuzz"),
+        program: Test(Schedule::Background, "--workspace --test suite -- --ignored --skip fresh_seeds"),
     },
     Suite {
         name: "cuts-sample",
@@ -161,9 +154,46 @@ pub(crate) const SUITES: &[Suite] = &[
         name: "e2e-sample",
         checks: "The tests with real processes, without the longest",
         due: Due::Sample,
-        minutes: 4,
+        minutes: 7,
         tools: &[],
         program: Test(Schedule::Alone, "--workspace --test e2e"),
+    },
+    Suite {
+        name: "amqp-sample",
+        checks: "The conformance cases, examples and guides of AMQP, and a part of the management API",
+        due: Due::Sample,
+        minutes: 4,
+        tools: &[PYTHON, OPENSSL, GO, NODE, MAVEN],
+        program: Pytest(
+            Build::Test,
+            "suites/amqp/test_conformance.py suites/amqp/test_examples.py suites/amqp/test_guides.py \
+             suites/amqp/test_logins.py suites/amqp/management/test_access.py suites/amqp/management/test_links.py \
+             suites/amqp/management/test_messages.py suites/amqp/management/test_topologies.py",
+        ),
+    },
+    Suite {
+        name: "others-sample",
+        checks: "The main tests of AMQP 1.0, MQTT, HTTP and gRPC with other clients, and the files in `deploy`",
+        due: Due::Sample,
+        minutes: 5,
+        tools: &[PYTHON, OPENSSL, NODE, PROTON_BUILD, CHROMIUM, MOSQUITTO_CLIENTS, CURL, KUBECTL, PROMETHEUS],
+        program: Pytest(
+            Build::Test,
+            "suites/amqp10/test_conformance.py suites/amqp10/test_clients.py suites/mqtt/test_conformance.py \
+             suites/mqtt/test_example.py suites/mqtt/test_logins.py suites/http/test_api.py \
+             suites/grpc/test_worker.py suites/deploy",
+        ),
+    },
+    Suite {
+        name: "browser-sample",
+        checks: "The pages, the main tasks and the security of the dashboard, in its light variant",
+        due: Due::Sample,
+        minutes: 2,
+        tools: &[NODE, CHROMIUM, OPENSSL],
+        program: Node(
+            "--test --test-concurrency=2 --test-reporter=spec --test-skip-pattern=^(dark|narrow|noscript): \
+             pages.test.mjs tasks.test.mjs limits.test.mjs security.test.mjs",
+        ),
     },
     Suite {
         name: "crates",
@@ -217,56 +247,56 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "amqp",
         checks: "Conformance cases, examples in four languages, the management API",
-        due: Due::Merge,
-        minutes: 8,
+        due: Due::Release,
+        minutes: 25,
         tools: &[PYTHON, OPENSSL, GO, NODE, MAVEN, HAPROXY],
         program: Pytest(Build::Test, "suites/amqp"),
     },
     Suite {
         name: "amqp10",
         checks: "Conformance cases, three clients, hostile input and the example of AMQP 1.0",
-        due: Due::Merge,
-        minutes: 2,
+        due: Due::Release,
+        minutes: 4,
         tools: &[PYTHON, OPENSSL, NODE, PROTON_BUILD],
         program: Pytest(Build::Test, "suites/amqp10"),
     },
     Suite {
         name: "mqtt",
         checks: "Conformance cases, logins and the example of the guide",
-        due: Due::Merge,
-        minutes: 1,
+        due: Due::Release,
+        minutes: 4,
         tools: &[PYTHON, OPENSSL, NODE, CHROMIUM, MOSQUITTO_CLIENTS],
         program: Pytest(Build::Test, "suites/mqtt"),
     },
     Suite {
         name: "http",
         checks: "The HTTP API and webhooks",
-        due: Due::Merge,
-        minutes: 2,
+        due: Due::Release,
+        minutes: 3,
         tools: &[PYTHON, OPENSSL, CURL],
         program: Pytest(Build::Test, "suites/http"),
     },
     Suite {
         name: "grpc",
         checks: "The Python worker, while nodes fail",
-        due: Due::Merge,
-        minutes: 1,
+        due: Due::Release,
+        minutes: 3,
         tools: &[PYTHON, OPENSSL],
         program: Pytest(Build::Test, "suites/grpc"),
     },
     Suite {
         name: "deploy",
         checks: "The chart, kustomize files, alerts and systemd unit",
-        due: Due::Merge,
-        minutes: 1,
+        due: Due::Release,
+        minutes: 2,
         tools: &[PYTHON, OPENSSL, KUBECTL, PROMETHEUS],
         program: Pytest(Build::Test, "suites/deploy"),
     },
     Suite {
         name: "browser",
         checks: "The dashboard in a browser",
-        due: Due::Merge,
-        minutes: 8,
+        due: Due::Release,
+        minutes: 9,
         tools: &[NODE, CHROMIUM, OPENSSL, NGINX],
         program: Node("--test --test-concurrency=2 --test-reporter=spec"),
     },
@@ -467,7 +497,7 @@ impl Suite {
         match self.program {
             Clippy(_) => Schedule::Background,
             Test(schedule, _) => schedule,
-            Pytest(..) | Node(_) if self.due == Due::Merge => Schedule::Together,
+            Pytest(..) if self.due == Due::Sample => Schedule::Together,
             _ => Schedule::Alone,
         }
     }
@@ -498,10 +528,10 @@ pub(crate) fn format_table() -> String {
         table += &format!("{heading}:\n");
 
         for Suite { name, checks, minutes, tools, .. } in SUITES.iter().filter(|suite| suite.due == due) {
-            table += &format!("  {name:<14}{minutes:>3} min  {checks}\n");
+            table += &format!("  {name:<16}{minutes:>3} min  {checks}\n");
             if !tools.is_empty() {
                 let names = Vec::from_iter(tools.iter().map(|tool| tool.name));
-                table += &format!("{:25}Needs {}\n", "", names.join(", "));
+                table += &format!("{:27}Needs {}\n", "", names.join(", "));
             }
         }
         table += "\n";

@@ -20,7 +20,7 @@ mod target;
 
 pub use any::InvalidValue;
 pub use bolero;
-pub use effort::{Effort, cases, is_full_run};
+pub use effort::{cases, is_full_run};
 pub use frozen::{folder_to_freeze, frozen_releases};
 pub use frozen_format::{check_sample, save_sample};
 pub use memory::{count_allocations, freed_bytes, peak_bytes};

@@ -1,6 +1,6 @@
 //! Runs a fuzz target, and checks that enough of its inputs were useful.
 
-use crate::effort::Effort;
+use crate::effort::cases;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,13 +17,8 @@ pub fn uses_bolero() -> bool {
 pub fn seeded_inputs() -> impl Iterator<Item = Vec<u8>> {
     let seed = std::env::var("PROPTEST_RNG_SEED").ok().and_then(|seed| seed.parse().ok());
     let mut random = SmallRng::seed_from_u64(seed.unwrap_or(1));
-    let count = match Effort::current() {
-        Effort::Quick => 200,
-        Effort::Merge => 2_000,
-        Effort::Release => 20_000,
-    };
 
-    (0..count).map(move |_| {
+    (0..cases(20_000)).map(move |_| {
         let mut input = vec![0; random.random_range(0..=INPUT_BYTES_MAX)];
         random.fill(&mut input[..]);
         input

@@ -1,6 +1,6 @@
 //! Tests that use the simulator: random seeds, planted bugs and scripted scenarios.
 //!
-//! The run before a merge (`cargo xtask check sim-sample`) uses few seeds. A *full run* (`cargo xtask check sim`) uses all of them and includes the
+//! The run before a merge (`cargo xtask check sim-sample`) uses few seeds and scenarios. A *full run* (`cargo xtask check sim`) uses all of them and includes the
 //! ignored tests.
 
 mod balancing;
@@ -50,7 +50,7 @@ fn all_cores() -> RwLockWriteGuard<'static, ()> {
     CORES.write().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Seeds for a test that repeats a scenario: 1 to `count` in a full run, only seed 1 before a merge.
+/// Seeds for a test that repeats a scenario: 1 to `count` in a full run, otherwise only seed 1.
 fn first_seeds(count: u64) -> RangeInclusive<u64> {
     1..=if is_full_run() { count } else { 1 }
 }

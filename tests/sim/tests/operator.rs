@@ -1,4 +1,4 @@
-//! Runs seeds in which an operator follows the status: a small sample before a merge, and 1,000 in a full run.
+//! Runs seeds in which an operator follows the status: a small sample, and 1,000 in a full run.
 
 use crate::{all_cores, assert_seeds_pass_in, pool};
 use quorate_sim::{OPERATOR_PROBES, Pool, Report};

@@ -14,7 +14,6 @@ mod routes;
 mod snapshot;
 
 use host::Host;
-use quorate_fuzz::Effort;
 use quorate_machine::Cause;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -36,10 +35,12 @@ fn run(seed: u64) -> BTreeSet<String> {
 
 #[test]
 fn rule_1_every_message_arrives_or_has_a_cause_that_its_user_chose() {
-    if Effort::current() == Effort::Quick {
-        return (0..15).map(run).for_each(drop);
-    }
+    (0..15).map(run).for_each(drop);
+}
 
+#[test]
+#[ignore = "run by `cargo xtask check machine-sample`"]
+fn fates_are_right_with_every_setting_and_every_cause() {
     let settings = quorate_topology::table::ALL.iter().map(|setting| setting.key);
     let mut missing = Vec::from_iter(settings.chain(Cause::ALL.map(Cause::code)));
 

@@ -13,7 +13,6 @@ use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use log::{Log, Logs};
 use prost::Message;
-use quorate_fuzz::Effort;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -26,12 +25,22 @@ const FILE: &str = "logs.gz";
 const SCENARIOS: &str = "machine::scenarios::scenarios_produce_their_expected_output";
 
 #[test]
+fn frozen_scenarios_replay_to_the_results_of_their_release() {
+    check_replay(|log| log.test == SCENARIOS);
+}
+
+#[test]
+#[ignore = "run by `cargo xtask check machine-sample`"]
 fn frozen_logs_replay_to_the_results_of_their_release() {
+    check_replay(|log| log.test != SCENARIOS);
+}
+
+fn check_replay(is_selected: fn(&Log) -> bool) {
     let mut differences = Vec::new();
 
     for release in quorate_fuzz::frozen_releases() {
         let mut logs = read(&release.join(FILE));
-        logs.retain(|log| Effort::current() > Effort::Quick || log.test == SCENARIOS);
+        logs.retain(is_selected);
         assert!(logs.len() > 100, "{} has only {} logs", release.display(), logs.len());
 
         let name = release.file_name().unwrap().display();
@@ -49,7 +58,7 @@ fn frozen_logs_replay_to_the_results_of_their_release() {
 }
 
 #[test]
-#[ignore = "run by `cargo xtask check properties`"]
+#[ignore = "run by `cargo xtask check machine-sample`"]
 fn replay_notices_a_changed_entry_and_changed_limits() {
     let logs = read(&quorate_fuzz::frozen_releases()[0].join(FILE));
     let log = logs.iter().find(|log| log.rows.is_empty() && log.entries.len() > 2).unwrap();

@@ -113,7 +113,7 @@ fn routing_key_filter() {
 }
 
 #[test]
-#[ignore = "run by `cargo xtask check properties`"]
+#[ignore = "run by `cargo xtask check machine-sample`"]
 fn byte_limit_with_single_publishes() {
     let limit = BacklogLimit { bytes_max: Some(1 << 40), ..BacklogLimit::default() };
     let backlog =
@@ -153,7 +153,7 @@ fn key_ordered_with_few_or_distinct_keys() {
 }
 
 #[test]
-#[ignore = "run by `cargo xtask check properties`"]
+#[ignore = "run by `cargo xtask check machine-sample`"]
 fn slow_publisher_with_a_time_to_live_while_one_queue_of_many_is_down() {
     let config = QueueConfig { ttl: Some(Duration::from_secs(86_400)), ..QueueConfig::default() };
     let mut backlog = Backlog::new(TopicConfig::default(), config);

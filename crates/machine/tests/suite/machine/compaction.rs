@@ -261,7 +261,7 @@ impl Writer {
 }
 
 #[test]
-#[ignore = "run by `cargo xtask check properties`"]
+#[ignore = "run by `cargo xtask check machine-sample`"]
 fn retained_size_depends_on_keys_not_on_updates() {
     let mut writer = Writer::new(Limits::default());
     writer.write(1..1_001).unwrap();

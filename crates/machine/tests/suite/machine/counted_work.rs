@@ -353,7 +353,7 @@ fn retain(consumer: ConsumerId, routing_key: &str) -> (MqttOp, Bytes) {
 }
 
 #[test]
-#[ignore = "run by `cargo xtask check properties`"]
+#[ignore = "run by `cargo xtask check machine-sample`"]
 fn work_of_no_operation_grows_faster_than_its_steps() {
     let small = LargeVhost::new(SMALL);
     let large = LargeVhost::new(LARGE);

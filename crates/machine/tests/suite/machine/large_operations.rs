@@ -265,7 +265,7 @@ fn large_backfill_proceeds_in_steps_and_keeps_order() {
 }
 
 #[test]
-#[ignore = "run by `cargo xtask check properties`"]
+#[ignore = "run by `cargo xtask check machine-sample`"]
 fn large_seek_pauses_delivery_and_then_delivers_in_order() {
     let (mut driver, session) = Driver::vhost_with(common::without_send_window());
     let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
@@ -389,7 +389,7 @@ fn create_full_queue(driver: &mut Driver, session: SessionId, name: &str, from: 
 }
 
 #[test]
-#[ignore = "run by `cargo xtask check properties`"]
+#[ignore = "run by `cargo xtask check machine-sample`"]
 fn dead_letter_cycle_of_full_queues_ends_and_drops_one_message() {
     let (mut driver, session) = Driver::vhost_with(common::without_send_window());
     ["a", "b"].iter().for_each(|name| driver.create_topic(session, name));

@@ -224,7 +224,7 @@ fn cost_of_a_delete_does_not_depend_on_other_topics_and_queues() {
 }
 
 #[test]
-#[ignore = "run by `cargo xtask check properties`"]
+#[ignore = "run by `cargo xtask check machine-sample`"]
 fn largest_prefetch_of_separate_leases_is_granted_and_requeued() {
     const PREFETCH: u16 = u16::MAX;
     let limits = Limits { credit_max: PREFETCH.into(), ..common::without_send_window() };

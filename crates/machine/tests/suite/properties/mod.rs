@@ -15,7 +15,6 @@ use crate::common::{self, Driver, VHOST, delivered, positions};
 use bytes::Bytes;
 use malformed::malformed_batch;
 use proptest::prelude::*;
-use quorate_fuzz::Effort;
 use quorate_machine::{Applied, Batch, Machine, MessageOptions, Op, Start, Verdict, VhostOp};
 use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{LogId, Millis};
@@ -25,11 +24,7 @@ use std::collections::BTreeMap;
 
 /// Fewer cases than usual, because a case takes long and there are many properties.
 fn case_count() -> u32 {
-    match Effort::current() {
-        Effort::Quick => 32,
-        Effort::Merge => 400,
-        Effort::Release => 10_000,
-    }
+    if quorate_fuzz::is_full_run() { 10_000 } else { 32 }
 }
 
 fn replay(machine: &mut Machine, log: &[(LogId, Batch)]) -> Vec<Applied> {

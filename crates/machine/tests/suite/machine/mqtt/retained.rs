@@ -57,7 +57,7 @@ fn closing_the_vhost_removes_retained_messages_and_wills() {
 }
 
 #[test]
-#[ignore = "run by `cargo xtask check properties`"]
+#[ignore = "run by `cargo xtask check machine-sample`"]
 fn ten_thousand_messages_are_listed_selected_and_deleted() {
     let mut vhost = Fixture::new();
     let publisher = vhost.connect("publisher");
@@ -78,7 +78,7 @@ fn ten_thousand_messages_are_listed_selected_and_deleted() {
 }
 
 #[test]
-#[ignore = "run by `cargo xtask check properties`"]
+#[ignore = "run by `cargo xtask check machine-sample`"]
 fn repeated_subscriptions_cannot_pile_up_copies_without_limit() {
     let mut vhost = Fixture::new();
     let consumer = vhost.connect("a");

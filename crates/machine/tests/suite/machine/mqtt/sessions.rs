@@ -185,7 +185,7 @@ fn a_shared_subscription_lasts_until_its_last_session_leaves() {
 }
 
 #[test]
-#[ignore = "run by `cargo xtask check properties`"]
+#[ignore = "run by `cargo xtask check machine-sample`"]
 fn ten_thousand_sessions_are_listed_in_pages_and_each_receives_only_its_messages() {
     let mut vhost = Fixture::new();
     let subscribe = |n| vhost.subscriber(&format!("d{n}"), &format!("+/{n}/#"));
