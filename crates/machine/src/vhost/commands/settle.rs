@@ -22,7 +22,7 @@ use std::time::Duration;
 const LEASES_COVERED_MAX: u64 = 80_000;
 
 impl VhostState {
-    /// Whether no client waits for an operation, so that it can be delayed briefly. That is true of the acks of a consumer that has
+    /// Whether no client waits for an operation, so that it can be delayed briefly. That is true of the acks of a consumer that is passive or has
     /// unused credit, and whose protocol does not answer acks: MQTT, or one with [`crate::ConsumerIdentity::LAST_EPOCH`].
     pub fn can_wait(&self, op: &VhostOp) -> bool {
         let VhostOp::Settle { consumer, settlements } = op else { return false };
@@ -31,7 +31,7 @@ impl VhostState {
         let is_unanswered = consumer.has_unanswered_acks()
             || self.queue_config(consumer.queue).is_some_and(|config| config.queue_type.is_mqtt());
 
-        consumer.available_credit() > 0
+        (consumer.is_passive() || consumer.available_credit() > 0)
             && is_unanswered
             && settlements.iter().all(|settlement| settlement.verdict.completes_message())
     }

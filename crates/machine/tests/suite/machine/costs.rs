@@ -40,7 +40,7 @@ fn long_patterns_with_few_wildcards_are_limited_too() {
 }
 
 #[test]
-#[ignore = "run by `cargo xtask check properties`"]
+#[ignore = "run by `cargo xtask check machine-sample`"]
 fn bound_of_a_publish_covers_all_patterns_that_are_accepted() {
     let (mut driver, session) = Driver::vhost();
     driver.create_topic(session, "t");
@@ -65,8 +65,8 @@ fn bound_of_a_publish_covers_all_patterns_that_are_accepted() {
 }
 
 #[test]
-fn only_an_unanswered_ack_of_a_consumer_with_unused_credit_can_wait() {
-    let can_wait = |credit, epoch, verdict| {
+fn only_an_unanswered_ack_that_frees_no_needed_credit_can_wait() {
+    let can_wait = |mode, credit, epoch, verdict| {
         let (mut driver, session) = Driver::vhost();
         driver.create_topic(session, "t");
         driver.subscribe(session, "s", "t", "#");
@@ -79,7 +79,7 @@ fn only_an_unanswered_ack_of_a_consumer_with_unused_credit_can_wait() {
             credit,
             priority: 0,
             identity: identity(1, epoch),
-            mode: ConsumerMode::Normal,
+            mode,
             held: Vec::new(),
         };
         driver.run_ok(session, attach);
@@ -88,8 +88,12 @@ fn only_an_unanswered_ack_of_a_consumer_with_unused_credit_can_wait() {
         driver.state().can_wait(&VhostOp::Settle { consumer, settlements })
     };
 
-    assert!(can_wait(2, ConsumerIdentity::LAST_EPOCH, Verdict::Ack));
-    assert!(!can_wait(1, ConsumerIdentity::LAST_EPOCH, Verdict::Ack));
-    assert!(!can_wait(2, ConsumerIdentity::LAST_EPOCH, Verdict::Nack));
-    assert!(!can_wait(2, 1, Verdict::Ack));
+    assert!(can_wait(ConsumerMode::Normal, 2, ConsumerIdentity::LAST_EPOCH, Verdict::Ack));
+    assert!(!can_wait(ConsumerMode::Normal, 1, ConsumerIdentity::LAST_EPOCH, Verdict::Ack));
+    assert!(!can_wait(ConsumerMode::Normal, 2, ConsumerIdentity::LAST_EPOCH, Verdict::Nack));
+    assert!(!can_wait(ConsumerMode::Normal, 2, 1, Verdict::Ack));
+
+    assert!(can_wait(ConsumerMode::Passive, 1, ConsumerIdentity::LAST_EPOCH, Verdict::Ack));
+    assert!(!can_wait(ConsumerMode::Passive, 1, ConsumerIdentity::LAST_EPOCH, Verdict::Nack));
+    assert!(!can_wait(ConsumerMode::Passive, 1, 1, Verdict::Ack));
 }
