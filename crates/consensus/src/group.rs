@@ -236,6 +236,20 @@ impl Group {
         })
     }
 
+    /// Like [`Self::read_index`], for a read on another node. That node then receives the entries up to the index without a delay.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn read_index_for(&self, reader: NodeId) -> Result<u64, ProposeError> {
+        let index = self.read_index().await?;
+
+        self.inner.replica.read_indexes.send_if_modified(|indexes| {
+            let newest = indexes.entry(reader).or_default();
+            std::mem::replace(newest, index.max(*newest)) < index
+        });
+        Ok(index)
+    }
+
     /// Waits until this replica has applied entry `index`. May wait forever, so callers need a timeout.
     ///
     /// # Errors

@@ -304,11 +304,11 @@ impl Peers for PeersService {
         request: Request<peer::ReadIndexRequest>,
     ) -> RpcResult<peer::ReadIndexResponse> {
         let request = request.into_inner();
-        let (local, _) = self.admit(request.link.as_ref())?;
+        let (local, from) = self.admit(request.link.as_ref())?;
         let id = GroupId::new(request.group);
         let group = local.registry.group(id);
         let group = group.ok_or_else(|| refuse(Reason::NotReady, format!("group {id} does not run here")))?;
-        let index = group.read_index().await.map_err(|e| refuse(Reason::NotLeader, e.to_string()))?;
+        let index = group.read_index_for(from).await.map_err(|e| refuse(Reason::NotLeader, e.to_string()))?;
         Ok(Response::new(peer::ReadIndexResponse { index }))
     }
 

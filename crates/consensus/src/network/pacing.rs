@@ -3,6 +3,8 @@
 //! A request costs both nodes about the same, whether it has one small entry or many. So a request that no client waits
 //! for is held back briefly, and later entries join it. This does not change when an entry counts as committed.
 
+use quorate_types::NodeId;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -30,9 +32,16 @@ pub(super) struct SentEntries {
 }
 
 /// The recent history of one append stream.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Pacing {
+    follower: NodeId,
+    /// See [`crate::replica::Replica::appended`].
+    appended: watch::Receiver<u64>,
+    /// See [`crate::replica::Replica::read_indexes`].
+    read_indexes: watch::Receiver<BTreeMap<NodeId, u64>>,
     last_sent: Option<SentEntries>,
+    /// The requests so far let the follower apply the log up to this index.
+    applicable: u64,
     /// The highest index that the follower has acknowledged.
     acknowledged: u64,
     /// The entry at `acknowledged` was committed without this follower.
@@ -41,7 +50,7 @@ pub(super) struct Pacing {
 
 /// The event or time that the next request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Delay {
+enum Delay {
     None,
     /// An entry after the index `after`, or the time `until`.
     NextEntry {
@@ -52,6 +61,27 @@ pub(super) enum Delay {
 }
 
 impl Pacing {
+    pub(super) fn new(
+        follower: NodeId,
+        appended: watch::Receiver<u64>,
+        read_indexes: watch::Receiver<BTreeMap<NodeId, u64>>,
+    ) -> Self {
+        Self {
+            follower,
+            appended,
+            read_indexes,
+            last_sent: None,
+            applicable: 0,
+            acknowledged: 0,
+            is_spare: false,
+        }
+    }
+
+    /// Records a request that lets the follower apply the log up to `index`.
+    pub(super) fn record_applicable(&mut self, index: u64) {
+        self.applicable = self.applicable.max(index);
+    }
+
     pub(super) fn record_sent(&mut self, entries: SentEntries) {
         self.last_sent = Some(entries);
     }
@@ -64,8 +94,20 @@ impl Pacing {
         }
     }
 
-    /// Returns the delay for a follower without consumers.
-    pub(super) fn delay(&self) -> Delay {
+    /// Waits until the next request is due for a follower without consumers. It is due at once if a read on that node waits for it.
+    pub(super) async fn wait(&mut self) {
+        let delay = self.delay();
+        let is_needed =
+            |indexes: &BTreeMap<NodeId, u64>| indexes.get(&self.follower) > Some(&self.applicable);
+
+        tokio::select! {
+            biased;
+            () = delay.wait(&mut self.appended) => {}
+            Ok(_) = self.read_indexes.wait_for(is_needed) => {}
+        }
+    }
+
+    fn delay(&self) -> Delay {
         let Some(sent) = self.last_sent else { return Delay::None };
 
         if self.is_spare && sent.has_messages && sent.bytes < LARGE_REQUEST_BYTES {
@@ -78,7 +120,7 @@ impl Pacing {
 
 impl Delay {
     /// Waits until the delay has ended. `appended` is the index of the leader's last entry.
-    pub(super) async fn wait(self, appended: &mut watch::Receiver<u64>) {
+    async fn wait(self, appended: &mut watch::Receiver<u64>) {
         match self {
             Self::None => {}
             Self::NextEntry { after, until } => {
@@ -94,6 +136,20 @@ impl Delay {
 mod tests {
     use super::*;
 
+    const FOLLOWER: NodeId = NodeId::new(2);
+
+    struct Leader {
+        appended: watch::Sender<u64>,
+        read_indexes: watch::Sender<BTreeMap<NodeId, u64>>,
+    }
+
+    fn start() -> (Leader, Pacing) {
+        let leader = Leader { appended: watch::Sender::new(7), read_indexes: watch::Sender::default() };
+        let pacing = Pacing::new(FOLLOWER, leader.appended.subscribe(), leader.read_indexes.subscribe());
+
+        (leader, pacing)
+    }
+
     fn small(last_index: u64) -> SentEntries {
         SentEntries { at: Instant::now(), last_index, bytes: 300, has_messages: true }
     }
@@ -104,7 +160,7 @@ mod tests {
 
     #[test]
     fn follower_is_paced_only_until_the_majority_needs_it() {
-        let mut pacing = Pacing::default();
+        let (_leader, mut pacing) = start();
         pacing.record_sent(small(7));
         pacing.record_acknowledged(7, 7);
         assert!(holds_entries_back(&pacing));
@@ -120,20 +176,40 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn commit_index_waits_for_the_next_entry_or_the_end_of_the_delay() {
-        let (sender, mut appended) = watch::channel(7);
-        let mut pacing = Pacing::default();
+        let (leader, mut pacing) = start();
         let start = Instant::now();
 
-        pacing.delay().wait(&mut appended).await;
+        pacing.wait().await;
         assert_eq!(start.elapsed(), Duration::ZERO);
 
         pacing.record_sent(small(7));
-        pacing.delay().wait(&mut appended).await;
+        pacing.wait().await;
         assert_eq!(start.elapsed(), COMMIT_DELAY);
 
         pacing.record_sent(small(8));
-        futures::future::join(pacing.delay().wait(&mut appended), async { sender.send_replace(9) }).await;
+        futures::future::join(pacing.wait(), async { leader.appended.send_replace(9) }).await;
         assert_eq!(start.elapsed(), COMMIT_DELAY);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn read_on_the_follower_waits_for_no_timer() {
+        for (applied_by_leader, delay) in [(6, COMMIT_DELAY), (7, SPARE_INTERVAL)] {
+            let (leader, mut pacing) = start();
+            let read = async |node| leader.read_indexes.send_modify(|indexes| _ = indexes.insert(node, 7));
+            pacing.record_sent(small(7));
+            pacing.record_applicable(6);
+            pacing.record_acknowledged(7, applied_by_leader);
+            let start = Instant::now();
+
+            futures::future::join(pacing.wait(), read(FOLLOWER)).await;
+            pacing.wait().await;
+            assert_eq!(start.elapsed(), Duration::ZERO);
+
+            // Neither a read that has its entries, nor one on another node, ends a delay.
+            pacing.record_applicable(7);
+            futures::future::join(pacing.wait(), read(NodeId::new(3))).await;
+            assert_eq!(start.elapsed(), delay);
+        }
     }
 
     #[test]
@@ -142,7 +218,7 @@ mod tests {
         let declaration = SentEntries { has_messages: false, ..small(7) };
 
         for sent in [large, declaration] {
-            let mut pacing = Pacing::default();
+            let (_leader, mut pacing) = start();
             pacing.record_sent(sent);
             pacing.record_acknowledged(7, 100);
             assert!(!holds_entries_back(&pacing));

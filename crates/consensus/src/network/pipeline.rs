@@ -2,16 +2,15 @@
 
 use super::append_connection::AppendConnection;
 use super::client::{Client, RpcError, timeout_error, unreachable};
-use super::pacing::{Delay, Pacing, SentEntries};
+use super::pacing::{Pacing, SentEntries};
 use crate::codec::{self, AppendRequest, AppendResponse};
-use crate::type_config::{Entry, Payload};
+use crate::type_config::{Entry, Payload, RaftLogId};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use quorate_types::simulation;
 
 use std::io;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 /// How often a busy stream looks up whether its follower has consumers. The lookup may visit all consumers of the virtual host.
@@ -31,8 +30,6 @@ pub(super) struct Pipeline {
     /// When the stream times out. Each frame restarts the timeout, and it applies only while requests are
     /// unanswered. openraft has no timeout of its own here, so a lost response would stop replication forever.
     deadline: Instant,
-    /// Index of the last entry that the leader has appended since its replica started, or 0.
-    appended: watch::Receiver<u64>,
     pacing: Pacing,
     /// Whether requests may be delayed. They may not in the system group, or if a consumer waits on the follower's node.
     is_paced: bool,
@@ -41,15 +38,16 @@ pub(super) struct Pipeline {
 
 impl Pipeline {
     pub(super) fn new(client: Client, connection: AppendConnection) -> Self {
+        let Client { replica, target, .. } = &client;
+
         Self {
-            appended: client.replica.appended.subscribe(),
+            pacing: Pacing::new(target.node, replica.appended.subscribe(), replica.read_indexes.subscribe()),
             client,
             connection,
             has_input_ended: false,
             has_received: false,
             unanswered: 0,
             deadline: Instant::now(),
-            pacing: Pacing::default(),
             is_paced: false,
             next_consumer_check: Instant::now(),
         }
@@ -63,10 +61,11 @@ impl Pipeline {
         let confirm_early_bug = simulation::bug_enabled("confirm before commit");
 
         while !self.has_input_ended || self.unanswered > 0 {
-            let delay = if self.is_paced { self.pacing.delay() } else { Delay::None };
             let request = async {
                 self.connection.writer.flush().await?;
-                delay.wait(&mut self.appended).await;
+                if self.is_paced {
+                    self.pacing.wait().await;
+                }
                 io::Result::Ok(input.next().await)
             };
 
@@ -87,7 +86,7 @@ impl Pipeline {
 
                     self.queue(&request)?;
                     if confirm_early_bug {
-                        return Ok(Some(Ok(request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id))));
+                        return Ok(Some(Ok(last_log_id(&request))));
                     }
                 }
             }
@@ -118,6 +117,10 @@ impl Pipeline {
         }
         self.unanswered += 1;
         self.record_sent(&request.entries);
+
+        if let Some(applicable) = last_log_id(request).min(request.leader_commit) {
+            self.pacing.record_applicable(applicable.index);
+        }
         Ok(())
     }
 
@@ -163,6 +166,11 @@ impl Pipeline {
             self.next_consumer_check = now + CONSUMER_CHECK_INTERVAL;
         }
     }
+}
+
+/// The end of the follower's log after it has accepted a request.
+fn last_log_id(request: &AppendRequest) -> Option<RaftLogId> {
+    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
 }
 
 #[cfg(test)]

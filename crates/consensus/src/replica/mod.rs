@@ -37,8 +37,9 @@ use parking_lot::{Mutex, MutexGuard};
 use quorate_machine::{Machine, VhostState};
 use quorate_storage::{GroupStorage, Row, StorageError};
 use quorate_types::simulation::{self, Fact};
-use quorate_types::{GroupId, LogId, Millis, Voter};
+use quorate_types::{GroupId, LogId, Millis, NodeId, Voter};
 use rivals::Rivals;
+use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -61,6 +62,8 @@ pub(crate) struct Replica {
     pub(crate) applied: watch::Sender<u64>,
     /// Index of the last entry appended since this replica started, or 0. The entry may not be durable yet.
     pub(crate) appended: watch::Sender<u64>,
+    /// The newest read index that this replica has given to each other node.
+    pub(crate) read_indexes: watch::Sender<BTreeMap<NodeId, u64>>,
     /// Whether the state machine needs the leader to scan payloads for a backfill.
     pub(crate) scan_pending: watch::Sender<bool>,
     /// Whether the state machine needs the leader to read dead letters or unmeasured messages.
@@ -219,6 +222,7 @@ impl Replica {
             write_lock: Arc::default(),
             applied: watch::Sender::default(),
             appended: watch::Sender::default(),
+            read_indexes: watch::Sender::default(),
             scan_pending: watch::Sender::default(),
             reads_pending: watch::Sender::default(),
             compactable_bytes: watch::Sender::default(),
