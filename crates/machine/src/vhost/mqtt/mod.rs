@@ -7,6 +7,7 @@ mod matching;
 mod query;
 mod retained;
 mod retained_index;
+mod retained_search;
 mod rows;
 mod shares;
 mod usage;

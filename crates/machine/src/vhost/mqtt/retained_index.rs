@@ -1,29 +1,20 @@
 //! Finds retained messages by their topic names, by filters, and by the time at which they expire.
 
 use super::DeviceUsage;
+use super::retained_search::{Found, Offsets, key, search};
 use crate::op_error::{Limit, refuse_if};
 use crate::rows::RowKey;
 use quorate_types::mqtt::{TopicFilter, TopicPath};
 use quorate_types::{Millis, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Included, Unbounded};
-use std::str::Split;
+use std::ops::Bound::{Excluded, Unbounded};
 
 /// The most retained messages of a virtual host. Enqueuing all of them takes about as many steps as one operation may.
 pub(crate) const RETAINED_MAX: u64 = 250_000;
 
-/// Ends each level of a key. It sorts before every character of a name, so the names below a level are adjacent.
-const SEPARATOR: char = '\0';
-
-/// Sorts after [`SEPARATOR`], and before every character of a name.
-const AFTER_SEPARATOR: char = '\u{1}';
-
 /// The memory of a retained message without its name, including the indexes.
 const MESSAGE_BYTES: u64 = 330;
-
-/// Cost in steps of one search among all names.
-const STEPS_PER_LOOKUP: u64 = 4;
 
 /// The row of a retained message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,17 +47,9 @@ pub(crate) struct RetainedIndex {
     /// The topic that holds the messages. It is created with the first one.
     pub(crate) topic: Option<TopicId>,
     by_offset: BTreeMap<u64, RetainedMessage>,
-    by_key: BTreeMap<Box<str>, u64>,
+    by_key: Offsets,
     by_expiry: BTreeSet<(Millis, u64)>,
     pub(super) by_user: BTreeMap<Box<str>, DeviceUsage>,
-}
-
-/// The result of a search.
-#[derive(Default)]
-pub(crate) struct Found {
-    /// In ascending order.
-    pub(crate) offsets: Vec<u64>,
-    pub(crate) steps: u64,
 }
 
 impl RetainedIndex {
@@ -149,70 +132,14 @@ impl RetainedIndex {
         }
     }
 
-    /// The messages that match a filter. The search skips the names below a level that does not match.
+    /// The messages that match a filter, in ascending order of their offsets.
     pub(crate) fn matching(&self, filter: &TopicFilter) -> Found {
-        let mut found = Found::default();
-        self.search(&mut String::new(), filter.pattern().split('/'), &mut found);
+        let mut found = search(&self.by_key, filter);
 
         found.offsets.sort_unstable();
         found.offsets.retain(|offset| self.get(*offset).is_some_and(|message| filter.matches(&message.name)));
         found
     }
-
-    /// Adds the names that begin with the levels in `prefix`, and whose other levels match `levels`.
-    fn search(&self, prefix: &mut String, mut levels: Split<'_, char>, found: &mut Found) {
-        let length = prefix.len();
-        found.steps += STEPS_PER_LOOKUP;
-
-        match levels.next() {
-            None => found.offsets.extend(self.by_key.get(prefix.as_str())),
-            Some("#") => {
-                let count_before = found.offsets.len();
-                found.offsets.extend(self.starting_with(prefix));
-                found.steps += (found.offsets.len() - count_before) as u64;
-            }
-            Some("+") => {
-                let mut start = prefix.clone();
-                while let Some(level) = self.next_level(prefix, &start) {
-                    prefix.push_str(level);
-                    prefix.push(SEPARATOR);
-                    self.search(prefix, levels.clone(), found);
-
-                    prefix.truncate(length);
-                    start = format!("{prefix}{level}{AFTER_SEPARATOR}");
-                    found.steps += STEPS_PER_LOOKUP;
-                }
-            }
-            Some(level) => {
-                prefix.push_str(level);
-                prefix.push(SEPARATOR);
-                let has_names = self.starting_with(prefix).next().is_some();
-                if has_names {
-                    self.search(prefix, levels, found);
-                }
-            }
-        }
-    }
-
-    /// The level after `prefix` in the first key behind `start`.
-    fn next_level(&self, prefix: &str, start: &str) -> Option<&str> {
-        let (key, _) = self.by_key.range::<str, _>((Excluded(start), Unbounded)).next()?;
-
-        Some(key.strip_prefix(prefix)?.split_once(SEPARATOR)?.0)
-    }
-
-    fn starting_with<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = u64> {
-        let later = self.by_key.range::<str, _>((Included(prefix), Unbounded));
-
-        later.take_while(move |(key, _)| key.starts_with(prefix)).map(|(_, offset)| *offset)
-    }
-}
-
-/// The levels of a name, each followed by [`SEPARATOR`].
-fn key(name: &TopicPath) -> Box<str> {
-    let levels = name.as_str().split('/');
-
-    levels.flat_map(|level| level.chars().chain([SEPARATOR])).collect()
 }
 
 #[cfg(test)]
@@ -236,20 +163,10 @@ mod tests {
         index
     }
 
-    #[test]
-    fn search_skips_the_names_below_a_level_that_does_not_match() {
-        let names: Vec<String> = (0..10_000).map(|n| format!("site{}/device{n}/state", n % 3)).collect();
-
-        let found = index(&names).matching(&TopicFilter::parse("+/device7/#").unwrap());
-
-        assert_eq!(found.offsets, [7]);
-        assert!(found.steps < 100, "{}", found.steps);
-    }
-
     proptest! {
         #[test]
         fn search_finds_each_matching_name_once(
-            names in prop::collection::btree_set("[a$ /]{1,5}", 0..60),
+            names in prop::collection::btree_set("[a$ /]{1,5}", 0..200),
             filter in "((a|aa|\\+|)/){0,3}(a|\\$|\\+|#)",
         ) {
             let filter = TopicFilter::parse(&filter).unwrap();
