@@ -4,12 +4,13 @@ use crate::access::{ADMIN_PASSWORD, CLERK_PASSWORD, no_extra_arguments, start_wi
 use crate::harness::amqp::{
     CHANNEL, Connection, PROPERTIES, Publisher, connect, exchange, expect_orders, next_delivery, queue,
 };
-use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
+use crate::harness::{Cluster, DEFAULT_GROUP, WAIT_TIMEOUT, group, wait_until};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use quorate_amqp::client::{ClientError, CloseReason, ConnectOptions};
 use quorate_amqp::codec::method::{
     BasicConsume, BasicGet, BasicPublish, ExchangeDeclare, QueueBind, QueueDeclare, QueueDelete, QueuePurge,
+    QueueUnbind,
 };
 use quorate_amqp::codec::{Method, TableBuilder, Value};
 use quorate_client::{ConsumerOptions, Message, PublisherOptions, v1};
@@ -273,6 +274,40 @@ async fn relayed_connections_are_spread_over_the_replicas() -> Result<()> {
 
     let output = cluster.command(&["rebalance"]).await?;
     ensure!(output.stdout.contains("node 5 holds no virtual host"), "{}", output.stdout);
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repeated_bind_writes_nothing_unless_another_node_has_removed_the_binding() -> Result<()> {
+    const REPEATS: u64 = 50;
+    let cluster = Cluster::start(3).await?;
+    let follower = cluster.followers().await?[0];
+    let mut binder = connect(&cluster, follower, ConnectOptions::default()).await?;
+    let mut other = connect(&cluster, cluster.leader().await?, ConnectOptions::default()).await?;
+    binder.call(CHANNEL, queue("jobs")).await?;
+    binder.call(CHANNEL, bind("jobs", "amq.direct")).await?;
+
+    let before = group(&cluster.status().await?, DEFAULT_GROUP)?.commit_index;
+    for _ in 0..REPEATS {
+        binder.call(CHANNEL, bind("jobs", "amq.direct")).await?;
+    }
+    let entries = group(&cluster.status().await?, DEFAULT_GROUP)?.commit_index - before;
+    assert!(entries < REPEATS / 2, "{entries} entries");
+
+    // The follower still has the binding when it continues.
+    cluster.nodes[follower].pause().await?;
+    let unbind =
+        QueueUnbind { queue: b"jobs", exchange: b"amq.direct", routing_key: b"key", ..Default::default() };
+    other.call(CHANNEL, unbind).await?;
+    let resumed = async { cluster.nodes[follower].resume() };
+    let (bound, resumed) = futures::join!(binder.call(CHANNEL, bind("jobs", "amq.direct")), resumed);
+    bound?;
+    resumed?;
+
+    let publish = BasicPublish { exchange: b"amq.direct", routing_key: b"key", ..Default::default() };
+    other.publish(CHANNEL, publish, PROPERTIES, &Bytes::from("job"));
+    assert!(other.get(CHANNEL, "jobs").await?.is_some());
 
     cluster.finish().await
 }

@@ -38,6 +38,11 @@ impl VhostClient {
                 if let Op::Vhost(op) = &envelope.op {
                     self.evaluate(dialect, |rules| rules.operation(op))?;
                     self.look_up(|state| author.check(state, op)).await?;
+
+                    // A numbered operation must reach the log, or its session would have a gap.
+                    if envelope.origin == Origin::Unnumbered && self.is_repeated_bind(op).await? {
+                        return Ok(Answer::Done);
+                    }
                 }
                 self.apply(envelope).await
             };
@@ -57,6 +62,18 @@ impl VhostClient {
 
         self.catch_up().await?;
         self.read(check)?
+    }
+
+    /// Many applications bind before each use, which then needs no log entry. The replica may not have applied an unbind yet, so it must
+    /// catch up.
+    async fn is_repeated_bind(&self, op: &VhostOp) -> Result<bool, Refusal> {
+        let is_repeated = |state: &VhostState| state.is_repeated_bind(op);
+        if !matches!(op, VhostOp::Bind { .. } | VhostOp::BindTopic { .. }) || !self.read(is_repeated)? {
+            return Ok(false);
+        }
+
+        self.catch_up().await?;
+        self.read(is_repeated)
     }
 
     fn audited<'a>(

@@ -5,8 +5,8 @@
 
 use crate::context::Context;
 use crate::expected::Expected;
-use crate::op::Start;
 use crate::op::applied::{Answer, Reply};
+use crate::op::{Start, VhostOp};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::vhost::{Binding, Target, Topic, VhostState};
 use quorate_topology::Declaration;
@@ -14,6 +14,22 @@ use quorate_types::{QueueId, QueueName, Selector, TopicId, TopicName};
 use std::collections::BTreeSet;
 
 impl VhostState {
+    /// Whether an operation only adds bindings that exist, so that applying it would succeed and change nothing.
+    pub fn is_repeated_bind(&self, op: &VhostOp) -> bool {
+        let (source, target, selectors) = match op {
+            VhostOp::Bind { topic, queue, selectors, start: Start::Latest, .. } => {
+                (topic, self.queue_id(queue).map(Target::Queue), selectors)
+            }
+            VhostOp::BindTopic { from, to, selectors } => {
+                (from, self.topic_id(to.as_str()).map(Target::Topic), selectors)
+            }
+            _ => return false,
+        };
+        let Some((source, target)) = self.find_topic(source.as_str()).zip(target.ok()) else { return false };
+
+        !selectors.is_empty() && selectors.iter().all(|selector| source.has_binding(target, selector))
+    }
+
     /// Binds a queue to a topic, so that matching messages are routed to it, beginning at `start`. Skips
     /// selectors that are already bound. With `create_topic`, a missing topic is created with default settings.
     pub(crate) fn bind(
