@@ -119,7 +119,9 @@ pub(crate) async fn measure(broker: Broker, plan: Plan, paths: &Paths) -> Result
         Broker::JetstreamAlways | Broker::Jetstream => {
             run_backlog(&JetStream::new(addresses).publishing_to_leader(), plan, &cluster).await
         }
-        Broker::Mosquitto => anyhow::bail!("Mosquitto speaks only MQTT"),
+        Broker::QuorateFollower | Broker::Lavinmq | Broker::RabbitmqClassic | Broker::Mosquitto => {
+            anyhow::bail!("this benchmark has no client for that broker")
+        }
         Broker::QuorateAmqp10 | Broker::RabbitmqAmqp10 => {
             run_backlog(&Amqp10(cluster.amqp_target().await?), plan, &cluster).await
         }

@@ -1,12 +1,13 @@
 //! Starts and stops a three-node cluster of any supported broker, and reads its resource usage.
 
 use crate::mqtt;
-use crate::peers::{Installation, NotInstalled, start_mosquitto, start_nats, start_rabbitmq};
+use crate::peers::{Installation, NotInstalled, start_lavinmq, start_mosquitto, start_nats, start_rabbitmq};
 use crate::targets::{Amqp, FLOOR_FILE_BYTES, QueueType};
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use quorate_processes::{ClusterSpec, Command, LocalCluster, Ports, Process, Usage};
 use serde::{Deserialize, Serialize};
+use std::ops::Add;
 use std::path::PathBuf;
 use std::time::Duration;
 use tempfile::TempDir;
@@ -26,6 +27,9 @@ const NODES: u16 = 3;
 pub(crate) enum Broker {
     /// Quorate: a majority of three nodes syncs each message before its confirm.
     Quorate,
+    /// Quorate through a node that does not lead. Only `compare ordinary` measures it.
+    #[value(skip)]
+    QuorateFollower,
     /// The Quorate binary given by `--against`. Cannot be selected with `--brokers`.
     #[value(skip)]
     QuorateBaseline,
@@ -47,7 +51,13 @@ pub(crate) enum Broker {
     RabbitmqAmqp10,
     /// RabbitMQ stream, 3 replicas: does not sync.
     RabbitmqStream,
-    /// Mosquitto: one process, which keeps messages in memory. Only `compare mqtt` measures it.
+    /// LavinMQ, 3 replicas: syncs before a confirm, but not before a delivery. Only `compare ordinary` measures it.
+    #[value(skip)]
+    Lavinmq,
+    /// RabbitMQ classic queue: one replica. Only `compare ordinary` measures it.
+    #[value(skip)]
+    RabbitmqClassic,
+    /// Mosquitto: one process, which keeps messages in memory. Only `compare mqtt` and `compare ordinary` measure it.
     #[value(skip)]
     Mosquitto,
 }
@@ -76,6 +86,7 @@ impl Broker {
     pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Quorate => "Quorate",
+            Self::QuorateFollower => "Quorate, through a follower",
             Self::QuorateBaseline => "Quorate, baseline",
             Self::QuorateAmqp => "Quorate, AMQP 0-9-1",
             Self::QuorateAmqp10 => "Quorate, AMQP 1.0",
@@ -86,6 +97,8 @@ impl Broker {
             Self::RabbitmqQuorum => "RabbitMQ quorum queue",
             Self::RabbitmqAmqp10 => "RabbitMQ quorum queue, AMQP 1.0",
             Self::RabbitmqStream => "RabbitMQ stream, AMQP 0-9-1",
+            Self::Lavinmq => "LavinMQ",
+            Self::RabbitmqClassic => "RabbitMQ classic queue",
             Self::Mosquitto => "Mosquitto, one node in memory",
         }
     }
@@ -100,6 +113,9 @@ pub(crate) struct Paths {
     /// Path of the `quorate` binary. Default: the output of `cargo build --profile dist`.
     #[arg(long, global = true, value_name = "PATH")]
     quorate: Option<PathBuf>,
+    /// Path of a `lavinmq` binary of release 2.13 or later. `lavinmqctl` must be in the same directory.
+    #[arg(long, global = true, value_name = "PATH")]
+    lavinmq: Option<PathBuf>,
     /// Check whether `--quorate` is slower than this Quorate binary.
     ///
     /// Runs both binaries alternately, prints the ratios of their medians for each workload, and exits with 1 if a
@@ -110,6 +126,8 @@ pub(crate) struct Paths {
     /// Defaults with this option: 6 rounds, 3 seconds, and 13 workloads that cover publishing, delivery and latency.
     /// `connections1` and `prefetch300` run over AMQP. All take about 16 minutes, and up to twice as long if workloads are
     /// measured a second time. With `--brokers quorate-amqp`, all run over AMQP.
+    ///
+    /// With `ordinary`, the binary is only one more column of the results.
     #[arg(long, value_name = "PATH")]
     pub(crate) against: Option<PathBuf>,
     /// Directory for the brokers' data. Default: the system's temporary directory.
@@ -149,15 +167,15 @@ pub(crate) struct Cluster {
     pub(crate) addresses: Vec<String>,
     /// Whether the nodes can run shovels to this machine.
     pub(crate) has_links: bool,
-    /// The MQTT address of each node. Only Quorate, and the peers in `compare mqtt`, listen there.
+    /// The MQTT address of each node. RabbitMQ listens there only in `compare mqtt`.
     pub(crate) mqtt_addresses: Vec<String>,
     /// The last field, so that it is deleted after the processes were killed.
     pub(crate) dir: TempDir,
 }
 
 impl Cluster {
-    /// Starts a cluster in a new directory that is named after the benchmark. Returns `None` if NATS or RabbitMQ is
-    /// needed but not installed.
+    /// Starts a cluster in a new directory that is named after the benchmark. Returns `None` if the broker is not
+    /// installed.
     pub(crate) async fn start(broker: Broker, paths: &Paths, benchmark: &str) -> Result<Option<Self>> {
         Self::launch(broker, paths, benchmark, false).await
     }
@@ -182,14 +200,20 @@ impl Cluster {
         };
         let root = paths.peers_root.as_deref();
         let started = match broker {
-            Broker::Quorate | Broker::QuorateBaseline | Broker::QuorateAmqp | Broker::QuorateAmqp10 => {
-                cluster.start_quorate(paths).await
-            }
+            Broker::Quorate
+            | Broker::QuorateFollower
+            | Broker::QuorateBaseline
+            | Broker::QuorateAmqp
+            | Broker::QuorateAmqp10 => cluster.start_quorate(paths).await,
             Broker::Floor | Broker::FloorKeeping => cluster.start_floor().await,
             Broker::JetstreamAlways | Broker::Jetstream => start_nats(&mut cluster, root).await,
-            Broker::RabbitmqQuorum | Broker::RabbitmqAmqp10 | Broker::RabbitmqStream => {
+            Broker::RabbitmqQuorum
+            | Broker::RabbitmqAmqp10
+            | Broker::RabbitmqStream
+            | Broker::RabbitmqClassic => {
                 start_rabbitmq(&mut cluster, root, benchmark == mqtt::BENCHMARK).await
             }
+            Broker::Lavinmq => start_lavinmq(&mut cluster, paths.lavinmq.as_deref()).await,
             Broker::Mosquitto => start_mosquitto(&mut cluster).await,
         };
         match started {
@@ -230,6 +254,11 @@ impl Cluster {
     pub(crate) fn usages(&self) -> Result<Vec<Usage>> {
         let nodes = self.quorate.iter().flat_map(|q| q.nodes()).map(|node| node.usage());
         Ok(nodes.chain(self.processes.iter().map(Process::usage)).collect::<Result<_, _>>()?)
+    }
+
+    /// Returns the sum of [`Self::usages`].
+    pub(crate) fn total_usage(&self) -> Result<Usage> {
+        Ok(self.usages()?.into_iter().fold(Usage::default(), Usage::add))
     }
 
     /// Kills all processes. A clean shutdown is unnecessary, because the data is deleted afterwards.

@@ -51,16 +51,22 @@ impl Cluster {
     /// `queue`. For Quorate, both are ignored, and the leader is that of the default virtual host.
     pub(crate) async fn leader(&self, topic: &str, queue: &str) -> Result<usize> {
         match self.broker {
-            Broker::Quorate | Broker::QuorateBaseline | Broker::QuorateAmqp | Broker::QuorateAmqp10 => {
-                quorate_leader(&self.addresses).await
-            }
+            Broker::Quorate
+            | Broker::QuorateFollower
+            | Broker::QuorateBaseline
+            | Broker::QuorateAmqp
+            | Broker::QuorateAmqp10 => quorate_leader(&self.addresses).await,
             Broker::JetstreamAlways | Broker::Jetstream => nats_leader(&self.addresses, topic).await,
             Broker::RabbitmqQuorum | Broker::RabbitmqAmqp10 | Broker::RabbitmqStream => {
                 let rabbitmq = self.rabbitmq.as_ref().context("the cluster has no rabbitmqctl")?;
                 rabbitmq.leader(queue).await
             }
-            Broker::Floor | Broker::FloorKeeping | Broker::Mosquitto => {
-                bail!("{} has no leader", self.broker.title())
+            Broker::Floor
+            | Broker::FloorKeeping
+            | Broker::Lavinmq
+            | Broker::RabbitmqClassic
+            | Broker::Mosquitto => {
+                bail!("the leader of {} cannot be looked up", self.broker.title())
             }
         }
     }

@@ -15,6 +15,7 @@ mod links;
 mod measure;
 mod memory;
 mod mqtt;
+mod ordinary;
 mod peers;
 mod perf_test;
 mod plot;
@@ -47,6 +48,8 @@ Examples:
   compare --workloads w64,w4096 --seconds 10
   compare --brokers quorate-amqp,quorate-amqp10,rabbitmq-amqp10 --workloads w64,e2e
   compare --against /tmp/before/quorate --workloads w1,e2e
+  compare --lavinmq /opt/lavinmq/bin/lavinmq ordinary
+  compare --against /tmp/before/quorate ordinary --no-peers confirm get
   compare --rounds 2 amqp
   compare --rounds 2 everyday
   compare --rounds 1 links
@@ -113,6 +116,11 @@ enum Mode {
     Amqp,
     /// Compare Quorate with RabbitMQ in polls, replies, short connections, mixed sizes and backlogs.
     Everyday,
+    /// Measure ordinary clients of AMQP and MQTT, which send each message by itself. Needs Go.
+    ///
+    /// Runs Quorate through its leader and through a follower, the binary of --lavinmq, RabbitMQ with classic queues, and Mosquitto
+    /// if it is on the PATH.
+    Ordinary(ordinary::Plan),
     /// Measure MQTT with QoS 1, from 100 publishers to one persistent session.
     ///
     /// Runs Quorate, RabbitMQ with a quorum queue, and Mosquitto if it is on the PATH.
@@ -151,8 +159,9 @@ fn main() -> Result<()> {
 
 async fn measure(args: &Args, mode: Option<Mode>) -> Result<()> {
     match mode {
+        Some(Mode::Ordinary(plan)) => run_ordinary(args, &plan).await,
         Some(_) if args.paths.against.is_some() => {
-            bail!("--against compares workloads only: use it without a subcommand")
+            bail!("--against compares workloads only: use it with `ordinary`, or without a subcommand")
         }
         Some(Mode::Failover(plan)) => run_failovers(args, plan).await,
         Some(Mode::Backlog(plan)) => run_backlogs(args, plan).await,
@@ -273,6 +282,19 @@ async fn run_everyday(args: &Args) -> Result<()> {
         for broker in perf_test::BROKERS.into_iter().filter(|broker| args.brokers.contains(broker)) {
             let result = everyday::measure(broker, Duration::from_secs(args.seconds), &args.paths).await;
             results.everyday.extend(unwrap_or_report(broker, result));
+        }
+    }
+    args.report(results)
+}
+
+async fn run_ordinary(args: &Args, plan: &ordinary::Plan) -> Result<()> {
+    let benchmark =
+        ordinary::Benchmark::prepare(plan, Duration::from_secs(args.seconds), &args.paths).await?;
+    let mut results = Results::default();
+
+    for _ in 0..args.rounds {
+        for &broker in &benchmark.brokers {
+            results.ordinary.extend(unwrap_or_report(broker, benchmark.measure(broker).await));
         }
     }
     args.report(results)

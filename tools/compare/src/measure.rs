@@ -100,7 +100,9 @@ pub(crate) async fn measure_workload(cluster: &Cluster, workload: &Workload) -> 
         Broker::JetstreamAlways | Broker::Jetstream => {
             run_load(&JetStream::new(addresses).publishing_to_leader(), workload, &meter).await
         }
-        Broker::Mosquitto => bail!("Mosquitto speaks only MQTT"),
+        Broker::QuorateFollower | Broker::Lavinmq | Broker::RabbitmqClassic | Broker::Mosquitto => {
+            bail!("this benchmark has no client for that broker")
+        }
         Broker::QuorateAmqp10 | Broker::RabbitmqAmqp10 => {
             run_load(&Amqp10(cluster.amqp_target().await?), workload, &meter).await
         }

@@ -2,10 +2,12 @@
 //!
 //! This file finds their binaries and versions, and creates their processes. Each broker has a submodule.
 
+mod lavinmq;
 mod mosquitto;
 mod nats;
 mod rabbitmq;
 
+pub(crate) use lavinmq::start_lavinmq;
 pub(crate) use mosquitto::start_mosquitto;
 pub(crate) use nats::{leader as nats_leader, start_nats};
 pub(crate) use rabbitmq::{Installation, start_rabbitmq};

@@ -74,6 +74,7 @@ pub(crate) fn tables(results: &Results) -> String {
         + &scenario_tables::failovers(results)
         + &scenario_tables::amqp(results)
         + &scenario_tables::everyday(results)
+        + &scenario_tables::ordinary(results)
         + &scenario_tables::perf_test(results)
         + &scenario_tables::mqtt(results)
 }

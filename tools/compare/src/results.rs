@@ -8,6 +8,7 @@ use crate::everyday::EverydayResult;
 use crate::failover::FailoverResult;
 use crate::memory::MemoryResult;
 use crate::mqtt::MqttResult;
+use crate::ordinary::OrdinaryResult;
 use crate::perf_test::PerfTestResult;
 use anyhow::{Context, Result};
 use quorate_bench::Report;
@@ -110,6 +111,7 @@ pub(crate) struct Results {
     pub(crate) failovers: Vec<FailoverResult>,
     pub(crate) amqp: Vec<AmqpResult>,
     pub(crate) everyday: Vec<EverydayResult>,
+    pub(crate) ordinary: Vec<OrdinaryResult>,
     pub(crate) perf_test: Vec<PerfTestResult>,
     pub(crate) mqtt: Vec<MqttResult>,
 }
@@ -136,6 +138,7 @@ impl Results {
             failovers,
             amqp,
             everyday,
+            ordinary,
             perf_test,
             mqtt,
         } = self;
@@ -148,6 +151,7 @@ impl Results {
             json_list("failovers", failovers)?,
             json_list("amqp", amqp)?,
             json_list("everyday", everyday)?,
+            json_list("ordinary", ordinary)?,
             json_list("perf_test", perf_test)?,
             json_list("mqtt", mqtt)?,
         ];
@@ -164,6 +168,7 @@ impl Results {
 
         self.measurements.retain(|old| later.measurements.iter().all(|new| new.workload != old.workload));
         self.backlogs.retain(|old| later.backlogs.iter().all(|new| new.size() != old.size()));
+        self.ordinary.retain(|old| later.ordinary.iter().all(|new| new.workload != old.workload));
         self.failovers.retain(|old| later.failovers.iter().all(|new| new.broker != old.broker));
         self.memory
             .retain(|old| later.memory.iter().all(|new| (new.broker, new.kind) != (old.broker, old.kind)));
@@ -171,6 +176,7 @@ impl Results {
         self.about.extend(later.about);
         self.measurements.extend(later.measurements);
         self.backlogs.extend(later.backlogs);
+        self.ordinary.extend(later.ordinary);
         self.memory.extend(later.memory);
         self.failovers.extend(later.failovers);
         if !later.amqp.is_empty() {

@@ -10,6 +10,7 @@ use crate::everyday::EverydayResult;
 use crate::failover::FailoverResult;
 use crate::memory::{Kind, MemoryResult};
 use crate::mqtt::MqttResult;
+use crate::ordinary::{OrdinaryResult, WORKLOADS};
 use crate::report::{cell, number_cell, row, table};
 use crate::results::{Results, Spread, distinct};
 
@@ -196,6 +197,27 @@ fn everyday_table(results: &Results, title: &str, metric: fn(&EverydayResult) ->
                 .everyday
                 .iter()
                 .filter(|result| result.broker == broker && result.operation == operation);
+            cell(Spread::of(matching.map(metric).collect()), 0)
+        })
+    });
+    table(results, title, &brokers, rows)
+}
+
+/// Renders the results of `compare ordinary`.
+pub(crate) fn ordinary(results: &Results) -> String {
+    ordinary_table(results, "Ordinary clients: operations/s", |result| result.per_second)
+        + &ordinary_table(results, "Ordinary clients: CPU of all nodes, µs", |result| result.node_cpu_us)
+}
+
+fn ordinary_table(results: &Results, title: &str, metric: fn(&OrdinaryResult) -> f64) -> String {
+    let brokers = distinct(results.ordinary.iter().map(|result| result.broker));
+
+    let rows = WORKLOADS.map(|workload| {
+        row(workload.title, &brokers, |broker| {
+            let matching = results
+                .ordinary
+                .iter()
+                .filter(|result| result.broker == broker && result.workload == workload.name);
             cell(Spread::of(matching.map(metric).collect()), 0)
         })
     });

@@ -6,9 +6,7 @@ use crate::brokers::{Broker, Cluster, Paths};
 use crate::measure::command_line;
 use anyhow::{Context, Result};
 use application::Application;
-use quorate_processes::Usage;
 use serde::{Deserialize, Serialize};
-use std::ops::Add;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -80,7 +78,7 @@ pub(crate) async fn measure(
 
 async fn repeat(cluster: &Cluster, operation: Operation, duration: Duration) -> Result<EverydayResult> {
     let mut application = Application::prepare(cluster.amqp_target().await?, operation).await?;
-    let before = total_usage(cluster)?;
+    let before = cluster.total_usage()?;
     let deadline = Instant::now() + duration;
     let mut elapsed = Duration::ZERO;
     let mut count = 0.0;
@@ -89,7 +87,7 @@ async fn repeat(cluster: &Cluster, operation: Operation, duration: Duration) -> 
         elapsed += application.run_once().await?;
         count += 1.0;
     }
-    let used = total_usage(cluster)? - before;
+    let used = cluster.total_usage()? - before;
     application.close().await?;
 
     Ok(EverydayResult {
@@ -100,8 +98,4 @@ async fn repeat(cluster: &Cluster, operation: Operation, duration: Duration) -> 
         node_cpu_us: used.cpu_seconds * 1e6 / count,
         read_bytes: used.syscall_read_bytes / count,
     })
-}
-
-fn total_usage(cluster: &Cluster) -> Result<Usage> {
-    Ok(cluster.usages()?.into_iter().fold(Usage::default(), Usage::add))
 }

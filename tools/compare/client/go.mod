@@ -1,0 +1,14 @@
+module client
+
+go 1.27
+
+require (
+	github.com/eclipse/paho.mqtt.golang v1.5.2
+	github.com/rabbitmq/amqp091-go v1.17.0
+)
+
+require (
+	github.com/gorilla/websocket v1.5.3 // indirect
+	golang.org/x/net v0.55.0 // indirect
+	golang.org/x/sync v0.19.0 // indirect
+)
