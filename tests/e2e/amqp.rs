@@ -279,7 +279,7 @@ async fn relayed_connections_are_spread_over_the_replicas() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn repeated_bind_writes_nothing_unless_another_node_has_removed_the_binding() -> Result<()> {
+async fn repeated_bind_needs_no_entry_unless_another_node_has_removed_the_binding() -> Result<()> {
     const REPEATS: u64 = 50;
     let cluster = Cluster::start(3).await?;
     let follower = cluster.followers().await?[0];
