@@ -160,7 +160,7 @@ impl Registry {
         let versions = Arc::clone(&shared.versions);
         let replica = Replica::recover(me, id, shared.storage.group(id), effects, versions, options).await?;
         let log = LogStore { replica: Arc::clone(&replica), node_storage: shared.storage.clone() };
-        let network = ClientFactory { peers: Arc::clone(&shared.peers), replica: Arc::clone(&replica) };
+        let network = ClientFactory::new(Arc::clone(&shared.peers), Arc::clone(&replica));
         let machine = StateMachine::new(Arc::clone(&replica));
         let raft = Raft::new(me, config, network, log, machine)
             .await

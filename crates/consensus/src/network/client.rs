@@ -2,6 +2,7 @@
 //! to a peer.
 
 use super::append_stream;
+use super::heartbeat_route::HeartbeatRoute;
 use super::peers::Peers;
 use crate::codec::{self, AppendRequest, AppendResponse, DecodeError, VoteRequest, VoteResponse};
 use crate::replica::{Image, Replica};
@@ -24,6 +25,7 @@ use quorate_types::{Voter, simulation};
 use quorate_wire::peer::raft_client::RaftClient;
 use quorate_wire::peer::{Frame, Link};
 use quorate_wire::{PEER_BYTES_MAX, Traffic, slow_transfer_time};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -36,19 +38,32 @@ type AppendResults<'s> = BoxStream<'s, Result<AppendResponse, RpcError>>;
 
 /// Creates the clients of one group.
 pub(crate) struct ClientFactory {
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) replica: Arc<Replica>,
+    peers: Arc<Peers>,
+    replica: Arc<Replica>,
+    heartbeat_routes: BTreeMap<Voter, HeartbeatRoute>,
+}
+
+impl ClientFactory {
+    pub(crate) fn new(peers: Arc<Peers>, replica: Arc<Replica>) -> Self {
+        Self { peers, replica, heartbeat_routes: BTreeMap::new() }
+    }
+
+    fn client(&mut self, target: Voter) -> Client {
+        let heartbeat_route = self.heartbeat_routes.entry(target).or_default().clone();
+
+        Client { heartbeat_route, ..Client::new(&self.peers, &self.replica, target) }
+    }
 }
 
 impl RaftNetworkFactory<TypeConfig> for ClientFactory {
     type Network = Client;
 
     async fn new_client(&mut self, target: Voter, (): &()) -> Client {
-        Client::new(&self.peers, &self.replica, target)
+        self.client(target)
     }
 
     async fn new_heartbeat_client(&mut self, target: Voter, (): &()) -> Client {
-        Client { is_for_heartbeats: true, ..Client::new(&self.peers, &self.replica, target) }
+        Client { is_for_heartbeats: true, ..self.client(target) }
     }
 }
 
@@ -66,6 +81,7 @@ pub(crate) struct Client {
     pub(super) target: Voter,
     /// Whether the appends of this client are heartbeats.
     is_for_heartbeats: bool,
+    pub(super) heartbeat_route: HeartbeatRoute,
     /// Number of entries that the peer has acknowledged to this client, which exists for one term.
     acknowledged_count: Arc<AtomicU64>,
     /// No append connection is opened before this time.
@@ -98,6 +114,7 @@ impl Client {
             link: peers.link(target),
             target,
             is_for_heartbeats: false,
+            heartbeat_route: HeartbeatRoute::default(),
             acknowledged_count: Arc::default(),
             connect_after: Arc::default(),
             avoids_calls: Arc::default(),
@@ -162,6 +179,19 @@ impl Client {
         Ok(())
     }
 
+    async fn send_heartbeat(
+        &self,
+        request: &AppendRequest,
+        option: RPCOption,
+    ) -> Result<AppendResponse, RpcError> {
+        let data = codec::encode_append(request).concat();
+        if let Some(answer) = self.heartbeat_route.send(data.clone()).await {
+            return Ok(answer);
+        }
+
+        call("heartbeat", option, self.stub().append(self.frame(data)), codec::decode_append_response).await
+    }
+
     fn stub(&self) -> RaftClient<Channel> {
         stub(self.control_channel.clone())
     }
@@ -203,9 +233,7 @@ impl NetStreamAppend<TypeConfig> for Client {
             if !self.is_for_heartbeats {
                 return Ok(append_stream::responses(self.clone(), first, input).boxed());
             }
-            let frame = self.frame(codec::encode_append(&first).concat());
-            let answer =
-                call("heartbeat", option, self.stub().append(frame), codec::decode_append_response).await?;
+            let answer = self.send_heartbeat(&first, option).await?;
             self.check_for_lost_entries(&answer);
             Ok(stream::iter([Ok(answer)]).boxed())
         })

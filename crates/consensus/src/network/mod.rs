@@ -4,6 +4,7 @@
 mod append_connection;
 mod append_stream;
 mod client;
+mod heartbeat_route;
 mod pacing;
 mod peers;
 mod pipeline;

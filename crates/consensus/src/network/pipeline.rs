@@ -2,6 +2,7 @@
 
 use super::append_connection::AppendConnection;
 use super::client::{Client, RpcError, timeout_error, unreachable};
+use super::heartbeat_route::Heartbeat;
 use super::pacing::{Pacing, SentEntries};
 use crate::codec::{self, AppendRequest, AppendResponse};
 use crate::type_config::{Entry, Payload, RaftLogId};
@@ -11,6 +12,7 @@ use quorate_types::simulation;
 
 use std::io;
 use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 /// How often a busy stream looks up whether its follower has consumers. The lookup may visit all consumers of the virtual host.
@@ -30,6 +32,9 @@ pub(super) struct Pipeline {
     /// When the stream times out. Each frame restarts the timeout, and it applies only while requests are
     /// unanswered. openraft has no timeout of its own here, so a lost response would stop replication forever.
     deadline: Instant,
+    heartbeats: mpsc::Receiver<Heartbeat>,
+    /// Set while the oldest unanswered request is a heartbeat.
+    heartbeat_answer: Option<oneshot::Sender<AppendResponse>>,
     pacing: Pacing,
     /// Whether requests may be delayed. They may not in the system group, or if a consumer waits on the follower's node.
     is_paced: bool,
@@ -42,6 +47,8 @@ impl Pipeline {
 
         Self {
             pacing: Pacing::new(target.node, replica.appended.subscribe(), replica.read_indexes.subscribe()),
+            heartbeats: client.heartbeat_route.connect(),
+            heartbeat_answer: None,
             client,
             connection,
             has_input_ended: false,
@@ -89,6 +96,7 @@ impl Pipeline {
                         return Ok(Some(Ok(last_log_id(&request))));
                     }
                 }
+                Some(heartbeat) = self.heartbeats.recv() => self.queue_if_idle(heartbeat),
             }
         }
         Ok(None)
@@ -108,14 +116,7 @@ impl Pipeline {
     pub(super) fn queue(&mut self, request: &AppendRequest) -> Result<(), RpcError> {
         self.client.check_not_purged(request)?;
 
-        let frame = codec::encode_append(request);
-
-        self.connection.writer.queue(&frame.into_parts().0);
-
-        if self.unanswered == 0 {
-            self.deadline = Instant::now() + self.client.replica.options.request_timeout;
-        }
-        self.unanswered += 1;
+        self.queue_frame(&codec::encode_append(request).into_parts().0);
         self.record_sent(&request.entries);
 
         if let Some(applicable) = last_log_id(request).min(request.leader_commit) {
@@ -124,7 +125,23 @@ impl Pipeline {
         Ok(())
     }
 
-    /// `None` for a report of progress.
+    fn queue_if_idle(&mut self, heartbeat: Heartbeat) {
+        if self.unanswered == 0 {
+            self.queue_frame(&[heartbeat.frame]);
+            self.heartbeat_answer = Some(heartbeat.answer);
+        }
+    }
+
+    fn queue_frame(&mut self, parts: &[Bytes]) {
+        self.connection.writer.queue(parts);
+
+        if self.unanswered == 0 {
+            self.deadline = Instant::now() + self.client.replica.options.request_timeout;
+        }
+        self.unanswered += 1;
+    }
+
+    /// `None` for a report of progress, and for the answer to a heartbeat.
     fn receive(&mut self, frame: Bytes) -> Result<Option<AppendResponse>, RpcError> {
         self.has_received = true;
         self.deadline = Instant::now() + self.client.replica.options.request_timeout;
@@ -134,6 +151,12 @@ impl Pipeline {
 
         let response = codec::decode_append_response(frame).map_err(unreachable)?;
         self.unanswered = self.unanswered.saturating_sub(1);
+
+        if let Some(answer) = self.heartbeat_answer.take() {
+            // The sender may have stopped waiting.
+            drop(answer.send(response));
+            return Ok(None);
+        }
 
         self.client.check_for_lost_entries(&response);
         if let Ok(Some(matched)) = &response {
