@@ -32,7 +32,8 @@ impl Machine {
     }
 
     fn estimate(&self, op: &Op, estimate: Estimate, steps_max: u64) -> u64 {
-        self.vhost().map_or(1, |vhost| vhost.estimate_steps(op, estimate, &self.limits, steps_max))
+        self.vhost()
+            .map_or(1, |vhost| vhost.estimate_steps(op, estimate, &self.limits, self.version(), steps_max))
     }
 
     /// The steps of an operation apart from its publishes and settlements.

@@ -21,7 +21,14 @@ pub(crate) enum Estimate {
 
 impl VhostState {
     /// The steps of an operation, up to `steps_max`. The estimate itself stops after that much work.
-    pub(crate) fn estimate_steps(&self, op: &Op, estimate: Estimate, limits: &Limits, steps_max: u64) -> u64 {
+    pub(crate) fn estimate_steps(
+        &self,
+        op: &Op,
+        estimate: Estimate,
+        limits: &Limits,
+        version: u32,
+        steps_max: u64,
+    ) -> u64 {
         let mut steps = self.base_steps(op, limits);
         let mut add = |steps_of_part: &dyn Fn(u64) -> u64| {
             if steps < steps_max {
@@ -53,7 +60,7 @@ impl VhostState {
                 add(&|_| topic.map_or(0, |topic| self.router().routing_steps_bound(topic, count)));
             }
             Op::Vhost(VhostOp::Mqtt(op)) => {
-                add(&|_| self.steps_of_filter(op, estimate));
+                add(&|_| self.steps_of_filter(op, estimate, version));
             }
             _ => {}
         }
@@ -121,10 +128,10 @@ impl VhostState {
     }
 
     /// The steps that depend on the text of a filter. The operation counts them itself while it is applied.
-    fn steps_of_filter(&self, op: &MqttOp, estimate: Estimate) -> u64 {
+    fn steps_of_filter(&self, op: &MqttOp, estimate: Estimate, version: u32) -> u64 {
         let of_retained = |filter: &TopicFilter| match estimate {
             Estimate::UpperBound if filter.has_wildcards() => self.steps_of_all_retained(),
-            _ => self.steps_of_retained(filter),
+            _ => self.steps_of_retained(filter, version),
         };
 
         match op {

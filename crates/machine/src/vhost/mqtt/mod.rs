@@ -3,11 +3,11 @@
 //! An *MQTT session* is a queue with a [`Session`](super::Session). A *shared subscription* is a queue that exists while a session has its
 //! filter. Both are bound to `amq.topic`, so their messages are routed, leased and stored like all others.
 
+mod level_index;
 mod matching;
 mod query;
 mod retained;
 mod retained_index;
-mod retained_search;
 mod rows;
 mod shares;
 mod usage;

@@ -4,6 +4,7 @@
 //! virtual host, so no client can use it. A subscription enqueues its matches, which then have positions and precede newer
 //! messages.
 
+use super::level_index::Found;
 use super::{MqttState, RetainedMessage, StoredWill};
 use crate::context::Context;
 use crate::expected::Expected;
@@ -83,10 +84,8 @@ impl VhostState {
     }
 
     /// The steps of enqueuing the retained messages that match a filter, or of removing them.
-    pub(crate) fn steps_of_retained(&self, filter: &TopicFilter) -> u64 {
-        let found = self.mqtt.retained.matching(filter);
-
-        found.steps + found.offsets.len() as u64 * STEPS_PER_ROUTE
+    pub(crate) fn steps_of_retained(&self, filter: &TopicFilter, version: u32) -> u64 {
+        self.search_retained(filter, version).steps
     }
 
     /// About the most that [`Self::steps_of_retained`] returns. It needs no search.
@@ -129,10 +128,20 @@ impl VhostState {
 
     /// The work for one filter cannot be split, so it is counted but never refused. [`super::RETAINED_MAX`] bounds it.
     fn find_retained(&self, filter: &TopicFilter, ctx: &mut Context) -> Vec<u64> {
-        let found = self.mqtt.retained.matching(filter);
+        let found = self.search_retained(filter, ctx.version);
 
-        ctx.count_steps(found.steps + found.offsets.len() as u64 * STEPS_PER_ROUTE);
+        ctx.count_steps(found.steps);
         found.offsets
+    }
+
+    /// The steps include the routing of the matches.
+    fn search_retained(&self, filter: &TopicFilter, version: u32) -> Found {
+        let Found { offsets, mut steps } = self.mqtt.retained.matching(filter);
+        if version < 3 {
+            steps = self.mqtt.retained.steps_of_walk("", filter.pattern().split('/'));
+        }
+
+        Found { steps: steps + offsets.len() as u64 * STEPS_PER_ROUTE, offsets }
     }
 
     fn remove_retained_at(&mut self, offset: u64, ctx: &mut Context) {
