@@ -159,7 +159,7 @@ impl RetainedIndex {
         found
     }
 
-    /// The steps that a search counts before version 3: those of a walk through the names that begin with the levels in `prefix`.
+    /// Before version 3, a search counts the steps of this walk through the names that begin with the levels in `prefix`.
     pub(super) fn steps_of_walk(&self, prefix: &str, mut levels: Split<'_, char>) -> u64 {
         let mut steps = STEPS_PER_LOOKUP;
 
